@@ -18,7 +18,7 @@ from e2e_support import ROOT, run_cli
 
 from chaos.releases import for_release, take_release, why_no_release
 from logcluster.client.client import Client
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from logcluster.devcluster import processes
 from logcluster.devcluster.processes import ProcessState
@@ -110,7 +110,7 @@ def raised(cluster: Cluster) -> bool:
 
 
 async def test_a_cluster_is_upgraded_node_by_node_under_load(release: Path) -> None:
-    newer = {key.name: key.default for key in CONFIG_KEYS.values() if key.level_of(key.default) == FEATURE_LEVEL_MAX}
+    newer = {key.name: key.default for key in CONFIG_KEYS.values() if key.level_of(key.default) > FEATURE_LEVEL_MIN}
     with version(release):
         cluster = await Cluster(
             brokers=3, settings=for_release(SNAPSHOTS), ready_timeout_ms=READY_TIMEOUT_MS
@@ -179,7 +179,8 @@ async def test_a_broker_of_the_release_is_refused_once_the_level_has_risen(relea
 async def test_a_level_that_is_raised_by_hand_waits_for_the_command() -> None:
     by_hand = {"cluster": {"auto_upgrade": False}}
     async with Cluster(brokers=1, settings=by_hand, ready_timeout_ms=READY_TIMEOUT_MS) as cluster:
-        for arguments, before, after in ((["--dry-run"], 1, 2), ([], 2, 2), ([], 2, 2)):
+        newest = FEATURE_LEVEL_MAX
+        for arguments, before, after in ((["--dry-run"], 1, newest), ([], newest, newest), ([], newest, newest)):
             shown = await asyncio.to_thread(
                 run_cli, "cluster", "upgrade", *arguments, "-o", "json", bootstrap=cluster.bootstrap, timeout_s=300
             )

@@ -124,7 +124,10 @@ class Upgrades:
     def _settings_of_internal_topics(self, feature_level: int) -> Iterator[ConfigRecord]:
         """What the cluster's own topics have lacked so far, because older nodes would not have understood it."""
         image = self._state.image
-        settings = settings_of_internal_topics(feature_level)
+        # Settings of earlier levels were written then, and an operator may have changed them since.
+        earlier = settings_of_internal_topics(image.feature_level)
+        wanted = settings_of_internal_topics(feature_level)
+        settings = {key: value for key, value in wanted.items() if earlier.get(key) != value}
         for name in sorted(filter(is_internal, image.topic_ids)):
             present = image.topics[image.topic_ids[name]].config
             for key, value in settings.items():

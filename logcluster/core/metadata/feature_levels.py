@@ -27,8 +27,8 @@ from logcluster.model.internal_topics import ONCE_INTERNAL_PREFIX, is_internal
 
 FEATURE_LEVEL_MIN: Final = 1
 """Of a new cluster, and what a node knows that says nothing about levels."""
-FEATURE_LEVEL_MAX: Final = 2
-"""The newest level that this program knows."""
+FEATURE_LEVEL_MAX: Final = 3
+"""The newest level that this program knows. Levels 1 (release 0.1.0) and 2 (release 0.2.0) are frozen."""
 
 UNFINISHED_CHANGES_LEVEL: Final = 2
 """From here on a controller may leave a change of many partitions to the next one, who knows how to finish it."""

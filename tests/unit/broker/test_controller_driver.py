@@ -14,6 +14,7 @@ from logcluster.broker.raft.ports import CommittedEntry
 from logcluster.core.controller.controller import ControllerConfig
 from logcluster.core.controller.requests import CreateTopics, DrainBroker, Heartbeat, NewTopic
 from logcluster.core.controller.rights_requests import CreateUser
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.records import FeatureLevelRecord, PartitionChangeRecord
 from logcluster.core.raft.messages import Snapshot, Voter
 from logcluster.model.errors import (
@@ -373,7 +374,8 @@ async def test_a_topic_gets_the_defaults_of_the_level_that_everybody_knows_by_th
 
 
 async def test_metadata_above_its_level_stop_a_node():
-    payload = encode_batch([FeatureLevelRecord(feature_level=3)], feature_level=3)
+    newer = FEATURE_LEVEL_MAX + 1
+    payload = encode_batch([FeatureLevelRecord(feature_level=newer)], feature_level=newer)
     with pytest.raises(UnsupportedVersion, match="too old"):
         World().driver.on_committed([CommittedEntry(index=1, term=1, payload=payload)])
 

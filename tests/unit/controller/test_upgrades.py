@@ -7,7 +7,7 @@ from controller_bench import CLUSTER_ID, Bench
 
 from logcluster.core.controller.requests import CreateTopics, NewTopic, RegisterBroker, UpgradeCluster
 from logcluster.core.controller.upgrades import VOTER_SILENCE_MS_MAX, Voters
-from logcluster.core.metadata.records import FeatureLevelRecord
+from logcluster.core.metadata.records import ConfigRecord, FeatureLevelRecord
 from logcluster.model.errors import InconsistentClusterId, InvalidRequest, UnsupportedVersion
 
 ALL_KNOW = {0: 2, 1: 2, 2: 2}
@@ -52,6 +52,29 @@ def test_the_clusters_own_topics_get_what_older_nodes_did_not_understand():
     assert "cleanup.policy" not in bench.image.topic_by_name("mine").config
     bench.do(CreateTopics(topics=(NewTopic(name="__queue_state", assignments=((0,),), config=own),), by_cluster=True))
     assert bench.image.topic_by_name("__queue_state").config == compacted
+
+
+def bench_at_level_1_with_an_internal_topic():
+    bench = Bench(1, feature_level_max=3)
+    bench.beat(0, feature_level_max=1)
+    bench.do(CreateTopics(topics=(NewTopic(name="__timers", assignments=((0,),)),), by_cluster=True))
+    return bench
+
+
+def test_an_upgrade_that_skips_a_level_writes_the_settings_of_that_level():
+    bench = bench_at_level_1_with_an_internal_topic()
+    bench.beat(0, feature_level_max=3)
+    assert raise_if_due(bench, {0: 3}) == 3
+    assert bench.image.topic_by_name("__timers").config["cleanup.policy"] == "compact"
+
+
+def test_a_later_upgrade_keeps_what_an_operator_set_on_internal_topics():
+    bench = bench_at_level_1_with_an_internal_topic()
+    bench.beat(0, feature_level_max=3)
+    assert raise_if_due(bench, {0: 2}) == 2
+    bench.do_records([ConfigRecord(topic="__timers", key="delete.retention.ms", value="86400000")])
+    assert raise_if_due(bench, {0: 3}) == 3
+    assert bench.image.topic_by_name("__timers").config["delete.retention.ms"] == "86400000"
 
 
 def test_nobody_is_left_behind_who_is_away():
