@@ -213,9 +213,9 @@ def build_grpc_server(
     health = None
     names = list(reflected_services)
     if with_health:
-        from grpc_health.v1 import _async as health_async, health_pb2, health_pb2_grpc
+        from grpc_health.v1 import health as grpc_health, health_pb2, health_pb2_grpc
 
-        health = _CurrentHealth(health_async.HealthServicer())
+        health = _CurrentHealth(grpc_health.aio.HealthServicer())
         health_pb2_grpc.add_HealthServicer_to_server(health, server)  # type: ignore[no-untyped-call]  # no stubs
         names.append(health_pb2.DESCRIPTOR.services_by_name["Health"].full_name)
     if reflected_services:

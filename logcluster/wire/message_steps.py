@@ -41,11 +41,16 @@ class _MessageField(NamedTuple):
     type: Descriptor
 
 
+def _is_repeated(field: Any) -> bool:
+    # protobuf 5 has only `label`, and protobuf 7 only `is_repeated`.
+    return bool(field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED)
+
+
 @cache
 def _message_fields(descriptor: Descriptor) -> dict[int, _MessageField]:
     """The fields that are messages and may be merged piece by piece; entries of maps may not."""
     return {
-        field.number: _MessageField(field.name, field.is_repeated, field.message_type)
+        field.number: _MessageField(field.name, _is_repeated(field), field.message_type)
         for field in descriptor.fields
         if field.message_type is not None and not field.message_type.GetOptions().map_entry
     }

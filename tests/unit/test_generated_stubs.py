@@ -31,6 +31,14 @@ def test_generating_again_changes_nothing(tmp_path: Path) -> None:
     assert (different, missing) == ([], [])
 
 
+def test_stubs_do_not_reject_runtimes_older_than_their_generator() -> None:
+    stubs = list((PACKAGE / "wire" / "gen").rglob("*_pb2*.py"))
+    checks = ("ValidateProtobufRuntimeVersion", "GRPC_GENERATED_VERSION")
+
+    assert len(stubs) > 30
+    assert [path.name for path in stubs if any(check in path.read_text() for check in checks)] == []
+
+
 def test_the_blocking_client_is_what_the_asynchronous_one_is(tmp_path: Path) -> None:
     environment = {**os.environ, "PYTHON": sys.executable}
     subprocess.run([ROOT / "scripts" / "generate-sync", tmp_path], check=True, env=environment)
