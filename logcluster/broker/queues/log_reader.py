@@ -29,10 +29,11 @@ class LogReader:
     """See the top of the file.
 
     Args:
-        on_records: told when the core has more.
+        on_records: called when the core has more records, and when reading pauses.
 
     Attributes:
         core: set when there is one.
+        is_reading: `on_records` will be called again.
     """
 
     def __init__(self, replica: Replica, environment: Environment, *, on_records: Callable[[], None]) -> None:
@@ -41,7 +42,7 @@ class LogReader:
         self._replica = replica
         self._environment = environment
         self._on_records = on_records
-        self._is_reading = False
+        self.is_reading = False
         self._is_over = False
 
     def end(self) -> None:
@@ -51,8 +52,8 @@ class LogReader:
 
     def read_on(self) -> None:
         """Read what is there, as far as the queue has room."""
-        if not self._is_reading and self._wants_more():
-            self._is_reading = True
+        if not self.is_reading and self._wants_more():
+            self.is_reading = True
             self._environment.scope.spawn(self._run(), name=f"read-{self._replica.index}")
 
     def _wants_more(self) -> bool:
@@ -76,7 +77,9 @@ class LogReader:
                     log.warning("queue_read_failed", partition=str(self._replica.topic_partition), error=repr(error))
                     await self._environment.clock.sleep_ms(RETRY_PAUSE_MS)
         finally:
-            self._is_reading = False
+            self.is_reading = False
+        if not self._is_over:
+            self._on_records()
 
     async def _read_once(self) -> None:
         core = self.core

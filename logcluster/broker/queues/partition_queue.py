@@ -40,7 +40,7 @@ RETURN_MS: Final = 1_000
 """How long a new leader waits for workers to come back with what they hold."""
 COMMIT_PAUSE_MS: Final = 5
 EARLY_MAX: Final = 10_000
-"""Calls that wait until a queue is loaded."""
+"""Calls that wait until a queue is loaded, or has read their records."""
 
 Notify = Callable[[list[Refusal], LogClusterError | None], None]
 
@@ -86,13 +86,13 @@ class PartitionQueue:
         self._returned: dict[str, Sequence[HeldRange] | None] = {}
         """Sessions that came, with what they hold, before the state was there."""
         self._early: list[tuple[str, Sequence[Settlement], Notify]] = []
-        """Settlements that came before the state was there."""
+        """Settlements that arrived before the state was loaded, or before their records were read."""
         self._present: dict[str, None] = {}
         """Sessions that the core knows."""
         self._loaded: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._writer: StateWriter | None = None
         self._copier: DeadLetterCopier | None = None
-        self.reader = LogReader(replica, environment, on_records=self._touch)
+        self.reader = LogReader(replica, environment, on_records=self._on_records)
         self._is_touched = False
         self._blocked_offset: int | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -177,9 +177,7 @@ class PartitionQueue:
             asyncio.get_running_loop().call_later(RETURN_MS / 1000, self._open_all_sessions)
         if not self._loaded.done():
             self._loaded.set_result(None)
-        early, self._early = self._early, []
-        for session_id, settlements, notify in early:
-            self.settle(session_id, settlements, notify)
+        self._settle_early()
         log.info(
             "queue_loaded",
             group=self.name.group,
@@ -206,7 +204,7 @@ class PartitionQueue:
         if not self._loaded.done():
             self._loaded.set_exception(self._refusal())
             self._loaded.exception()  # there may be nobody who waits
-            self._refuse_early(self._refusal())
+        self._refuse_early(self._refusal())
         if self._writer is not None:
             self._writer.end(error)
         if self._copier is not None:
@@ -227,6 +225,15 @@ class PartitionQueue:
         if self in self.leadership.machines:
             self.leadership.machines.remove(self)
         self.end(error)
+
+    def _on_records(self) -> None:
+        self._settle_early()  # first, so that the records are not handed out in between
+        self._touch()
+
+    def _settle_early(self) -> None:
+        early, self._early = self._early, []
+        for session_id, settlements, notify in early:
+            self.settle(session_id, settlements, notify)
 
     def _refuse_early(self, error: LogClusterError) -> None:
         early, self._early = self._early, []
@@ -412,7 +419,7 @@ class PartitionQueue:
         """
         if self.is_over:
             raise self._refusal()
-        if self.core is None or self._writer is None:
+        if self.core is None or self._writer is None or self._needs_reading(self.core, settlements):
             if len(self._early) >= EARLY_MAX:
                 raise Overloaded("too many workers wait until the queue's state is loaded")
             self._early.append((session_id, settlements, notify))
@@ -422,6 +429,14 @@ class PartitionQueue:
             notify(refused, None)
         else:
             self._writer.when_kept(self.core.pending_change, partial(notify, refused))
+
+    def _needs_reading(self, core: QueueCore, settlements: Sequence[Settlement]) -> bool:
+        """Whether to wait for the reader: a failure is stored with the key and expiry of its record."""
+        read_offset = core.read_offset
+        if not any(one.kind in ("release", "reject") and one.offsets[-1] >= read_offset for one in settlements):
+            return False
+        self.reader.read_on()
+        return self.reader.is_reading
 
     async def keep(self) -> None:
         """Return when everything that was decided is kept.

@@ -374,7 +374,8 @@ class QueuePartition(QueueView):
             window.pass_unread(offset)
             window.advance()
             self._is_changed = True
-        return "" if settlement.kind in ("accept", "release") else "it will be delivered again"
+        is_returned = settlement.kind == "release" and settlement.is_returned
+        return "" if settlement.kind == "accept" or is_returned else "it will be delivered again"
 
     def _end_delivery(self, offset: int, lock: Lock) -> History:
         """A delivery is over, and the record is not finished."""
