@@ -283,6 +283,7 @@ async def _phases(parts: _Parts, mode: Mode) -> None:
         await workload.stop()
         return
     findings += await workload.outlast_crowd(LIVENESS_TIMEOUT_MS)
+    await workload.lift_quotas(LIVENESS_TIMEOUT_MS)
     findings += await workload.probe_liveness(LIVENESS_TIMEOUT_MS)
     findings += await workload.catch_up_groups(LIVENESS_TIMEOUT_MS)
     await workload.finish_queue(parts.invariants.queues)

@@ -11,10 +11,11 @@ from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from logcluster.client.client import Client
-from logcluster.model.errors import LogClusterError
+from logcluster.model.errors import LogClusterError, UnsupportedVersion
 from logcluster.model.rights import (
     CONNECTION_CREATION_RATE,
     CONSUMER_BYTE_RATE,
@@ -69,6 +70,21 @@ async def create_topic(client: Client, speaker: Speaker, topic: TopicState, *, e
     speaker.ok(operation, value)
 
 
+class QuotaLiftingActor(Actor):
+    """Removes quotas, once."""
+
+    def __init__(
+        self, world: World, ledger: Ledger, rng: random.Random, quotas: Mapping[QuotaKey, Mapping[str, None]]
+    ) -> None:
+        super().__init__(world, ledger, rng, "quota-lifter")
+        self._quotas = quotas
+
+    async def work(self, client: Client, process: Process) -> None:
+        with suppress(UnsupportedVersion):  # a cluster below the feature level of quotas has none
+            await client.admin.set_quotas(self._quotas)
+        self.is_stopping = True
+
+
 class AdministeringActor(Actor):
     """The client that changes topics."""
 
@@ -79,6 +95,10 @@ class AdministeringActor(Actor):
         self._options = options
         self._brokers = brokers
         self._created_count = 0
+        self.sets_quotas = True
+        self.is_setting_quota = False
+        self.quota_keys: dict[QuotaKey, dict[str, None]] = {}
+        """The quotas that may be in force."""
         self._actions: dict[str, Callable[[Client], Awaitable[None]]] = {
             "create_topic": self._create_topic,
             "delete_topic": self._delete_topic,
@@ -93,6 +113,7 @@ class AdministeringActor(Actor):
 
     def begin(self) -> None:
         self._voice = self.speaker()
+        self.is_setting_quota = False
 
     async def work(self, client: Client, process: Process) -> None:
         while not self.is_stopping:
@@ -171,11 +192,16 @@ class AdministeringActor(Actor):
 
     async def _alter_quotas(self, client: Client) -> None:
         """Of everybody: low enough to slow clients down now and then, and high enough for all to get through."""
+        if not self.sets_quotas:
+            return
         name, choices = self.rng.choice(list(QUOTA_CHOICES.items()))
         key = QuotaKey(address="") if name == CONNECTION_CREATION_RATE else self.rng.choice(QUOTA_KEYS)
         quota = {name: self.rng.choice([None, *choices])}
+        self.quota_keys.setdefault(key, {})[name] = None
         value = {"for": key._asdict(), "quota": quota}
+        self.is_setting_quota = True
         await self._do("alter_quotas", value, client.admin.set_quotas({key: quota}))
+        self.is_setting_quota = False
 
     async def _delete_records(self, client: Client) -> None:
         topic = self._pick(is_trimmed=True)

@@ -301,9 +301,10 @@ class LinkActor(TransactingActor):
         reader = self.speaker()
         reader.ok(reader.invoke("subscribe", [self._progress.source]), [self._progress.source])
         async with consumer:
-            for _ in range(self.rng.randint(1, self._options.transactions_max)):
-                if self.is_stopping:
-                    break
+            transactions = self.rng.randint(1, self._options.transactions_max)
+            while transactions > 0 and not self.is_stopping:
+                # Each restart costs a rebalance, which would use up the time for catching up.
+                transactions -= not self.is_hurrying
                 await self._process(producer, consumer, reader, process, about)
         self.release(reader)
 

@@ -21,7 +21,7 @@ from logcluster.core.metadata.feature_levels import CLASSIC_GROUPS_LEVEL, TRANSA
 from logcluster.model.errors import LogClusterError
 from logcluster.sim.findings import Finding
 from logcluster.sim.workload.actor import Actor
-from logcluster.sim.workload.administering import AdministeringActor, create_topic
+from logcluster.sim.workload.administering import AdministeringActor, QuotaLiftingActor, create_topic
 from logcluster.sim.workload.consuming import ConsumingActor
 from logcluster.sim.workload.crowding import CrowdingActor
 from logcluster.sim.workload.echoing import EchoingActor
@@ -396,6 +396,22 @@ class Workload:
         await self._wait(crowd, timeout_ms)
         crowd.kill("the crowd was sent away")
         return self._unfinished("broker-locked-out", away)
+
+    async def lift_quotas(self, timeout_ms: int = 20_000) -> None:
+        """Remove the quotas of the run: the deadlines of the final checks assume clients that are not throttled."""
+        admin = self._actors.get(self.options.admin.name) if self.options.admin is not None else None
+        if not isinstance(admin, AdministeringActor):
+            return
+        admin.sets_quotas = False
+        if not admin.quota_keys:
+            return
+        deadline_ms = self.world.now_ms + timeout_ms
+        while admin.is_setting_quota and not admin.is_finished and self.world.now_ms < deadline_ms:
+            await self.world.sleep_ms(WAIT_INTERVAL_MS)
+        lifter = QuotaLiftingActor(self.world, self.ledger, self._stream("workload/quotas"), admin.quota_keys)
+        lifter.start()
+        await self._wait(lifter, timeout_ms)
+        lifter.kill("the time for removing quotas is over")
 
     async def catch_up_groups(self, timeout_ms: int = 30_000) -> list[Finding]:
         """Let the group go on until it has handled everything; a finding for each partition that is behind.

@@ -111,7 +111,8 @@ class KafkaLinkActor(KafkaActor):
                     if not fetcher.positions:
                         await process.clock.sleep_ms(MAX_WAIT_MS)
                     continue
-                transactions -= 1
+                # Each restart costs a rebalance, which would use up the time for catching up.
+                transactions -= not self.is_hurrying
                 if not await self._process(member, fetcher, producer, records, process, about):
                     break  # and read the same again
 
