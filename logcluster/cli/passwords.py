@@ -70,7 +70,7 @@ def has_terminal() -> bool:
 def first_line(path: str | Path) -> str:
     """A secret as all files of secrets hold it: what comes after the first line does not count."""
     with Path(path).open("rb") as file:
-        return file.readline(FILE_BYTES_MAX).decode().rstrip("\r\n")
+        return file.readline(FILE_BYTES_MAX).decode("utf-8-sig").rstrip("\r\n")
 
 
 def without_strange_password(settings: Settings, new_password_file: str | None) -> tuple[Settings, str | None]:
@@ -96,7 +96,7 @@ def new_password(name: str, path: str | None) -> str:
     source = "standard input" if is_piped else str(path)
     try:
         if path is None or is_piped:
-            password = sys.stdin.buffer.readline(FILE_BYTES_MAX).decode().rstrip("\r\n")
+            password = sys.stdin.buffer.readline(FILE_BYTES_MAX).decode("utf-8-sig").rstrip("\r\n")
         else:
             password = first_line(path)
     except UnicodeDecodeError as error:

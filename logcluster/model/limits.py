@@ -146,8 +146,8 @@ QUOTAS_PER_REQUEST_MAX: Final = 1_000
 BLOCKED_CERTIFICATES_MAX: Final = 10_000
 CERTIFICATES_PER_REQUEST_MAX: Final = 1_000
 SCRAM_ITERATIONS_MIN: Final = 4_096
-SCRAM_ITERATIONS_MAX: Final = 1_000_000
-"""Whoever logs in has to compute them: about a second."""
+SCRAM_ITERATIONS_MAX: Final = 100_000
+"""A client computes them when it logs in: about 0.1 s. Kafka accepts 16,384."""
 SCRAM_SALT_BYTES_MAX: Final = 256
 
 invariant(

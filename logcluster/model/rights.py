@@ -132,6 +132,15 @@ class ScramVerifier:
     iterations: int
     stored_key: bytes = field(repr=False)
     server_key: bytes = field(repr=False)
+    verbatim_stored_key: bytes = field(default=b"", repr=False)
+    """Of the password without SASLprep, as Kafka's clients hash it; empty if that makes no difference."""
+    verbatim_server_key: bytes = field(default=b"", repr=False)
+
+    @property
+    def key_pairs(self) -> tuple[tuple[bytes, bytes], ...]:
+        """The stored key and the server key, for each form of the password."""
+        first = self.stored_key, self.server_key
+        return (first, (self.verbatim_stored_key, self.verbatim_server_key)) if self.verbatim_stored_key else (first,)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

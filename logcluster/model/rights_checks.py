@@ -98,7 +98,11 @@ def check_verifier(verifier: ScramVerifier) -> None:
         )
     if not 0 < len(verifier.salt) <= SCRAM_SALT_BYTES_MAX:
         raise UnacceptableCredential(f"a salt has 1 to {SCRAM_SALT_BYTES_MAX} bytes, not {len(verifier.salt)}")
-    if {len(verifier.stored_key), len(verifier.server_key)} != {size_bytes}:
+    verbatim_sizes = {len(verifier.verbatim_stored_key), len(verifier.verbatim_server_key)}
+    if {len(verifier.stored_key), len(verifier.server_key)} != {size_bytes} or verbatim_sizes not in (
+        {0},
+        {size_bytes},
+    ):
         raise UnacceptableCredential(f"the keys of a verifier for {verifier.mechanism} have {size_bytes} bytes")
 
 

@@ -17,14 +17,14 @@ import grpc
 
 from logcluster.model import errors
 from logcluster.model.caller import NODE_USER
+from logcluster.model.limits import SCRAM_ITERATIONS_MAX
+from logcluster.runtime.entropy import SystemEntropy
 from logcluster.wire.gen.logcluster.v1 import authentication_pb2 as pb
 
 if TYPE_CHECKING:
     from logcluster.core.rights.scram import RememberingClient, SaltedKeys, SaltedPassword
 
 AUTHENTICATE: Final = "/logcluster.v1.AuthenticationService/Authenticate"
-ITERATIONS_MAX: Final = 100_000
-"""Some 0.1 s, once; nobody may hold up the application's event loop for longer."""
 TIMEOUT_S: Final = 10.0
 
 
@@ -84,10 +84,10 @@ class PasswordCredentials:
         self.is_optional = self.is_decided_by_first = is_optional
         self._password = password
         self._password_file = password_file
-        self._keys: dict[str, dict[SaltedPassword, SaltedKeys]] = {}
+        self._keys: dict[bytes, dict[SaltedPassword, SaltedKeys]] = {}
         """By password; of those that are still tried."""
-        self._worked: tuple[str, str] | None = None
-        """The password and the mechanism."""
+        self._worked: tuple[bytes, str] | None = None
+        """The password, in the form that was accepted, and the mechanism."""
 
     def __repr__(self) -> str:
         return f"PasswordCredentials({self.user!r}, ...)"
@@ -98,19 +98,24 @@ class PasswordCredentials:
         password = self._password
         if self._password_file:
             password = _read_secret("password_file", self._password_file)
-        worked, mechanism = self._worked or (password, scram.SHA_256)
-        tries = [(password, mechanism)]
-        if not self.is_optional:
-            if worked != password:
-                tries.append((worked, mechanism))
-            if self._worked is None:  # a user that was made by Kafka's tools may have the other mechanism only
-                tries.append((password, scram.SHA_512))
-        self._keys = {one: self._keys.get(one, {}) for one in (password, worked)}
-        for given, by in tries:
-            client = scram.RememberingClient(self.user, given, mechanism=by, known=self._keys[given])
-            yield ScramProof(client, partial(self._note, given, by))
+        forms = scram.forms_of(password)
+        if self._worked is None:  # a user that was made by Kafka's tools may have one form and one mechanism only
+            tries = [(form, mechanism) for mechanism in scram.MECHANISMS for form in forms]
+        else:
+            worked, mechanism = self._worked
+            tries = [(form, mechanism) for form in sorted(forms, key=lambda form: form != worked)]
+            if worked not in forms:
+                tries.append(self._worked)
+        if self.is_optional:
+            del tries[1:]
+        self._keys = {form: self._keys.get(form, {}) for form, _ in tries}
+        keys = self._keys
+        for form, mechanism in tries:
+            nonce = SystemEntropy().random_id().hex()
+            client = scram.RememberingClient(self.user, form, mechanism=mechanism, nonce=nonce, known=keys[form])
+            yield ScramProof(client, partial(self._note, form, mechanism))
 
-    def _note(self, password: str, mechanism: str) -> None:
+    def _note(self, password: bytes, mechanism: str) -> None:
         self._worked = password, mechanism
 
 
@@ -147,8 +152,11 @@ class ScramProof:
             wanted = self._client.challenged(challenge)
         except ValueError:
             raise errors.AuthenticationFailed("the server's answer is not one of SCRAM") from None
-        if wanted.iterations > ITERATIONS_MAX:
-            raise errors.AuthenticationFailed(f"the server wants {wanted.iterations:,} rounds of hashing")
+        if wanted.iterations > SCRAM_ITERATIONS_MAX:  # the application's event loop waits for the hashing
+            raise errors.AuthenticationFailed(
+                f"the server wants {wanted.iterations:,} rounds of hashing; the limit is {SCRAM_ITERATIONS_MAX:,}",
+                hint="set the password again: `logcluster user passwd NAME`",
+            )
         self._client.derive(wanted)
         return self._client.final(wanted)
 
@@ -291,7 +299,7 @@ async def _read(call: Any) -> pb.AuthenticateResponse:
 
 def _read_secret(name: str, path: str | Path) -> str:
     try:
-        secret = Path(path).read_text(encoding="utf-8").partition("\n")[0].rstrip("\r")
+        secret = Path(path).read_text(encoding="utf-8-sig").partition("\n")[0].rstrip("\r")
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else "it is no text"
         raise errors.InvalidConfig(f"{name}: cannot read {path}: {reason}", key=name) from None

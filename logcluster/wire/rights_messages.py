@@ -34,6 +34,8 @@ def verifiers_to_pb(verifiers: Iterable[ScramVerifier]) -> list[pb.ScramVerifier
             iterations=verifier.iterations,
             stored_key=verifier.stored_key,
             server_key=verifier.server_key,
+            verbatim_stored_key=verifier.verbatim_stored_key,
+            verbatim_server_key=verifier.verbatim_server_key,
         )
         for verifier in verifiers
     ]
@@ -48,6 +50,8 @@ def verifiers_from_pb(messages: Iterable[pb.ScramVerifier]) -> tuple[ScramVerifi
             iterations=message.iterations,
             stored_key=message.stored_key,
             server_key=message.server_key,
+            verbatim_stored_key=message.verbatim_stored_key,
+            verbatim_server_key=message.verbatim_server_key,
         )
         for message in messages
     )

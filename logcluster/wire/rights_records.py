@@ -58,6 +58,8 @@ def _user_to_pb(user: User) -> pb.UserRecord:
                 iterations=verifier.iterations,
                 stored_key=verifier.stored_key,
                 server_key=verifier.server_key,
+                verbatim_stored_key=verifier.verbatim_stored_key,
+                verbatim_server_key=verifier.verbatim_server_key,
             )
             for verifier in user.verifiers
         ],
@@ -75,6 +77,8 @@ def _user_from_pb(message: pb.UserRecord) -> UserRecord:
             iterations=verifier.iterations,
             stored_key=verifier.stored_key,
             server_key=verifier.server_key,
+            verbatim_stored_key=verifier.verbatim_stored_key,
+            verbatim_server_key=verifier.verbatim_server_key,
         )
         for verifier in message.verifiers
     )

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import grpc
 
 from logcluster.api.kafka.api_versions import API_VERSIONS, UNKNOWN_VERSION
-from logcluster.api.kafka.codec.frames import Frame, FrameError, FrameReader
+from logcluster.api.kafka.codec.frames import SIZE, Frame, FrameError, FrameReader
 from logcluster.api.kafka.codec.primitives import READ_ERRORS, after_tags
 from logcluster.api.kafka.requests import Answer, Buffer, Handler, HangUp, Refusal, Request, Served
 from logcluster.api.kafka.session import SASL_AUTHENTICATE_KEY, SASL_HANDSHAKE_KEY, Session
@@ -39,6 +39,8 @@ HEADER: Final = Struct(">hhih")
 """API, version, correlation id, length of the client id (-1: none)."""
 ANSWER_HEADER: Final = Struct(">ii")
 """Size of what follows, correlation id."""
+BARE_TOKEN: Final = -2
+"""In place of a version: a SASL token after SaslHandshake 0, which has no header in either direction."""
 NO_TAGS: Final = b"\x00"
 OPEN_REQUESTS_MAX: Final = 100
 """Of one connection, being answered or waiting; beyond them it is not read."""
@@ -235,6 +237,9 @@ class KafkaConnection(LaneProtocol):
         Raises:
             FrameError: it is no request, or one that is not served here.
         """
+        bare = self.session.bare_tokens
+        if bare is not None:
+            return Request(bare.api, BARE_TOKEN, 0, self.caller, frame, 0, self, self._listener.turns), bare
         if len(frame) < HEADER.size:
             raise FrameError("a request has no header")
         key, version, correlation_id, length = HEADER.unpack_from(frame)
@@ -372,6 +377,8 @@ class KafkaConnection(LaneProtocol):
                 )
             if exchange.has_tags:
                 self._out.append(ANSWER_HEADER.pack(size_bytes + 1, exchange.correlation_id) + NO_TAGS)
+            elif exchange.version == BARE_TOKEN:
+                self._out.append(SIZE.pack(size_bytes - 4))
             else:
                 self._out.append(ANSWER_HEADER.pack(size_bytes, exchange.correlation_id))
             self._out += answer

@@ -12,13 +12,12 @@ from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.errors import error_fields
 from logcluster.api.kafka.requests import Answer, HangUp, Presence, Refusal, Request, Served
 from logcluster.api.kafka.session import Authentication, Session
-from logcluster.broker.authentication.identity import Identity
+from logcluster.broker.authentication.identity import Challenge, Identity
 from logcluster.model.errors import (
     AuthenticationFailed,
     IllegalSaslState,
     LogClusterError,
     UnsupportedSaslMechanism,
-    UnsupportedVersion,
 )
 from logcluster.runtime.clock import Clock
 
@@ -57,8 +56,6 @@ class SaslRequests:
         session = _connection(request).session
         mechanisms = self._authentication.mechanisms(session.peer)
         try:
-            if request.version < WITH_REQUESTS:
-                raise UnsupportedVersion("after SaslHandshake 0 come frames that are no requests: only 1 is served")
             if session.exchange is not None:
                 raise IllegalSaslState("an authentication is under way already")
             if message.mechanism not in mechanisms:
@@ -66,37 +63,50 @@ class SaslRequests:
             session.exchange = self._authentication.begin(message.mechanism, session.peer)
         except LogClusterError as error:
             return await _refuse(SASL_HANDSHAKE, request, error, mechanisms=list(mechanisms))
+        if request.version < WITH_REQUESTS:
+            session.bare_tokens = Served(SASL_AUTHENTICATE.api, self.bare_token)
         answer = SASL_HANDSHAKE.response(error_code=0, mechanisms=list(mechanisms))
         return (await SASL_HANDSHAKE.write(answer, request.version, request.turns),)
 
     async def authenticate(self, request: Request) -> Answer:
         """Take the mechanism's next message."""
         message = await SASL_AUTHENTICATE.read(request)
-        connection = _connection(request)
-        session = connection.session
         try:
-            if session.exchange is None:
-                raise IllegalSaslState("SaslHandshake comes first")
-            challenge = await session.exchange.answer(bytes(message.auth_bytes))
-            identity = challenge.identity
-            if identity is not None:
-                _check_same(session.identity, identity)
+            challenge = await self._step(_connection(request), bytes(message.auth_bytes))
         except LogClusterError as error:
             if error.retriable:
                 return HangUp(f"SaslAuthenticate: {error.message}")  # clients take every number as final
-            if isinstance(error, AuthenticationFailed):
-                await self._clock.sleep_ms(FAILURE_DELAY_MS)
             return await _refuse(SASL_AUTHENTICATE, request, error, auth_bytes=b"")
-        lifetime_ms = 0
-        if identity is not None:
-            session.exchange = None
-            connection.authenticated(identity)
-            if identity.expires_ms is not None:
-                lifetime_ms = max(1, identity.expires_ms - self._clock.now_ms())
+        identity, lifetime_ms = challenge.identity, 0
+        if identity is not None and identity.expires_ms is not None:
+            lifetime_ms = max(1, identity.expires_ms - self._clock.now_ms())
         answer = SASL_AUTHENTICATE.response(
             **error_fields(None), auth_bytes=challenge.message, session_lifetime_ms=lifetime_ms
         )
         return (await SASL_AUTHENTICATE.write(answer, request.version, request.turns),)
+
+    async def bare_token(self, request: Request) -> Answer:
+        """Take the next message after SaslHandshake 0. There is no field for an error: the connection closes."""
+        try:
+            return ((await self._step(_connection(request), bytes(request.frame))).message,)
+        except LogClusterError as error:
+            return HangUp(f"SASL: {error.message}")
+
+    async def _step(self, connection: Authenticating, message: bytes) -> Challenge:
+        session = connection.session
+        if session.exchange is None:
+            raise IllegalSaslState("SaslHandshake comes first")
+        try:
+            challenge = await session.exchange.answer(message)
+            if challenge.identity is not None:
+                _check_same(session.identity, challenge.identity)
+        except AuthenticationFailed:
+            await self._clock.sleep_ms(FAILURE_DELAY_MS)
+            raise
+        if challenge.identity is not None:
+            session.exchange = session.bare_tokens = None
+            connection.authenticated(challenge.identity)
+        return challenge
 
 
 def _connection(request: Request) -> Authenticating:

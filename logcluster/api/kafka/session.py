@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from logcluster.api.kafka.requests import Served
 from logcluster.broker.authentication.identity import Exchange, Identity, Peer
 from logcluster.model.caller import Caller
 
@@ -29,15 +30,17 @@ class Session:
         certificate: that the client has shown, in DER form.
         identity: what the client has proved by SASL; None: nothing yet.
         exchange: what it is proving.
+        bare_tokens: after SaslHandshake 0, what handles the frames that follow: they are SASL tokens without a header.
     """
 
-    __slots__ = ("certificate", "exchange", "identity", "peer")
+    __slots__ = ("bare_tokens", "certificate", "exchange", "identity", "peer")
 
     def __init__(self, peer: Peer) -> None:
         self.peer = peer
         self.certificate: bytes | None = None
         self.identity: Identity | None = None
         self.exchange: Exchange | None = None
+        self.bare_tokens: Served | None = None
 
     def has_ended(self, now_ms: int) -> bool:
         """The client has to authenticate again before anything else."""

@@ -108,7 +108,6 @@ class Authenticator:
         if mechanism == OAUTHBEARER:
             return BearerExchange(partial(self.verify_token, peer=peer))
         return ScramExchange(
-            mechanism,
             nonce=self._random_id().hex(),
             verifiers=lambda name: self._verifiers(name, mechanism, peer),
             came_in=partial(self._came_in, peer),
@@ -358,9 +357,6 @@ def may_send_passwords(peer: Peer) -> bool:
 
 def _is_password(password: str, verifier: ScramVerifier) -> bool:
     try:
-        given = scram.verifier_of(
-            password, verifier.mechanism, salt=verifier.salt, iterations=verifier.iterations
-        ).stored_key
+        return 0 < len(password) <= scram.PASSWORD_SIZE_BYTES_MAX and scram.is_password(password, verifier)
     except errors.UnacceptableCredential:
         return False
-    return hmac.compare_digest(given, verifier.stored_key)

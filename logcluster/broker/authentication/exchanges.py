@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from functools import partial
-from typing import Any, Final, NamedTuple
-
-from scramp import ScramException, ScramMechanism
+from typing import Final, NamedTuple
 
 from logcluster.broker.authentication.identity import Challenge, Identity
+from logcluster.core.rights import scram
 from logcluster.model import errors
 from logcluster.model.rights import ScramVerifier
 
 MESSAGE_SIZE_BYTES_MAX: Final = 2_048
-"""Of SCRAM and PLAIN; a name is looked at character by character."""
+"""Of SCRAM, which normalises a name character by character. PLAIN has room for a password besides."""
 
 
 class Verifiers(NamedTuple):
@@ -34,78 +32,44 @@ class ScramExchange:
 
     def __init__(
         self,
-        mechanism: str,
         *,
         nonce: str,
         verifiers: Callable[[str], Verifiers],
         came_in: Callable[[Identity], None],
         failed: Failed,
     ) -> None:
-        self._mechanism = ScramMechanism(mechanism)
         self._nonce = nonce
         self._verifiers = verifiers
         self._came_in = came_in
         self._failed = failed
-        self._servers: list[Any] = []
+        self._server: scram.Server | None = None
         self._found: Verifiers | None = None
 
     async def answer(self, message: bytes) -> Challenge:
         """See `Exchange`."""
         if len(message) > MESSAGE_SIZE_BYTES_MAX:
             raise self._failed(None)
+        return self._challenge(message) if self._server is None else self._verify(self._server, message)
+
+    def _challenge(self, message: bytes) -> Challenge:
         try:
-            text = message.decode()
-            return self._judge(text) if self._servers else Challenge(self._challenge(text), None)
-        except (ScramException, ValueError):
-            found, self._found = self._found, None
-            raise self._failed(None if found is None else found.identity) from None
+            server = scram.Server(message, nonce=self._nonce)
+        except ValueError:
+            raise self._failed(None) from None
+        self._found = self._verifiers(server.user)
+        self._server = server
+        return Challenge(server.first(self._found.candidates[0]), None)
 
-    def _challenge(self, message: str) -> bytes:
-        def look_up(name: str) -> tuple[bytes, bytes, bytes, int]:
-            self._found = self._verifiers(name)
-            return _parts(self._found.candidates[0])
-
-        try:
-            answer = self._serve(look_up, message)
-        except ScramException as error:
-            if isinstance(error.__cause__, errors.LogClusterError):  # of `look_up`
-                raise error.__cause__ from None
-            raise
-        assert self._found is not None, "scramp looks up who it is"
-        for verifier in self._found.candidates[1:]:
-            self._serve(partial(_parts, verifier), message)
-        return answer
-
-    def _serve(self, look_up: Callable[[str], tuple[bytes, bytes, bytes, int]], message: str) -> bytes:
-        server: Any = self._mechanism.make_server(look_up, s_nonce=self._nonce)
-        server.set_client_first(message)
-        answer: str = server.get_server_first()
-        self._servers.append(server)
-        return answer.encode()
-
-    def _judge(self, message: str) -> Challenge:
-        if self._found is None:
+    def _verify(self, server: scram.Server, message: bytes) -> Challenge:
+        found, self._found = self._found, None
+        if found is None:
             raise errors.IllegalSaslState("the authentication is over")
-        *others, last = self._servers
-        for server in others:
-            try:
-                server.set_client_final(message)
-            except ScramException:
-                continue
-            return self._done(server)
-        last.set_client_final(message)
-        return self._done(last)
-
-    def _done(self, server: Any) -> Challenge:
-        assert self._found is not None, "judged once"
-        identity, self._found = self._found.identity, None
-        self._came_in(identity)
-        return Challenge(server.get_server_final().encode(), identity)
-
-
-def _parts(verifier: ScramVerifier, _name: str = "") -> tuple[bytes, bytes, bytes, int]:
-    """As scramp has them."""
-    return verifier.salt, verifier.stored_key, verifier.server_key, verifier.iterations
+        try:
+            final = server.final(message, found.candidates)
+        except ValueError:
+            raise self._failed(found.identity) from None
+        self._came_in(found.identity)
+        return Challenge(final, found.identity)
 
 
 class PlainExchange:
@@ -116,7 +80,7 @@ class PlainExchange:
 
     async def answer(self, message: bytes) -> Challenge:
         """See `Exchange`."""
-        if len(message) > MESSAGE_SIZE_BYTES_MAX:
+        if len(message) > MESSAGE_SIZE_BYTES_MAX + scram.PASSWORD_SIZE_BYTES_MAX:
             raise errors.AuthenticationFailed("the message is too long")
         try:
             acting_as, name, password = message.decode().split("\0")

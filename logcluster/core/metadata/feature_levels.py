@@ -21,6 +21,7 @@ from logcluster.core.metadata.records import (
     MetadataRecord,
     RightsRecord,
     TopicRecord,
+    UserRecord,
 )
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from logcluster.model.internal_topics import ONCE_INTERNAL_PREFIX, is_internal
@@ -48,6 +49,8 @@ MACHINES_LEVEL: Final = 2
 """From here on the metadata say which brokers share a machine, by names of their own."""
 RIGHTS_LEVEL: Final = 2
 """From here on every node knows users and their rights; older ones would let everybody do everything."""
+VERBATIM_PASSWORDS_LEVEL: Final = 3
+"""From here on a verifier may have keys for two forms of a password; older nodes would drop the second."""
 
 
 def level_needed(record: MetadataRecord) -> int:
@@ -59,6 +62,8 @@ def level_needed(record: MetadataRecord) -> int:
             return CONFIG_KEYS[key].level_of(value)
         case GroupConfigRecord(key=key, value=value):
             return GROUP_CONFIG_KEYS[key].level_of(value) if key in GROUP_CONFIG_KEYS else GROUP_CONFIG_LEVEL
+        case UserRecord(user=user) if any(verifier.verbatim_stored_key for verifier in user.verifiers):
+            return VERBATIM_PASSWORDS_LEVEL
         case RightsRecord():
             return RIGHTS_LEVEL
         case TopicRecord(name=name) if name.startswith(ONCE_INTERNAL_PREFIX) and not is_internal(name):

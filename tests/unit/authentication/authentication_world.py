@@ -74,7 +74,9 @@ class World:
     ) -> Identity:
         """Go through SCRAM; the server's proof is looked at, too."""
         exchange = self.judge.begin(mechanism, peer)
-        client = scram.RememberingClient(name, password, mechanism=mechanism, known={} if known is None else known)
+        client = scram.RememberingClient(
+            name, password, mechanism=mechanism, nonce="abc", known={} if known is None else known
+        )
         wanted = client.challenged((await exchange.answer(client.first())).message)
         client.derive(wanted)
         end = await exchange.answer(client.final(wanted))

@@ -71,7 +71,7 @@ async def test_a_message_that_is_none_is_a_failure():
 async def test_an_exchange_is_good_once():
     world = World(user("alice", "secret"))
     exchange = world.judge.begin(scram.SHA_256, HERE)
-    client = scram.RememberingClient("alice", "secret", mechanism=scram.SHA_256, known={})
+    client = scram.RememberingClient("alice", "secret", mechanism=scram.SHA_256, nonce="abc", known={})
     wanted = client.challenged((await exchange.answer(client.first())).message)
     client.derive(wanted)
     final = client.final(wanted)

@@ -102,7 +102,7 @@ def test_names_that_no_user_can_have(bench, name, said):
     [
         ((verifier("PLAIN"),), errors.UnsupportedSaslMechanism),
         ((verifier(iterations=4095),), UnacceptableCredential),
-        ((verifier(iterations=1_000_001),), UnacceptableCredential),
+        ((verifier(iterations=100_001),), UnacceptableCredential),
         ((verifier(salt=b""),), UnacceptableCredential),
         ((verifier(salt=b"s" * 257),), UnacceptableCredential),
         ((verifier(size=64),), UnacceptableCredential),

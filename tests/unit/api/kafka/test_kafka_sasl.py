@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from typing import Any
 
@@ -141,11 +142,31 @@ async def test_an_unknown_mechanism_is_answered_with_those_that_there_are() -> N
         assert await client.is_closed()
 
 
-async def test_a_handshake_that_frames_without_headers_would_follow_is_refused() -> None:
+async def bare(client: Client, token: bytes) -> bytes:
+    client.send(len(token).to_bytes(4, "big") + token)
+    async with asyncio.timeout(30):
+        return await client.reader.readexactly(int.from_bytes(await client.reader.readexactly(4), "big"))
+
+
+async def test_tokens_have_no_header_after_handshake_0() -> None:
     async with Sasl() as wire:
         client = await wire.connect()
-        assert (await ask(client, SASL_HANDSHAKE, 0, mechanism=MECHANISMS[0])).error_code == 35
+        assert (await ask(client, SASL_HANDSHAKE, 0, mechanism=MECHANISMS[0])).error_code == 0
+        assert await bare(client, b"alice") == b"and?"
+        assert await bare(client, b"secret") == b"welcome"
+        client.send(frame(DIRECT.key, 0, 1, b"x"))
+        assert await client.answer() == (1, b"x")
+        assert [end.caller.principal for end in wire.connections] == ["alice"]
+
+
+async def test_a_wrong_password_after_handshake_0_closes_the_connection() -> None:
+    async with Sasl() as wire:
+        client = await wire.connect()
+        await ask(client, SASL_HANDSHAKE, 0, mechanism=MECHANISMS[0])
+        await bare(client, b"alice")
+        client.send(b"\x00\x00\x00\x05guess")
         assert await client.is_closed()
+        assert wire.clock.waits_ms == [FAILURE_DELAY_MS]
 
 
 async def test_steps_in_the_wrong_order_are_refused() -> None:

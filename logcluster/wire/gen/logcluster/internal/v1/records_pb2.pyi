@@ -622,11 +622,18 @@ class ScramVerifierRecord(_message.Message):
     ITERATIONS_FIELD_NUMBER: _builtins.int
     STORED_KEY_FIELD_NUMBER: _builtins.int
     SERVER_KEY_FIELD_NUMBER: _builtins.int
+    VERBATIM_STORED_KEY_FIELD_NUMBER: _builtins.int
+    VERBATIM_SERVER_KEY_FIELD_NUMBER: _builtins.int
     mechanism: _builtins.str
     salt: _builtins.bytes
     iterations: _builtins.int
     stored_key: _builtins.bytes
     server_key: _builtins.bytes
+    verbatim_stored_key: _builtins.bytes
+    """The keys of the password without SASLprep, as Kafka's clients hash it; empty if they are the same.
+    Stored from feature level 3 on.
+    """
+    verbatim_server_key: _builtins.bytes
     def __init__(
         self,
         *,
@@ -635,10 +642,12 @@ class ScramVerifierRecord(_message.Message):
         iterations: _builtins.int = ...,
         stored_key: _builtins.bytes = ...,
         server_key: _builtins.bytes = ...,
+        verbatim_stored_key: _builtins.bytes = ...,
+        verbatim_server_key: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["iterations", b"iterations", "mechanism", b"mechanism", "salt", b"salt", "server_key", b"server_key", "stored_key", b"stored_key"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["iterations", b"iterations", "mechanism", b"mechanism", "salt", b"salt", "server_key", b"server_key", "stored_key", b"stored_key", "verbatim_server_key", b"verbatim_server_key", "verbatim_stored_key", b"verbatim_stored_key"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
