@@ -45,6 +45,7 @@ from logcluster.storage.log_read import find_aborted
 from logcluster.storage.log_reader import NOT_THE_DISK
 from logcluster.storage.log_retention import facts_of
 from logcluster.storage.segment import Segment
+from logcluster.storage.tail_cache import LogTail
 
 TURN_COST_MAX: Final = 500
 """Of one turn; a record costs 1, and so does a KiB."""
@@ -115,11 +116,18 @@ class CompactionRequest:
 class LogCompaction:
     """The compaction of one log: begins passes, at most one at a time, and knows what earlier ones have done."""
 
-    __slots__ = ("_files", "_health", "_history", "_memory")
+    __slots__ = ("_files", "_health", "_history", "_memory", "_tail")
 
     def __init__(
-        self, filesystem: Filesystem, directory: str, files: LogFiles, history: LogHistory, health: LogHealth
+        self,
+        filesystem: Filesystem,
+        directory: str,
+        files: LogFiles,
+        history: LogHistory,
+        health: LogHealth,
+        tail: LogTail,
     ) -> None:
+        self._tail = tail
         self._files = files
         self._history = history
         self._health = health
@@ -166,7 +174,7 @@ class LogCompaction:
             key_map_bytes_max=key_map_bytes_max,
             now_ms=now_ms,
         )
-        return CompactionPass(request, self._files, self._history, self._health, self._memory)
+        return CompactionPass(request, self._files, self._history, self._health, self._memory, tail=self._tail)
 
     def truncate(self, offset: int) -> None:
         """The log is about to be cut at `offset`; durable. Failures are `OSError`."""
@@ -188,7 +196,10 @@ class CompactionPass:
         history: LogHistory,
         health: LogHealth,
         memory: CompactionMemory,
+        *,
+        tail: LogTail,
     ) -> None:
+        self._tail = tail
         plan = request.plan
         self.plan = plan
         self.next_turn = Turn.FILES
@@ -333,6 +344,7 @@ class CompactionPass:
             raise
         finally:
             file.close()
+        self._tail.drop_below(old[-1].next_offset)
         self._files.swap(old, new, temporary)
         self.progress.before_bytes += sum(segment.size_bytes for segment in old)
         self.progress.after_bytes += new.size_bytes

@@ -88,9 +88,9 @@ class PartitionLog:
         self._segments = self.files.segments
         self._reader = LogReader(self._segments, self._history, self._health, self.directory)
         self.transactions = TransactionLookup(self._segments, self._history, self._reader)
-        self._tail = LogTail(tail_cache, size_bytes_max=config.tail_cache_bytes_max)
+        self._tail = tail = LogTail(tail_cache, size_bytes_max=config.tail_cache_bytes_max)
         self._snapshots = recovered.snapshots
-        self.compaction = LogCompaction(filesystem, self.directory, self.files, self._history, self._health)
+        self.compaction = LogCompaction(filesystem, self.directory, self.files, self._history, self._health, tail)
 
     @classmethod
     def open(
@@ -507,6 +507,7 @@ class PartitionLog:
         if offset > self.log_end_offset:
             self._check_range(offset)
         self.log_start_offset = offset
+        self._tail.drop_below(offset)
         self._history.truncate_from_start(offset)
         return True
 
@@ -582,8 +583,7 @@ class PartitionLog:
     def close(self, *, clean: bool) -> None:
         """End the log; idempotent. With `clean`, a restart finds it as `LogFiles.finish` leaves it; blocks.
 
-        Raises:
-            StorageFailure: the disk failed, so that the shutdown was not clean.
+        Raises: StorageFailure: the disk failed, so that the shutdown was not clean.
         """
         if isinstance(self._health.failure, ShuttingDown):
             return

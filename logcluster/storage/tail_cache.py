@@ -2,6 +2,7 @@
 
 Consumers and followers that keep up are served from here without touching a file. What is dropped is the oldest entry
 over all logs, or of one log when it exceeds its own bound. An entry is what one append brought: one or more batches.
+An entry never spans two segments, and it is dropped when the log truncates, deletes or compacts its records.
 """
 
 from __future__ import annotations
@@ -92,20 +93,33 @@ class LogTail:
             index += 1
             if index == count:
                 return None
-        first = data[index]
-        if bases[index] < start_offset or next_offsets[index] > end_offset or len(first) > size_bytes_max:
-            taken, next_offset = take_batches(first, start_offset, size_bytes_max=size_bytes_max, end_offset=end_offset)
-            return LogRead(taken, next_offset, True)
-        last = index + 1
-        size_bytes = len(first)
-        while last < count and next_offsets[last] <= end_offset:
-            size_bytes += len(data[last])
-            if size_bytes > size_bytes_max:
-                break
+        first, next_offset = data[index], next_offsets[index]
+        if bases[index] < start_offset or next_offset > end_offset or len(first) > size_bytes_max:
+            first, next_offset = take_batches(first, start_offset, size_bytes_max=size_bytes_max, end_offset=end_offset)
+        index += 1
+        if index == count or next_offset != next_offsets[index - 1] or bases[index] >= end_offset:
+            return LogRead(first, next_offset, True)
+        return self._read_on(first, index, size_bytes_max - len(first), end_offset)
+
+    def _read_on(self, first: bytes, index: int, room_bytes: int, end_offset: int) -> LogRead:
+        """`first`, followed by the batches from entry `index` on that fit into `room_bytes`."""
+        next_offsets, data = self._next_offsets, self._data
+        last, count = index, len(data)
+        while last < count and next_offsets[last] <= end_offset and len(data[last]) <= room_bytes:
+            room_bytes -= len(data[last])
             last += 1
-        if last == index + 1:
-            return LogRead(first, next_offsets[index], True)
-        return LogRead(b"".join(data[index:last]), next_offsets[last - 1], True)
+        parts, next_offset = [first, *data[index:last]], next_offsets[last - 1]
+        if last < count and self._bases[last] < end_offset and room_bytes > 0:
+            part, part_end = take_batches(data[last], next_offset, size_bytes_max=room_bytes, end_offset=end_offset)
+            if len(part) <= room_bytes:
+                parts.append(part)
+                next_offset = part_end
+        return LogRead(b"".join(parts), next_offset, True)
+
+    def drop_below(self, offset: int) -> None:
+        """Forget entries that end at or below `offset`, because the log has deleted or rewritten their records."""
+        while self._head < len(self._data) and self._next_offsets[self._head] <= offset:
+            self._drop_oldest()
 
     def truncate_to(self, offset: int) -> None:
         """Forget entries that reach beyond `offset`.

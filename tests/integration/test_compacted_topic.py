@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 
 SETTINGS = {
     "broker": {"compaction_check_interval_ms": 200},
-    "data": {"segment_bytes_max": 20_000, "checkpoint_interval_ms": 200, "tail_cache_bytes_max": 0},
+    "data": {"segment_bytes_max": 20_000, "checkpoint_interval_ms": 200},
 }
 KEYS = 25
 PADDING = b"." * 300

@@ -155,7 +155,6 @@ OPTIONS: Final = StageOptions(
         "broker.compaction_check_interval_ms": 50,
         "data.segment_bytes_max": SEGMENT_SIZE_BYTES,
         "data.checkpoint_interval_ms": 50,
-        "data.tail_cache_bytes_max": 0,
     }
 )
 

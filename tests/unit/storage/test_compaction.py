@@ -497,3 +497,16 @@ def test_a_merge_that_a_crash_interrupts_is_finished_or_undone(
     assert {key for _, key in compacted.records()} == expected
     compacted.log.check()
     compacted.compact()
+
+
+def test_memory_serves_nothing_that_compaction_removed_at_any_turn(compacted: Compacted) -> None:
+    compacted.fill(40)
+    log, compaction = compacted.log, compacted.begin()
+    assert compaction is not None
+    while compaction.next_turn is not Turn.ENDED:
+        compaction.take_turn()
+        for offset in range(40):
+            cached = log.read_tail(offset, size_bytes_max=1, end_offset=40)
+            assert cached is None or cached.data == log.read(offset, size_bytes_max=1, end_offset=40).data
+    assert compaction.progress.removed_records
+    assert log.read_tail(compaction.progress.end_offset, size_bytes_max=1, end_offset=40) is not None

@@ -448,3 +448,23 @@ def test_memory_never_skips_what_a_truncation_left_of_an_append(storage: Any, ba
     tail = storage.log.read_tail(2, size_bytes_max=1, end_offset=6)
     assert tail is None
     assert storage.log.read(2, size_bytes_max=1, end_offset=6).data == batch(2)
+
+
+def test_memory_returns_all_that_fits_from_any_offset(storage: Any, batch: Any) -> None:
+    log, size = storage.log, len(batch(0))
+    for bases in ((0,), (2, 4, 6), (8,), (10, 12)):
+        log.append(b"".join(map(batch, bases)))
+    for offset in range(14):
+        for end in range(offset + 1, 15):
+            for room in (1, size, 2 * size, 3 * size + 1, 10_000):
+                bases = range(offset - offset % 2, end - 1, 2)[: max(1, room // size)]
+                expected = (b"".join(map(batch, bases)), bases[-1] + 2 if bases else offset)
+                assert log.read_tail(offset, size_bytes_max=room, end_offset=end)[:2] == expected
+
+
+def test_deleted_records_leave_memory(storage: Any, batch: Any) -> None:
+    storage.append(5)
+    cache = storage.manager._tail_cache
+    storage.log.advance_log_start(7)
+    assert cache.entry_count == 2
+    assert storage.log.read_tail(7, size_bytes_max=10_000, end_offset=10).data == batch(6) + batch(8)
