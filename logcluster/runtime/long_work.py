@@ -54,8 +54,12 @@ class LongWorkWatch:
     def _run(self) -> None:
         while not self._end.wait(_LOOK_INTERVAL_S):
             if monotonic_s() - self._loop_work.working_since_s > LONG_WORK_S:
-                frame = sys._current_frames().get(self._thread_id)
-                self._found = (None if frame is None else name_work(frame)) or self._found
+                self._found = self._sample() or self._found
+
+    def _sample(self) -> LongWork | None:
+        # The frame must not outlive this call: it keeps the locals of every function on the loop's stack alive.
+        frame = sys._current_frames().get(self._thread_id)
+        return None if frame is None else name_work(frame)
 
 
 def name_work(frame: FrameType) -> LongWork | None:

@@ -238,6 +238,15 @@ def decode_metadata(block: Buffer) -> tuple[tuple[str, str | bytes], ...]:
     return tuple(items)
 
 
+def grown(buffer: bytearray, size_bytes: int) -> bytearray:
+    """`buffer` with so many more bytes; a copy if a sampled stack frame or a traceback still holds a view of it."""
+    try:
+        buffer.extend(bytes(size_bytes))
+    except BufferError:
+        return buffer + bytes(size_bytes)
+    return buffer
+
+
 class ReadSpace:
     """Memory to read into, for any number of `FrameDecoder`s, one after the other."""
 
@@ -283,7 +292,7 @@ class FrameDecoder:
         large = self._large
         if large is not None:
             if self._filled == len(large):
-                large.extend(bytes(min(self._large_size_bytes - self._filled, self._filled)))
+                self._large = large = grown(large, min(self._large_size_bytes - self._filled, self._filled))
             return memoryview(large)[self._filled :]
         if not self._end and (self._rest or self._space.user is not None):
             self._enter()

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import sys
 import time
-from types import FunctionType
+from contextlib import suppress
+from types import FunctionType, SimpleNamespace
 
 import pytest
 import uvloop
@@ -80,3 +82,26 @@ def test_a_loop_that_is_held_is_measured_counted_and_told(factory, caplog):
     assert watch.longest_work.sum >= 0.2 - IDLE_TICK_S - 0.002, "uvloop counts in milliseconds, from a tick on"
     told = next(record.getMessage() for record in caplog.records)
     assert told.startswith("event_loop_held duration_ms=") and "work=broker.a.nested.<locals>.step" in told
+
+
+def test_the_watch_keeps_no_frame_that_it_has_sampled():
+    watch = LongWorkWatch(SimpleNamespace(working_since_s=0.0))
+    buffer = bytearray(8)
+
+    def hold():
+        view = memoryview(buffer)
+        while watch.take() is None:
+            time.sleep(0.001)
+        watch._loop_work.working_since_s = math.inf
+        return len(view)
+
+    try:
+        nested("logcluster.broker.a", innermost=hold)()
+        for _ in range(2_000):  # a sample may still be in progress
+            with suppress(BufferError):
+                buffer.append(0)
+                break
+            time.sleep(0.001)
+        assert len(buffer) == 9
+    finally:
+        watch.close()

@@ -7,6 +7,7 @@ from struct import Struct
 from typing import Final
 
 from logcluster.model.limits import MIB
+from logcluster.rpc.lane.frames import grown
 
 SIZE: Final = Struct(">i")
 SPACE_SIZE_BYTES: Final = 256 * 1024
@@ -60,7 +61,7 @@ class FrameReader:
         if large is None:
             return self._space
         if self._filled == len(large):
-            large.extend(bytes(min(self._large_size_bytes - self._filled, GROWTH_SIZE_BYTES)))
+            self._large = large = grown(large, min(self._large_size_bytes - self._filled, GROWTH_SIZE_BYTES))
         return memoryview(large)[self._filled :]
 
     def received(self, size_bytes: int) -> list[Frame]:
