@@ -291,6 +291,7 @@ class Node:
                 cluster_id=config.cluster.id,
                 session_timeout_ms=config.broker.session_timeout_ms,
                 disconnect_grace_ms=config.broker.disconnect_grace_ms,
+                voter_heartbeat_interval_ms=config.quorum.heartbeat_interval_ms,
                 leader_rebalance_interval_ms=config.broker.leader_rebalance_interval_ms,
                 auto_upgrade=config.cluster.auto_upgrade,
                 feature_level_max=self._feature_level_max,

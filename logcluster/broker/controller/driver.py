@@ -102,7 +102,7 @@ class ControllerDriver:
         self._random = random
         self._reign: Reign | None = None
         self._metadata = CommittedMetadata(feature_level_max=config.feature_level_max, shared=shared)
-        self._voters = Voters()
+        self._voters = Voters(heartbeat_interval_ms=config.voter_heartbeat_interval_ms)
         self._scope = TaskScope("controller", on_fault=on_fault)
         self._turns = LoopTurns()
         self._snapshots = Snapshots(

@@ -3,7 +3,7 @@
 The session is one stream: heartbeats out, committed metadata in. When it breaks, or goes silent for a session timeout,
 the broker looks for the active controller at once and goes on from its own position. `StaleBrokerEpoch` means that the
 registration is not the current one: it registers again. Some refusals end the broker: another live process under its
-id (after some seconds of patience, since its own predecessor may still count as alive), another cluster, metadata that
+id (after two session timeouts, since its own predecessor may still count as alive), another cluster, metadata that
 this version cannot read, and settings that the cluster does not allow.
 """
 
@@ -43,7 +43,8 @@ log = get_logger("lifecycle")
 
 RECONNECT_PAUSE_MS: Final = 20
 REGISTER_PAUSE_MS: Final = 100
-DUPLICATE_PATIENCE_MS: Final = 6_000
+DUPLICATE_PATIENCE_MS: Final = 3_000
+"""Added to two session timeouts: a controller failover starts the session of the earlier process again."""
 UNANSWERED_MAX: Final = 1_000
 """Heartbeats whose time of sending is remembered until the controller answers."""
 
@@ -224,7 +225,7 @@ class BrokerLifecycle:
             except DuplicateBrokerRegistration as error:
                 now_ms = self._clock.monotonic_ms()
                 if give_up_ms is None:
-                    give_up_ms = now_ms + DUPLICATE_PATIENCE_MS
+                    give_up_ms = now_ms + self._patience_ms(error)
                     probe("broker.lifecycle.waits_for_predecessor")
                     log.info("registration_waits_for_earlier_process", error=error.message)
                 elif now_ms >= give_up_ms:
@@ -244,6 +245,11 @@ class BrokerLifecycle:
                 log.info("registered", broker_id=self._identity.broker_id, broker_epoch=self.broker_epoch)
                 return
             await self._clock.sleep_ms(REGISTER_PAUSE_MS)
+
+    def _patience_ms(self, refusal: DuplicateBrokerRegistration) -> int:
+        """How long to wait for the end of an earlier process's session; the controller's timeout decides that."""
+        stated = str(refusal.facts.get("session_timeout_ms", ""))
+        return 2 * max(self._session_timeout_ms, int(stated) if stated.isdecimal() else 0) + DUPLICATE_PATIENCE_MS
 
     def _registration(self) -> controller_pb2.RegisterBrokerRequest:
         identity = self._identity

@@ -97,6 +97,7 @@ class Brokers:
                 f"another process is registered as broker {request.broker_id} at {before.host}:{before.lane_port}",
                 broker_id=request.broker_id,
                 broker_epoch=before.broker_epoch,
+                session_timeout_ms=self._sessions.timeout_ms,
             )
         left: list[MetadataRecord] = []
         if before is not None:

@@ -64,6 +64,7 @@ class ControllerConfig:
         cluster_id: the name a new cluster gets; an existing one keeps its own.
         session_timeout_ms: a broker that is silent this long is fenced.
         disconnect_grace_ms: a broker whose connection broke is fenced after this long.
+        voter_heartbeat_interval_ms: the other voters are heard from this often.
         leader_rebalance_interval_ms: at most this long after a preferred leader is in sync again, it leads;
             None switches that off.
         trust_synced_logs: a replica with `flush.mode=sync` stays eligible after an unclean stop (see `partitions`).
@@ -77,6 +78,7 @@ class ControllerConfig:
     cluster_id: str
     session_timeout_ms: int = 1_500
     disconnect_grace_ms: int = 300
+    voter_heartbeat_interval_ms: int = 100
     leader_rebalance_interval_ms: int | None = 10_000
     trust_synced_logs: bool = True
     auto_upgrade: bool = True

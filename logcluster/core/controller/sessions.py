@@ -63,7 +63,7 @@ class BrokerSessions:
         self.machines: dict[int, str] = {}
         self.storage = StorageUses()
         self._with_damage: set[int] = set()
-        self._timeout_ms = timeout_ms
+        self.timeout_ms = timeout_ms
         self._grace_ms = grace_ms
         self._sessions = {
             broker_id: Session(broker_epoch=broker.broker_epoch, last_contact_ms=now_ms)
@@ -168,7 +168,7 @@ class BrokerSessions:
         if session.is_gone:
             probe("controller.session.process_gone")
             return "its process is gone"
-        if now_ms - session.last_contact_ms >= self._timeout_ms:
+        if now_ms - session.last_contact_ms >= self.timeout_ms:
             probe("controller.session.silent")
             return f"silent for {now_ms - session.last_contact_ms} ms"
         if session.dropped_at_ms is not None and now_ms - session.dropped_at_ms >= self._grace_ms:

@@ -28,7 +28,7 @@ from logcluster.model.internal_topics import is_internal
 from logcluster.model.probes import probe
 
 VOTER_SILENCE_MS_MAX: Final = 1_500
-"""A voter answers its leader about ten times in a second; one that is silent for longer counts as away."""
+"""A voter that is silent for longer than this, and than three heartbeat intervals, counts as away."""
 
 VoterLevels = Mapping[int, int | None]
 """The newest level that each voter knows; None for one that is away."""
@@ -37,7 +37,8 @@ VoterLevels = Mapping[int, int | None]
 class Voters:
     """What voters last said of themselves; kept on every voter, of use on the one that leads."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, heartbeat_interval_ms: int = 0) -> None:
+        self._silence_ms_max = max(VOTER_SILENCE_MS_MAX, 3 * heartbeat_interval_ms)
         self._heard: dict[int, tuple[int, int]] = {}
         self._demanding: set[int] = set()
 
@@ -56,7 +57,7 @@ class Voters:
     def level_of(self, node_id: int, *, now_ms: int) -> int | None:
         """The newest level that a voter knows; None when it has been silent."""
         feature_level_max, heard_ms = self._heard.get(node_id, (FEATURE_LEVEL_MIN, None))
-        return None if heard_ms is None or now_ms - heard_ms > VOTER_SILENCE_MS_MAX else feature_level_max
+        return None if heard_ms is None or now_ms - heard_ms > self._silence_ms_max else feature_level_max
 
 
 class Upgrades:

@@ -206,6 +206,19 @@ async def test_a_duplicate_waits_for_its_predecessor_and_gives_up_after_some_sec
     assert 5_000 <= world.clock.ms <= 7_000
 
 
+@pytest.mark.parametrize("is_told", [False, True], ids=["own setting", "setting of the controller"])
+async def test_a_duplicate_waits_longer_than_the_session_of_its_predecessor_can_last(is_told):
+    world = World()
+    if is_told:
+        world.client.outcomes = [DuplicateBrokerRegistration(session_timeout_ms=15_000)]
+    else:
+        world.client.outcomes = [DuplicateBrokerRegistration()]
+        world.lifecycle._session_timeout_ms = 15_000
+    async with world.lifecycle:
+        await world.ended.wait()
+    assert 30_000 <= world.clock.ms <= 40_000
+
+
 async def test_a_restarted_broker_becomes_active_once_it_has_applied_the_log():
     world = World()
     world.client.outcomes = [DuplicateBrokerRegistration(), 8]

@@ -109,8 +109,9 @@ def test_replicas_are_placed_on_different_machines(feature_level):
 
 def test_another_process_is_refused_while_the_first_one_lives_and_accepted_once_it_does_not():
     bench = Bench(2)
-    with pytest.raises(DuplicateBrokerRegistration):
+    with pytest.raises(DuplicateBrokerRegistration) as refusal:
         bench.register(1, incarnation=b"b")
+    assert refusal.value.facts["session_timeout_ms"] == 1_500
     bench.now_ms = 1_499
     with pytest.raises(DuplicateBrokerRegistration):
         bench.register(1, incarnation=b"b")

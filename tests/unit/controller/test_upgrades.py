@@ -173,3 +173,10 @@ def test_a_voter_says_whether_it_tells_nodes_from_others():
     assert voters.demands_proof(1, now_ms=1 + VOTER_SILENCE_MS_MAX) is None
     voters.heard(1, 2, now_ms=0)
     assert voters.demands_proof(1, now_ms=0) is False
+
+
+def test_a_voter_is_not_away_between_two_slow_heartbeats():
+    voters = Voters(heartbeat_interval_ms=2_000)
+    voters.heard(1, 2, now_ms=0)
+    assert voters.level_of(1, now_ms=2_500) == 2
+    assert voters.level_of(1, now_ms=6_001) is None
