@@ -271,7 +271,7 @@ class Backlog:
             turns = [offset for offset in turns if offset not in self._finished_early]
             self._finished_early.difference_update(finished)
         if self.histories.kept:
-            self._resume([*turns, *rested])
+            self._resume(dict.fromkeys([*turns, *rested]))  # a record may get its turn and be written at once
         else:
             self.ready.add(turns)
 

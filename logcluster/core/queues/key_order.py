@@ -31,6 +31,9 @@ class KeyOrder:
         self._gone: set[int] = set()
         self.waiting: set[int] = set()
 
+    def __contains__(self, offset: int) -> bool:
+        return offset in self._keys
+
     def key_of(self, offset: int) -> int | None:
         return self._keys.get(offset)
 
