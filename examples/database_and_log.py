@@ -61,7 +61,7 @@ class Database:
 
 async def place(order: str, database: Database, producer: logcluster.Producer, client: logcluster.Client) -> None:
     """Write an order to the database and to the log."""
-    async with producer.transaction() as txn:
+    async with producer.transaction(prepare=True) as txn:
         await txn.send(TOPIC, order.encode())
         token = await txn.prepare(TOPIC)
     await asyncio.to_thread(database.place, order, token)
@@ -75,8 +75,7 @@ async def main(bootstrap: str, address: str, shop: str = "shop-1", count: int = 
         await client.admin.create_topic(TOPIC, partitions=3, exist_ok=True)
         async with (
             client.check_back(TOPIC, database.decide),
-            # What a program leaves open that dies before `prepare` holds up readers for no longer than this.
-            client.producer(transactional_id=f"{TOPIC}-{shop}", transaction_timeout_ms=10_000) as producer,
+            client.producer(transactional_id=f"{TOPIC}-{shop}") as producer,
         ):
             for number in range(count):
                 await place(f"{shop}-{number}", database, producer, client)

@@ -71,7 +71,7 @@ class AccumulatorOptions:
 
 
 class WrittenBatch(NamedTuple):
-    """Records of a transaction that a broker has taken; `order` is their place in the partition."""
+    """Records of a transaction that were written or are held; `order` is their place in the partition."""
 
     topic: str
     partition: int
@@ -297,17 +297,21 @@ class PartitionQueue:
             batch = self.pending[0]
             if not self._is_ready(batch, now_ms, leader_epoch):
                 return None
-            self.pending.popleft()
-            if batch is self.open_batch:
-                self.close_batch()
-            batch.order = (self._next_order,)
-            self._next_order += 1
-            self._assign_sequence(batch)
+            self._assign_sequence(self.pop_pending())
         else:
             return None
         batch.attempts += 1
         batch.leader_epoch = leader_epoch
         insort(self.in_flight, batch, key=_by_order)
+        return batch
+
+    def pop_pending(self) -> Batch:
+        """Remove the oldest unsent batch, close it, and give it its position in the partition's order."""
+        batch = self.pending.popleft()
+        if batch is self.open_batch:
+            self.close_batch()
+        batch.order = (self._next_order,)
+        self._next_order += 1
         return batch
 
     def due_ms(self, now_ms: int) -> int | None:

@@ -157,7 +157,7 @@ class Producer:
         """What is held in records without an outcome."""
         return self._accumulator.buffered_size_bytes
 
-    def transaction(self, consumer: GroupConsumer | None = None) -> Transaction:
+    def transaction(self, consumer: GroupConsumer | None = None, *, prepare: bool = False) -> Transaction:
         """Make the next transaction of a producer with a `transactional_id`; `async with`.
 
         Its records, and offsets committed with it, count together or not at all. Leaving the block commits; an
@@ -166,6 +166,8 @@ class Producer:
         Args:
             consumer: a member of a group, whose offsets belong to transactions from now on: what it has delivered is
                 committed with this one, and after an abort it comes again.
+            prepare: the transaction will end with `prepare()`. Its records stay in the client until then, and their
+                acknowledgements have offset -1.
 
         Raises:
             InvalidTransactionState: the producer has no `transactional_id`.

@@ -120,6 +120,8 @@ class Sender:
         self._is_asking_identity = False
         self._is_closed = False
         self._space_waiters: list[asyncio.Future[None]] = []
+        self.divert: Callable[[PartitionQueue], None] | None = None
+        """If set, takes the unsent batches of a queue before any of them is sent."""
         self._metadata.listen(self._metadata_changed)
 
     def wake(self, queue: PartitionQueue) -> None:
@@ -209,6 +211,9 @@ class Sender:
 
     def _to_look_at(self) -> dict[PartitionQueue, None]:
         """The queues that may have something to send. None has once a transaction has lost a record."""
+        if self.divert is not None:
+            for queue in {**self._active, **self._dirty}:
+                self.divert(queue)
         lost_for = self._accumulator.lost_for
         if lost_for is None:
             return self._dirty

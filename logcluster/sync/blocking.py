@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import sys
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeVar
@@ -16,6 +17,7 @@ from logcluster.client.client import Client
 from logcluster.client.futures import RecordFuture
 from logcluster.client.origin import inherited_error
 from logcluster.client.records import RecordAck
+from logcluster.client.transactions.transaction import Transaction
 from logcluster.model.errors import LogClusterError
 from logcluster.sync.loop_thread import thread
 
@@ -142,6 +144,8 @@ class BlockingContext(Blocking):
     """An object that is used with `with`."""
 
     def __enter__(self) -> Self:
+        if isinstance(self._target, Transaction):
+            self._target._entered_by(sys._getframe(1))  # the caller's frame is not visible from the loop's thread
         return _enter(self)
 
     def __exit__(

@@ -35,7 +35,9 @@ class BlockingProducer(BlockingContext, of=_Producer):
         """What is held in records without an outcome."""
         return self._target.buffered_size_bytes
 
-    def transaction(self, consumer: BlockingGroupConsumer | None = None) -> BlockingTransaction:
+    def transaction(
+        self, consumer: BlockingGroupConsumer | None = None, *, prepare: bool = False
+    ) -> BlockingTransaction:
         """Make the next transaction of a producer with a `transactional_id`; `with`.
 
         Its records, and offsets committed with it, count together or not at all. Leaving the block commits; an
@@ -44,12 +46,14 @@ class BlockingProducer(BlockingContext, of=_Producer):
         Args:
             consumer: a member of a group, whose offsets belong to transactions from now on: what it has delivered is
                 committed with this one, and after an abort it comes again.
+            prepare: the transaction will end with `prepare()`. Its records stay in the client until then, and their
+                acknowledgements have offset -1.
 
         Raises:
             InvalidTransactionState: the producer has no `transactional_id`.
             ProducerFenced: another producer has begun to use it.
         """
-        return BlockingTransaction(self._call(lambda: self._target.transaction(behind(consumer))))
+        return BlockingTransaction(self._call(lambda: self._target.transaction(behind(consumer), prepare=prepare)))
 
     def send(
         self,
@@ -252,8 +256,9 @@ class BlockingTransaction(BlockingProducer, of=_Transaction):
         self._wait(self._target.commit())
 
     def prepare(self, name: str | None = None) -> str:
-        """Put the records aside, durably, and end the transaction without a trace for readers.
+        """Store the records durably outside their topics, and end the transaction.
 
+        Begin the transaction with `producer.transaction(prepare=True)`, so that nothing is written to a topic first.
         `client.resume(token)` commits or aborts, now or later, in this process or another one. Until then the cluster
         asks the clients that have registered with `client.check_back(name, ...)` what has become of it.
 

@@ -17,6 +17,7 @@ from logcluster.client.transactions.transaction import Transaction
 from logcluster.model.errors import (
     InvalidRequest,
     InvalidTransactionState,
+    LogClusterError,
     NotCoordinator,
     ProducerFenced,
     RequestTimedOut,
@@ -77,6 +78,119 @@ def test_records_that_are_aborted_never_exist() -> None:
     play(work, **SETTINGS)
 
 
+async def log_size(client: Client) -> int:
+    """Records and markers in all partitions."""
+    return sum(await client.admin.list_offsets("orders"))
+
+
+async def send_and_prepare(txn: Transaction) -> str:
+    await txn.send("orders", b"1")
+    await txn.send_many("orders", [b"2", b"3"])
+    return await txn.prepare()
+
+
+async def prepare_declared(client: Client) -> str:
+    async with client.producer(transactional_id="billing") as producer, producer.transaction(prepare=True) as txn:
+        return await send_and_prepare(txn)
+
+
+async def prepare_undeclared(client: Client) -> str:
+    return await prepare(client, b"1", b"2", b"3")
+
+
+@pytest.mark.parametrize("prepare_three", [prepare_declared, prepare_undeclared])
+def test_nothing_reaches_the_topic_before_the_commit(prepare_three: Any) -> None:
+    async def work(scene: Scene) -> None:
+        client = scene.client
+        committed, aborted = await prepare_three(client), await prepare_three(client)
+        await client.resume(aborted).abort()
+        await scene.sleep(1_000)
+        assert await log_size(client) == 0
+        await client.resume(committed).commit()
+        async with client.consumer("orders", start="earliest", until="end") as consumer:
+            assert sorted([record.value async for record in consumer]) == [b"1", b"2", b"3"]
+
+    play(work, **SETTINGS)
+
+
+def test_preparing_after_records_were_written_works_with_a_warning(caplog: pytest.LogCaptureFixture) -> None:
+    async def work(scene: Scene) -> None:
+        async with scene.client.producer(transactional_id="billing") as producer, producer.transaction() as txn:
+            token = await send_and_prepare(txn)
+        await scene.client.resume(token).commit()
+        assert await read(scene.client) == [b"1", b"2", b"3"]
+
+    play(work, **SETTINGS)
+    assert "transaction(prepare=True)" in caplog.text
+
+
+def test_an_ordinary_transaction_beside_a_prepared_one_has_offsets() -> None:
+    async def work(scene: Scene) -> None:
+        async with scene.client.producer(transactional_id="billing") as producer:
+            async with producer.transaction() as txn:
+                assert (await txn.send("orders", b"ordinary")).offset == 0
+            async with producer.transaction() as txn:
+                assert (await txn.send("orders", b"prepared")).offset == -1
+                await txn.prepare()
+
+    play(work, **SETTINGS)
+
+
+def test_held_records_are_written_in_order_if_the_transaction_is_committed_directly() -> None:
+    async def work(scene: Scene) -> None:
+        async with scene.client.producer(transactional_id="billing") as producer:
+            async with producer.transaction(prepare=True) as txn:
+                await txn.send("orders", b"dropped", partition=0)
+                await txn.abort()
+            async with producer.transaction(prepare=True) as txn:
+                await txn.send("orders", b"1", partition=0)
+                await txn.send("orders", b"2", partition=0)
+                txn.send_nowait("orders", b"3", partition=0)
+        async with scene.client.consumer("orders", start="earliest", until="end") as consumer:
+            assert [record.value async for record in consumer] == [b"1", b"2", b"3"]
+
+    play(work, **SETTINGS)
+
+
+def test_held_records_are_bounded_by_the_buffer() -> None:
+    async def work(scene: Scene) -> None:
+        async with scene.client.producer(transactional_id="billing", buffer_size_bytes=2_000) as producer:
+            with pytest.raises(InvalidTransactionState, match="buffer_size_bytes"):
+                async with producer.transaction(prepare=True) as txn:
+                    for _ in range(3):
+                        await txn.send("orders", bytes(900))
+        assert await log_size(scene.client) == 0
+
+    play(work, **SETTINGS)
+
+
+def test_held_records_are_not_prepared_for_a_topic_that_was_created_again() -> None:
+    async def work(scene: Scene) -> None:
+        client = scene.client
+        async with client.producer(transactional_id="billing") as producer, producer.transaction() as txn:
+            await txn.send("orders", b"1")
+            await client.admin.delete_topic("orders")
+            await client.admin.create_topic("orders", partitions=4)
+            with pytest.raises(LogClusterError, match="orders"):
+                await txn.prepare()
+        assert not await client.admin.transactions.prepared()
+
+    play(work, **SETTINGS)
+
+
+def test_a_fenced_producer_prepares_nothing() -> None:
+    async def work(scene: Scene) -> None:
+        client = scene.client
+        async with client.producer(transactional_id="billing") as producer, producer.transaction() as txn:
+            await txn.send("orders", b"1")
+            async with client.producer(transactional_id="billing"):
+                with pytest.raises(ProducerFenced):
+                    await txn.prepare()
+        assert not await client.admin.transactions.prepared()
+
+    play(work, **SETTINGS)
+
+
 def test_records_keep_their_fields_and_their_order() -> None:
     async def work(scene: Scene) -> None:
         client = scene.client
@@ -92,11 +206,11 @@ def test_records_keep_their_fields_and_their_order() -> None:
         await client.resume(token).commit()
         async with client.consumer("orders", start="earliest", until="end") as consumer:
             records = [record async for record in consumer]
-        keyed = [record for record in records if record.key == b"key"][-300:]
+        keyed = [record for record in records if record.key == b"key"]
         assert [(record.value, record.timestamp_ms) for record in keyed] == [(b"%d" % n, n) for n in range(300)]
         assert len({record.partition for record in keyed}) == 1
         assert list(keyed[0].headers) == [("a", b"1"), ("a", None)]
-        assert [record.value for record in records if record.key == b"gone"][-1] is None
+        assert [record.value for record in records if record.key == b"gone"] == [None]
 
     play(work, **SETTINGS)
 

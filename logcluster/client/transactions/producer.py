@@ -55,12 +55,14 @@ class TransactionalProducer(Producer):
             await transaction.__aexit__(TransactionAborted, left, None)
         await super().__aexit__(error_type, error, traceback)
 
-    def transaction(self, consumer: GroupConsumer | None = None) -> Transaction:
+    def transaction(self, consumer: GroupConsumer | None = None, *, prepare: bool = False) -> Transaction:
         """See `Producer.transaction`."""
         with beginning(consumer):
             super()._check_open()
             self._instance.check()
-        return self._kind(self._options, context=self._context, instance=self._instance, consumer=consumer)
+        return self._kind(
+            self._options, context=self._context, instance=self._instance, consumer=consumer, prepare=prepare
+        )
 
     def _check_open(self) -> None:
         """Nothing is sent here."""

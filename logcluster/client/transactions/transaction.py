@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from types import TracebackType
+from types import FrameType, TracebackType
 from typing import Final, Literal, Self
 
 from logcluster.client.accumulator import AccumulatorOptions
@@ -23,7 +24,9 @@ from logcluster.client.queue.delivery import ACCEPT, Delivery
 from logcluster.client.records import Headers, PartitionKey, RecordsLost
 from logcluster.client.retry import Doubt
 from logcluster.client.transactions.acknowledging import by_queue
+from logcluster.client.transactions.held_batches import HeldBatches
 from logcluster.client.transactions.instance import Instance
+from logcluster.client.transactions.intent import calls_prepare
 from logcluster.client.transactions.losses import is_lasting, loss_error
 from logcluster.client.transactions.offsets import beginning, offsets_of
 from logcluster.client.transactions.preparing import check_size, put_aside
@@ -62,11 +65,19 @@ class Transaction(Producer):
     """
 
     def __init__(
-        self, options: AccumulatorOptions, *, context: Context, instance: Instance, consumer: GroupConsumer | None
+        self,
+        options: AccumulatorOptions,
+        *,
+        context: Context,
+        instance: Instance,
+        consumer: GroupConsumer | None,
+        prepare: bool = False,
     ) -> None:
         super().__init__(options, context=context, acks=data_pb2.ACKS_ALL)
         self._instance = instance
         self._consumer = consumer
+        self._will_prepare = prepare
+        self._held = HeldBatches(self._accumulator)
         self._state: _State = "new"
         self._identity: TransactionIdentity | None = None
         self._offsets: dict[TransactionalOffsets, None] = {}
@@ -97,8 +108,14 @@ class Transaction(Producer):
             ProducerFenced: another producer uses the transactional id.
             LogClusterError: the coordinator was needed to settle the transaction before, and cannot be reached.
         """
+        if (caller := sys._getframe().f_back) is not None:
+            self._entered_by(caller)
         with beginning(self._consumer):
             return await self._begin()
+
+    def _entered_by(self, frame: FrameType) -> None:
+        """Infer `prepare=True` for programs that do not pass it."""
+        self._will_prepare = self._will_prepare or calls_prepare(frame)
 
     async def _begin(self) -> Self:
         if self._state != "new":
@@ -115,8 +132,20 @@ class Transaction(Producer):
             await self._stop()
             raise
         self._accumulator.set_identity(self._identity.producer_id, self._identity.producer_epoch)
+        if self._will_prepare:
+            self._hold_records()
         self._state = "open"
         return self
+
+    def _hold_records(self) -> None:
+        assert self._sender is not None
+        self._sender.divert = self._held.take_from
+
+    def _send_held_records(self) -> None:
+        assert self._sender is not None
+        self._sender.divert = None
+        for queue in self._held.release(self._clock.monotonic_ms()):
+            self._sender.wake(queue)
 
     def _take_part(self, consumer: GroupConsumer) -> TransactionalOffsets:
         offsets = offsets_of(consumer, context=self._context)
@@ -246,6 +275,8 @@ class Transaction(Producer):
         try:
             if self._consumer is not None:
                 await self.commit_offsets(self._consumer)
+            if self._will_prepare:
+                self._send_held_records()
             await self._finish_sending()
             await self._stop()
         except BaseException as error:
@@ -254,8 +285,9 @@ class Transaction(Producer):
         await self._decide()
 
     async def prepare(self, name: str | None = None) -> str:
-        """Put the records aside, durably, and end the transaction without a trace for readers.
+        """Store the records durably outside their topics, and end the transaction.
 
+        Begin the transaction with `producer.transaction(prepare=True)`, so that nothing is written to a topic first.
         `client.resume(token)` commits or aborts, now or later, in this process or another one. Until then the cluster
         asks the clients that have registered with `client.check_back(name, ...)` what has become of it.
 
@@ -280,13 +312,21 @@ class Transaction(Producer):
             raise InvalidTransactionState(
                 "records accepted from a queue cannot be prepared", hint="accept them when the token is stored"
             )
+        self._hold_records()
         try:
             await self._finish_sending()
             written = check_size(self._accumulator.written)
         except BaseException as error:
             await self._abort_because(error)
             raise
-        await self._abort()
+        if self._accumulator.has_sent:
+            logger.warning(
+                "a transaction of %r wrote records before prepare(), and read_uncommitted consumers will see these "
+                "aborted copies: begin it with `producer.transaction(prepare=True)`",
+                self._instance.transactional_id,
+            )
+        # The coordinator is asked even if nothing was written, so that a fenced producer prepares nothing.
+        await self._abort(checks_fencing=bool(self._held))
         token = await put_aside(written, name=name or self._instance.transactional_id, context=self._context)
         self._state = "prepared"
         return token
@@ -329,6 +369,7 @@ class Transaction(Producer):
         self._state = "ending"
         self._routes.clear()  # from here on `send_nowait` asks whether it may
         await self.flush()
+        self._held.check_topics()
         loss = self._loss()
         if loss is not None:
             raise loss
@@ -404,9 +445,9 @@ class Transaction(Producer):
         if says_little and loss is not None and type(loss) is not type(error):
             raise loss from error
 
-    async def _abort(self) -> None:
+    async def _abort(self, *, checks_fencing: bool = False) -> None:
         self._state = "abort"
-        has_sent = self._has_offsets or self._has_accepted or self._accumulator.has_sent
+        has_sent = checks_fencing or self._has_offsets or self._has_accepted or self._accumulator.has_sent
         lost_for = self._accumulator.lost_for
         try:
             await self._stop(TransactionAborted("the transaction was aborted"))

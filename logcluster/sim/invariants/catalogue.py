@@ -50,6 +50,7 @@ INVARIANTS: Final[Mapping[str, str]] = MappingProxyType(
         "undecided-records-served": "readers of committed records get none of a transaction that is open, or whose "
         "marker is not committed",
         "orphaned-transaction": "whatever is open in a partition has a coordinator that will end it",
+        "prepared-record-in-topic": "only the commit of a prepared transaction writes its records to a topic",
         "epoch-history-disorder": "a log's epoch history ascends and agrees with its batches",
         "coordinator-store-mismatch": "what a broker keeps of groups is what a replay of the log gives",
         "queue-went-back": "what a queue has stored as finished stays finished, and nobody is given it",

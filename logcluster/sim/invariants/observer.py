@@ -147,6 +147,7 @@ class Invariants:
             for row in self._align(watch):
                 self._look_closely(watch, row, row.partition)
         self._transactions.check_coordinators()
+        self._transactions.prepared.check()
         self._durability.check_all()
 
     def check_at_rest(self) -> list[Finding]:

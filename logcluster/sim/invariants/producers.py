@@ -42,6 +42,8 @@ class Producers:
             next_epoch = header.producer_epoch
             if header.is_control:
                 next_epoch = self._transactions.note(copy, header, walk.bytes_of_last())
+            elif self._transactions.prepared.concerns(copy.history.name, header):
+                self._transactions.prepared.note(copy.history.name, header, walk.bytes_of_last())
             copy.transactions.note(header, next_epoch)
             self._check_epoch(watch, copy, partition, header)
         if walk.next_offset == log.log_end_offset:

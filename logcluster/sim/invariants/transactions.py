@@ -17,6 +17,7 @@ from logcluster.record.batch import BatchHeader
 from logcluster.record.control import ControlType, read_marker
 from logcluster.sim.invariants.context import Context, Seen, Watch
 from logcluster.sim.invariants.history import Copy
+from logcluster.sim.invariants.prepared import PreparedRecordCheck
 from logcluster.sim.invariants.view import PartitionKey
 
 
@@ -34,6 +35,7 @@ class Transactions:
         self._context = context
         self._markers: dict[tuple[int, int, int], _Marker] = {}
         """By producer id, epoch and number, of every log."""
+        self.prepared = PreparedRecordCheck(context)
 
     def note(self, copy: Copy, header: BatchHeader, batch: bytes) -> int:
         """A marker stands in a log: all logs must say the same of its transaction.

@@ -45,6 +45,7 @@ class Teller(Actor):
         self._timeout_ms = timeout_ms
         self._source = source
         self._count = 0
+        self._client: Client | None = None
         self._producer: Producer | None = None
         self._consumer: GroupConsumer | None = None
         self._transaction: Transaction | None = None
@@ -57,7 +58,7 @@ class Teller(Actor):
         producer = client.producer(transactional_id=self._id, transaction_timeout_ms=self._timeout_ms, linger_ms=0)
         async with producer:
             self.voice.ok(start, self._id)
-            self._producer = producer
+            self._client, self._producer = client, producer
             if not self._source:
                 await self._stay()
                 return
@@ -79,12 +80,12 @@ class Teller(Actor):
             return False
         return True
 
-    async def begin(self) -> bool:
+    async def begin(self, *, prepare: bool = False) -> bool:
         """Begin a transaction."""
         assert self._producer is not None, "open it first"
         meta: dict[str, Any] = {"chain": CHAIN} if self._consumer is not None else {}
         self._note = TransactionNote(self.ledger, self.voice, transactional_id=self._id, instance=self.name, **meta)
-        self._transaction = self._producer.transaction(self._consumer)
+        self._transaction = self._producer.transaction(self._consumer, prepare=prepare)
 
         async def enter() -> None:
             assert self._transaction is not None
@@ -136,6 +137,23 @@ class Teller(Actor):
         assert self.error is not None
         note.failed(self.error)
         return False
+
+    async def prepare_and_decide(self, *, is_committed: bool) -> bool:
+        """Prepare the transaction, then commit or abort its token."""
+        assert self._client is not None and self._transaction is not None and self._note is not None, "begin first"
+        client, transaction, note = self._client, self._transaction, self._note
+
+        async def work() -> None:
+            prepared = client.resume(await transaction.prepare())
+            if is_committed:
+                note.asks_for_commit()
+                await prepared.commit()
+                await note.committed()
+            else:
+                await prepared.abort()
+                note.taken_back()
+
+        return await self._do(work())
 
     async def abort(self) -> bool:
         """Abort."""

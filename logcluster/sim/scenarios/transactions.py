@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from logcluster.client.transactions.transaction import Transaction
 from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
 from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC, TransactionCoordinator
 from logcluster.model.errors import LogClusterError
@@ -79,6 +80,16 @@ async def _late_commit(stage: Stage) -> None:
         await stage.sleep(50)
         await teller.send("credits")
         await teller.abort()
+
+
+async def _prepared(stage: Stage) -> None:
+    await _accounts(stage)
+    teller = await _teller(stage)
+    for is_committed in (True, False):
+        _must(await teller.begin(prepare=True), teller)
+        _must(await teller.send("debits"), teller)
+        _must(await teller.send("credits"), teller)
+        _must(await teller.prepare_and_decide(is_committed=is_committed), teller)
 
 
 async def _late_marker(stage: Stage) -> None:
@@ -332,6 +343,17 @@ SCENARIOS: Final = (
         expected=frozenset({"chain-duplicate"}),
         play=_offsets_pending,
         options=ONE_SHARD,
+    ),
+    Scenario(
+        name="prepared-records-written-early",
+        title="Records are written to their topics and aborted when they are prepared, and written again at the commit",
+        source="release 0.2.0",
+        safeguard="the client holds the records of a transaction that is to be prepared",
+        ablation="prepared-records-held",
+        expected=frozenset({"prepared-record-in-topic"}),
+        play=_prepared,
+        options=ONE_SHARD,
+        patch=Patch(Edit(Transaction._begin, "if self._will_prepare:", "if False:")),
     ),
     Scenario(
         name="zombie-commits",
