@@ -35,6 +35,7 @@ class QueueRecordState:
         failure_count: deliveries that ended with a failure, or with a worker that was lost.
         lost_count: how many of those with a worker that was lost, or that let the lock run out.
         returned_count: deliveries that ended with a worker that did not want it.
+        refused_delivery: the last delivery that its worker released or rejected; 0: none.
         not_before_ms: wall clock.
         delay_ms: how long before that the delay began; 0: not known, or there is none.
         key_hash: None for a record without a key.
@@ -49,6 +50,7 @@ class QueueRecordState:
     failure_count: int = 0
     lost_count: int = 0
     returned_count: int = 0
+    refused_delivery: int = 0
     not_before_ms: int = 0
     delay_ms: int = 0
     key_hash: int | None = None

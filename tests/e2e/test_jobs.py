@@ -102,7 +102,7 @@ async def test_each_job_ends_one_way_and_dead_letters_are_completed_later(cluste
             assert (history.topic, history.partition, history.offset) == (TOPIC, place.partition, place.offset)
             assert (history.group, history.reason) == (GROUP, "failed")
             assert history.failure_count == FAILURES <= history.delivery_count
-            assert history.error == f"flight {number} has never arrived"
+            assert history.error == f"ValueError: flight {number} has never arrived"
 
         workers.end()
         workers.start("repaired")

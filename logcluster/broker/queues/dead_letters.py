@@ -49,7 +49,6 @@ HISTORY_SIZE_BYTES: Final = 1_000
 """About what a history takes, without the names and the error in it."""
 SEND_TIMEOUT_MS: Final = 10_000
 RETRY_PAUSE_MS: Final = 1_000
-_ALL: Final = 1 << 62
 
 
 class DeadLetterCopier:
@@ -90,8 +89,8 @@ class DeadLetterCopier:
         self._keep = keep
         self._on_change = on_change
         self._is_over = False
-        self._left_out: dict[int, int] = {}
-        """Records that are too large for the dead letters: by offset, what these take at most."""
+        self._too_small: LetterPlace | None = None
+        """The place that the postponed records are too large for."""
 
     def start_if_needed(self, scope: TaskScope) -> None:
         """Copy what there is to copy; one task at a time does so."""
@@ -109,11 +108,7 @@ class DeadLetterCopier:
 
     def _has_work(self) -> bool:
         batch = self._core.dead_letters
-        return bool((batch is not None and batch.offsets) or self._waiting(1))
-
-    def _waiting(self, count_max: int) -> list[QueueRecordState]:
-        states = self._core.archiving(count_max + len(self._left_out))
-        return [state for state in states if state.offset not in self._left_out][:count_max]
+        return bool((batch is not None and batch.offsets) or self._core.archiving(1))
 
     async def _run(self) -> None:
         """Copy until nothing is left. Cancellation: a batch may be on its way, and is sent again."""
@@ -151,11 +146,12 @@ class DeadLetterCopier:
         name = dead_letter_topic(self._queue.group, self._core.policy)
         if name == self._topic:
             # They are dead letters already, and stay where they are.
-            self._drop([state.offset for state in self._waiting(LETTERS_PER_BATCH_MAX)])
+            self._drop([state.offset for state in self._core.archiving(LETTERS_PER_BATCH_MAX)])
             return
         place = await self._topics.find(name, self._queue.partition)
-        self._left_out = {offset: limit for offset, limit in self._left_out.items() if limit == place.size_bytes_max}
-        states = self._waiting(LETTERS_PER_BATCH_MAX)
+        if place != self._too_small:
+            self._core.resume_archiving()
+        states = self._core.archiving(LETTERS_PER_BATCH_MAX)
         if not states:
             return
         portions, gone = await self._reader.look([state.offset for state in states], BATCH_SIZE_BYTES_MAX)
@@ -208,7 +204,8 @@ class DeadLetterCopier:
                 topic=place.topic,
                 error=error.message,
             )
-            self._left_out[offset] = place.size_bytes_max
+            self._too_small = place
+            self._core.postpone_archiving(offset)
             return []
         return [offset]
 
@@ -218,8 +215,7 @@ class DeadLetterCopier:
         if last is None or (last.topic_id, last.partition) != (place.topic_id, place.partition):
             # Each partition of the dead letters counts on its own.
             last = _batch(place, await self._topics.ids.take())
-        waiting = {state.offset for state in self._core.archiving(_ALL)}
-        offsets = tuple([offset for offset in offsets if offset in waiting])
+        offsets = tuple(filter(self._core.is_waiting_for_archive, offsets))
         if offsets and self._may_go_on():
             self._core.begin_archiving(replace(last, offsets=offsets))
             self._on_change()

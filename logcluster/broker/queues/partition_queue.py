@@ -20,7 +20,8 @@ from logcluster.broker.queues.state_writer import RETRY_PAUSE_MS, STATE_TIMEOUT_
 from logcluster.broker.queues.window import Portion
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.queues.deliveries import Acquired, Refusal, Settlement
-from logcluster.core.queues.queue_partition import Decision, QueuePartition as QueueCore
+from logcluster.core.queues.disposal import Decision
+from logcluster.core.queues.queue_partition import QueuePartition as QueueCore
 from logcluster.model.errors import (
     FencedQueueState,
     LogClusterError,
@@ -87,6 +88,7 @@ class PartitionQueue:
         """Sessions that came, with what they hold, before the state was there."""
         self._early: list[tuple[str, Sequence[Settlement], Notify]] = []
         """Settlements that arrived before the state was loaded, or before their records were read."""
+        self._early_sessions: set[str] = set()
         self._present: dict[str, None] = {}
         """Sessions that the core knows."""
         self._loaded: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -232,11 +234,13 @@ class PartitionQueue:
 
     def _settle_early(self) -> None:
         early, self._early = self._early, []
+        self._early_sessions.clear()
         for session_id, settlements, notify in early:
             self.settle(session_id, settlements, notify)
 
     def _refuse_early(self, error: LogClusterError) -> None:
         early, self._early = self._early, []
+        self._early_sessions.clear()
         for _, _, notify in early:
             notify([], error)
 
@@ -419,10 +423,11 @@ class PartitionQueue:
         """
         if self.is_over:
             raise self._refusal()
-        if self.core is None or self._writer is None or self._needs_reading(self.core, settlements):
+        if self.core is None or self._writer is None or self._must_wait(self.core, session_id, settlements):
             if len(self._early) >= EARLY_MAX:
                 raise Overloaded("too many workers wait until the queue's state is loaded")
             self._early.append((session_id, settlements, notify))
+            self._early_sessions.add(session_id)
             return
         refused = self.settle_now(session_id, settlements)
         if all(settlement.kind == "renew" for settlement in settlements):
@@ -430,8 +435,10 @@ class PartitionQueue:
         else:
             self._writer.when_kept(self.core.pending_change, partial(notify, refused))
 
-    def _needs_reading(self, core: QueueCore, settlements: Sequence[Settlement]) -> bool:
+    def _must_wait(self, core: QueueCore, session_id: str, settlements: Sequence[Settlement]) -> bool:
         """Whether to wait for the reader: a failure is stored with the key and expiry of its record."""
+        if session_id in self._early_sessions and any(one.kind != "renew" for one in settlements):
+            return True  # a later outcome must not overtake the first
         read_offset = core.read_offset
         if not any(one.kind in ("release", "reject") and one.offsets[-1] >= read_offset for one in settlements):
             return False
@@ -485,7 +492,8 @@ class PartitionQueue:
         if core is None or self.is_over:
             raise self._refusal()
         core.end_offset = self.leadership.replica.last_stable_offset
-        if any(core.read_offset <= settlement.offsets[-1] < core.end_offset for settlement in settlements):
+        is_unread = any(core.read_offset <= settlement.offsets[-1] < core.end_offset for settlement in settlements)
+        if is_unread or session_id in self._early_sessions:
             probe("queue.transaction.record_not_read")
             self.reader.read_on()
             raise OffsetNotAvailable(read_offset=core.read_offset)

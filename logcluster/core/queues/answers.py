@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Final
 
 from logcluster.core.queues.deliveries import Refusal, Settlement
 from logcluster.core.queues.histories import History
+
+ENDED_OTHERWISE: Final = "that delivery ended otherwise"
 
 
 def refusal_of_finished(settlement: Settlement, *, is_accepted: bool) -> str:
@@ -24,7 +27,7 @@ def refusal_of_ended(settlement: Settlement, history: History) -> str:
             return ""
         if settlement.kind == "reject" and history.end_reason == "rejected":
             return ""
-    return "that delivery ended otherwise"
+    return ENDED_OTHERWISE
 
 
 def join_refusals(answers: Iterable[tuple[int, str]]) -> list[Refusal]:

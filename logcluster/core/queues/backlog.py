@@ -23,6 +23,7 @@ LOST_ALONE_COUNT: Final = 2
 """A record that was lost with so many workers is handed out alone: it may be what killed them."""
 WINDOW_LENGTH_MAX: Final = 1_000_000
 """A byte each. Beyond that, what is open is kept one by one."""
+_STALE_EXPIRIES_MIN: Final = 1_024
 
 
 class Backlog:
@@ -111,6 +112,10 @@ class Backlog:
         for offset, expires_at_ms in expiries:
             self._expiries[offset] = expires_at_ms
             heapq.heappush(self._expiry_times, (expires_at_ms, offset))
+        if len(self._expiry_times) > 2 * len(self._expiries) + _STALE_EXPIRIES_MIN:
+            # A finished record would otherwise keep its entry until its time to live is over.
+            self._expiry_times = [entry for entry in self._expiry_times if entry[1] in self._expiries]
+            heapq.heapify(self._expiry_times)
 
     def is_unfinished(self, offset: int) -> bool:
         """Whether it was read, or is kept, and is not finished."""

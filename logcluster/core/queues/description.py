@@ -39,7 +39,7 @@ class QueueView:
     @property
     def blocked_offset(self) -> int | None:
         """The queue stands still here until an operator decides."""
-        return min(self._endings.blocked, default=None)
+        return self._endings.blocked.smallest()
 
     def is_finished(self, offset: int) -> bool:
         """Whether the queue is done with a record, read or not: a former leader may have written it down."""
@@ -47,7 +47,7 @@ class QueueView:
 
     def unfinished(self, from_offset: int, count_max: int) -> list[int]:
         """Offsets of unfinished records that have been read, ascending."""
-        kept = [offset for offset in self._backlog.histories.kept if offset >= from_offset]
+        kept = self._backlog.histories.offsets.first(count_max, from_offset=from_offset)
         return sorted([*self._backlog.window.open_offsets(from_offset, count_max), *kept])[:count_max]
 
     def held_deliveries(self, session_id: str, offsets: Iterable[int]) -> dict[int, list[int]]:
@@ -78,8 +78,10 @@ def _describe_queue(
         archiving_count=len(endings.archiving),
         set_aside_count=len(kept),
         is_full=is_full,
-        blocked_offset=min(endings.blocked, default=None),
-        oldest_offset=min([*window.open_offsets(window.start_offset, 1), *kept], default=None),
+        blocked_offset=endings.blocked.smallest(),
+        oldest_offset=min(
+            [*window.open_offsets(window.start_offset, 1), *backlog.histories.offsets.first(1)], default=None
+        ),
     )
 
 

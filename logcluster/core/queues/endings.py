@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from itertools import islice
 from typing import Final
 
+from logcluster.core.queues.offset_set import OffsetSet
 from logcluster.core.queues.retry import EndAction
 from logcluster.model.invariants import InvariantViolation
 from logcluster.model.limits import SEQUENCE_MAX
@@ -24,33 +26,45 @@ class Endings:
 
     Attributes:
         archiving, blocked: unfinished records that ended, by what becomes of them.
+        postponed: those of `archiving` that no batch takes until `resume_postponed`.
         remembered: finished ones, the oldest first.
         dead_letters: the batch that is being copied, or with which sequence the next one is.
         is_changed: since it was written.
     """
 
-    __slots__ = ("archiving", "blocked", "dead_letters", "is_changed", "remembered")
+    __slots__ = ("_copied", "_waiting", "archiving", "blocked", "dead_letters", "is_changed", "postponed", "remembered")
 
     def __init__(self, remembered: Iterable[int], dead_letters: DeadLetterBatch | None) -> None:
         self.archiving: set[int] = set()
-        self.blocked: set[int] = set()
+        self.postponed: set[int] = set()
+        self.blocked = OffsetSet()
         self.remembered = dict.fromkeys(remembered)
         self.dead_letters = dead_letters
         self.is_changed = False
+        self._copied = frozenset(self.copied)
+        self._waiting = OffsetSet()
+        """Those of `archiving` that are neither in the batch nor postponed."""
 
     def add(self, offset: int, action: EndAction) -> None:
         """A record has ended that is not simply dropped."""
-        (self.blocked if action == "block" else self.archiving).add(offset)
+        if action == "block":
+            self.blocked.add(offset)
+            return
+        self.archiving.add(offset)
+        if offset not in self._copied:
+            self._waiting.add(offset)
 
     def remove(self, offset: int) -> None:
         """It is finished, or goes back to the queue."""
         self.archiving.discard(offset)
+        self.postponed.discard(offset)
+        self._waiting.discard(offset)
         self.blocked.discard(offset)
 
     def remember(self, offsets: Iterable[int]) -> None:
         """They are finished."""
         self.remembered.update(dict.fromkeys(offsets))
-        for offset in list(self.remembered)[:-REMEMBERED_MAX]:
+        for offset in list(islice(self.remembered, max(0, len(self.remembered) - REMEMBERED_MAX))):
             del self.remembered[offset]
 
     @property
@@ -60,11 +74,26 @@ class Endings:
 
     def is_copied(self, offset: int) -> bool:
         """Whether it is there."""
-        return offset in self.copied
+        return offset in self._copied
 
     def waiting(self, count_max: int) -> list[int]:
         """Records for the next batches."""
-        return sorted(offset for offset in self.archiving if not self.is_copied(offset))[:count_max]
+        return self._waiting.first(count_max)
+
+    def is_waiting(self, offset: int) -> bool:
+        """Whether the next batch may take this record."""
+        return offset in self._waiting
+
+    def postpone(self, offset: int) -> None:
+        """Leave a waiting record out of the next batches."""
+        if offset in self._waiting:
+            self._waiting.discard(offset)
+            self.postponed.add(offset)
+
+    def resume_postponed(self) -> None:
+        """Let batches take the postponed records again."""
+        while self.postponed:
+            self._waiting.add(self.postponed.pop())
 
     def begin(self, batch: DeadLetterBatch) -> None:
         """Copy these next, or those of the batch to another place.
@@ -77,6 +106,9 @@ class Endings:
         if not self.archiving.issuperset(batch.offsets):
             raise InvariantViolation("what is copied has ended", dead_letters=batch)
         self.dead_letters = batch
+        self._copied = frozenset(batch.offsets)
+        for offset in batch.offsets:
+            self._waiting.discard(offset)
         self.is_changed = True
 
     def finish(self) -> Sequence[int]:
@@ -88,6 +120,7 @@ class Endings:
         if sequence > SEQUENCE_MAX:
             sequence -= SEQUENCE_MAX + 1
         self.dead_letters = replace(batch, base_sequence=sequence, offsets=())
+        self._copied = frozenset()
         self.archiving.difference_update(batch.offsets)
         self.is_changed = True
         return batch.offsets

@@ -7,7 +7,7 @@ records that this leader has not read yet has a claim to them.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Collection, Container, Iterable, Sequence
 from typing import Final
 
 from logcluster.model.invariants import InvariantViolation
@@ -106,8 +106,8 @@ class Hands:
         self._lock_count += 1
         heapq.heappush(locks, (lock.deadline_ms, self._lock_count, lock))
 
-    def read_claims(self, offsets: Iterable[int], next_offset: int) -> list[int]:
-        """Turn claims to records that have been read, and are nobody's, into holding them; returns their offsets."""
+    def read_claims(self, offsets: Iterable[int], read: range) -> list[int]:
+        """End the claims in a range that has been read; those to `offsets` become locks, and are returned."""
         taken = []
         for offset in offsets:
             lock = self.claims.get(offset)
@@ -115,7 +115,8 @@ class Hands:
                 self.held[offset] = lock
                 lock.session.held_count += 1
                 taken.append(offset)
-        self.claims = {offset: lock for offset, lock in self.claims.items() if offset >= next_offset}
+        for offset in offsets_within(self.claims, read):
+            del self.claims[offset]
         return taken
 
     def give_up_claims(self, session_id: str, kept: Container[int]) -> None:
@@ -221,3 +222,10 @@ class Hands:
             counts[lock.session.session_id] += 1
         if counts != {session_id: session.held_count for session_id, session in self.sessions.items()}:
             raise InvariantViolation("sessions count what they hold", counts=counts)
+
+
+def offsets_within(offsets: Collection[int], span: range) -> list[int]:
+    """The offsets that lie in `span`, at a cost that grows with the smaller of the two."""
+    if len(span) < len(offsets):
+        return [offset for offset in span if offset in offsets]
+    return [offset for offset in offsets if offset in span]

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from logcluster.core.queues.deliveries import Delivery
+from logcluster.core.queues.offset_set import OffsetSet
 from logcluster.model.queues import EndReason, QueueRecordState
 from logcluster.model.transactions import TransactionIdentity
 
@@ -28,6 +29,7 @@ class History:
         "lost_count",
         "not_before_ms",
         "offset",
+        "refused_delivery",
         "returned_count",
         "transaction",
     )
@@ -40,6 +42,7 @@ class History:
         self.failure_count = 0
         self.lost_count = 0
         self.returned_count = 0
+        self.refused_delivery = 0
         self.not_before_ms = 0
         self.delay_ms = 0
         self.last_reason = ""
@@ -61,6 +64,7 @@ class History:
             failure_count=self.failure_count,
             lost_count=self.lost_count,
             returned_count=self.returned_count,
+            refused_delivery=self.refused_delivery,
             not_before_ms=self.not_before_ms,
             delay_ms=self.delay_ms,
             key_hash=self.key_hash,
@@ -70,6 +74,10 @@ class History:
             expires_at_ms=self.expires_at_ms,
             transaction=self.transaction,
         )
+
+    def is_refused(self, delivery_count: int) -> bool:
+        """Whether a worker has released or rejected this delivery, or a later one. It cannot be accepted then."""
+        return self.refused_delivery >= max(delivery_count, 1)
 
     def next_delivery(self) -> tuple[int, int, str]:
         """What the next worker is told: how often it was delivered, that one included, how often it failed, and why."""
@@ -81,12 +89,14 @@ class Histories:
 
     Attributes:
         kept: by offset.
+        offsets: the keys of `kept`, for ordered access.
     """
 
-    __slots__ = ("_changed", "_removed", "_stored", "_writing", "kept")
+    __slots__ = ("_changed", "_removed", "_stored", "_writing", "kept", "offsets")
 
     def __init__(self, states: Iterable[QueueRecordState]) -> None:
         self.kept = {state.offset: History.load(state) for state in states}
+        self.offsets = OffsetSet(self.kept)
         self._stored = set(self.kept)
         """What may be in the store."""
         self._changed: set[int] = set()
@@ -104,6 +114,7 @@ class Histories:
     def begin(self, offset: int, key_hash: int | None, expires_at_ms: int) -> History:
         """Keep a record from now on."""
         history = self.kept[offset] = History(offset, key_hash, expires_at_ms)
+        self.offsets.add(offset)
         self._changed.add(offset)
         return history
 
@@ -111,10 +122,25 @@ class Histories:
         """It is not as it was written."""
         self._changed.add(history.offset)
 
+    def note_refusal(self, offset: int, delivery_count: int) -> None:
+        """A worker releases or rejects a delivery that may have ended already, for example when its lock expired.
+
+        Args:
+            delivery_count: 0 for a worker that does not name the delivery; the last one that ended is meant.
+        """
+        history = self.kept.get(offset)
+        if history is None or history.transaction is not None:
+            return
+        refused = delivery_count or history.delivery_count
+        if history.refused_delivery < refused <= history.delivery_count:
+            history.refused_delivery = refused
+            self._changed.add(offset)
+
     def remove(self, offsets: Iterable[int]) -> None:
         """Finished; those without a history are none of ours."""
         for offset in offsets:
             if self.kept.pop(offset, None) is not None:
+                self.offsets.discard(offset)
                 self._changed.discard(offset)
                 if offset in self._stored:
                     self._removed.add(offset)

@@ -11,31 +11,30 @@ called `wall_ms` are of the wall clock (delays, time to live). Whoever hosts a q
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Sequence
-from typing import Final, Literal
+from typing import Final
 
-from logcluster.core.queues.answers import join_refusals, refusal_of_ended, refusal_of_finished
+from logcluster.core.queues.answers import ENDED_OTHERWISE, join_refusals, refusal_of_ended, refusal_of_finished
 from logcluster.core.queues.backlog import LOST_ALONE_COUNT, WINDOW_LENGTH_MAX, Backlog
 from logcluster.core.queues.clock_jumps import ClockJumps
 from logcluster.core.queues.counts import QueueCounts
 from logcluster.core.queues.deliveries import Acquired, Refusal, Settlement
-from logcluster.core.queues.description import QueueView
+from logcluster.core.queues.disposal import Decision, QueueDisposal
 from logcluster.core.queues.endings import Endings
-from logcluster.core.queues.hands import Hands, Lock, Session
+from logcluster.core.queues.hands import Hands, Lock, Session, offsets_within
 from logcluster.core.queues.histories import History, next_deliveries
 from logcluster.core.queues.pace import Pace
-from logcluster.core.queues.retry import action_after, delay_after_failure
+from logcluster.core.queues.retry import delay_after_failure
 from logcluster.core.queues.transactions import TransactionalAccepts
 from logcluster.model.queues import (
-    DeadLetterBatch,
-    EndReason,
     QueueOrder,
     QueuePolicy,
     QueueProgress,
-    QueueRecordState,
     QueueStateChange,
     StoredQueue,
 )
 from logcluster.model.transactions import Outcome, TransactionIdentity
+
+__all__ = ["Decision", "QueuePartition"]
 
 RETURN_TIME_MS: Final = 1_000
 """How long a new leader waits for the sessions that were there, before it hands out what they may still have."""
@@ -43,11 +42,10 @@ SETTLED_AT_ONCE_MAX: Final = 100_000
 REASON_LENGTH_MAX: Final = 1_000
 DELAY_MS_MAX: Final = 100 * 366 * 24 * 3_600 * 1_000
 
-Decision = Literal["retry", "dead-letter", "drop", "expire"]
 _NOTHING: Final = Acquired([], [])
 
 
-class QueuePartition(QueueView):
+class QueuePartition(QueueDisposal):
     """See above.
 
     Args:
@@ -90,6 +88,8 @@ class QueuePartition(QueueView):
         self._return_until_ms = now_ms + RETURN_TIME_MS
         self._emptying: tuple[Session, int] | None = None
         """A session that gets nothing until it holds nothing, and how long others wait for that."""
+        self._refused_unread: dict[int, int] = {}
+        """Deliveries of a former leader that were released or rejected before this one read the record, by offset."""
         self._is_begun = stored.progress is not None
         self._is_changed = not self._is_begun
         self._change = 0
@@ -115,15 +115,6 @@ class QueuePartition(QueueView):
         self._policy = policy
         self._pace.set_in_flight_count_max(policy.in_flight_count_max)
         self._apply_policy()
-
-    def _apply_policy(self) -> None:
-        ended = [history for history in self._backlog.histories.kept.values() if history.end_reason is not None]
-        for history in ended:
-            if not self._endings.is_copied(history.offset):
-                self._endings.remove(history.offset)
-                self._dispose(history)
-            else:
-                self._endings.add(history.offset, "dead-letter")
 
     def room(self) -> int:
         """How many more records it wants now."""
@@ -155,8 +146,13 @@ class QueuePartition(QueueView):
         self._pace.on_added(offsets, turns)
         self.end_offset = max(self.end_offset, next_offset)
         if self._hands.claims:
-            for offset in self._hands.read_claims(turns, next_offset):
+            for offset in self._hands.read_claims(turns, range(read_offset, self.read_offset)):
                 self._backlog.withdraw(offset)
+        if self._refused_unread:
+            for offset in offsets_within(self._refused_unread, range(read_offset, self.read_offset)):
+                delivery_count = self._refused_unread.pop(offset)
+                if self._backlog.is_unfinished(offset):
+                    self._backlog.keep(offset).refused_delivery = delivery_count
 
     # Sessions.
 
@@ -317,20 +313,23 @@ class QueuePartition(QueueView):
         )
 
     def _end_badly(self, offset: int, lock: Lock, settlement: Settlement, wall_ms: int) -> None:
+        self._backlog.keep(offset).refused_delivery = lock.delivery_count
         if settlement.kind == "reject":
             history = self._end_delivery(offset, lock)
             history.failure_count += 1
-            history.last_reason = (settlement.reason or settlement.error)[:REASON_LENGTH_MAX]
+            history.last_reason = _final_reason(settlement.error, settlement.reason)
             self._counts.rejected += 1
             self._end(history, "rejected")
         elif settlement.is_returned:
             self._return(offset, lock, wall_ms)
         else:
-            reason = settlement.reason or settlement.error
-            self._fail(offset, lock, wall_ms, reason=reason, error=settlement.error, delay_ms=settlement.delay_ms)
+            error, reason = settlement.error, settlement.reason
+            self._fail(offset, lock, wall_ms, reason=reason, error=error, delay_ms=settlement.delay_ms)
 
     def _settle_other(self, session_id: str, offset: int, settlement: Settlement, now_ms: int, wall_ms: int) -> str:
         """Settle a record that the session does not hold: why that is refused, or nothing."""
+        if settlement.kind in ("release", "reject"):
+            self._backlog.histories.note_refusal(offset, settlement.delivery_count)
         lock = self._hands.held.get(offset) or self._hands.claims.get(offset)
         if lock and (lock.session.session_id != session_id or offset in self._hands.held):
             return "another delivery has begun"
@@ -342,6 +341,8 @@ class QueuePartition(QueueView):
         history = backlog.histories.kept.get(offset)
         if history is not None and history.transaction is not None:
             return self.transactions.note(history, settlement)
+        if kind == "accept" and history is not None and history.is_refused(settlement.delivery_count):
+            return ENDED_OTHERWISE
         if kind == "accept" and offset not in self._endings.archiving:
             # Nobody else has it, so the work is done, whoever did it.
             backlog.withdraw(offset)
@@ -368,6 +369,10 @@ class QueuePartition(QueueView):
         window = self._backlog.window
         if not 0 <= offset < self.end_offset or offset - window.start_offset >= WINDOW_LENGTH_MAX:
             return "there is no such record"
+        if settlement.kind in ("release", "reject"):
+            self._refused_unread.setdefault(offset, max(settlement.delivery_count, 1))
+        elif settlement.kind == "accept" and offset in self._refused_unread:
+            return ENDED_OTHERWISE
         if settlement.kind in ("accept", "release"):
             self._hands.claims.pop(offset, None)
         if settlement.kind == "accept":
@@ -409,34 +414,16 @@ class QueuePartition(QueueView):
         history.lost_count += is_lost
         self._counts.lost += is_lost
         self._counts.failed += not is_lost
-        history.last_reason = reason[:REASON_LENGTH_MAX]
+        history.last_reason = (reason or error)[:REASON_LENGTH_MAX]
         outcome = delay_after_failure(self._policy, history.failure_count, error, self._random)
-        if isinstance(outcome, str):
-            self._end(history, outcome)
-        elif 0 < history.expires_at_ms <= wall_ms:
-            self._end(history, "expired")
+        if isinstance(outcome, str) or 0 < history.expires_at_ms <= wall_ms:
+            history.last_reason = _final_reason(error, reason)
+            self._end(history, outcome if isinstance(outcome, str) else "expired")
         elif is_lost and history.lost_count < LOST_ALONE_COUNT:
             return  # Most of what a dead worker had is innocent, and waits for nothing.
         else:
             delay_ms = outcome if delay_ms is None else min(max(delay_ms, 0), DELAY_MS_MAX)
             history.not_before_ms, history.delay_ms = (wall_ms + delay_ms, delay_ms) if delay_ms else (0, 0)
-
-    def _end(self, history: History, reason: EndReason) -> None:
-        """An unfinished record that is in no place is not delivered again."""
-        history.end_reason = reason
-        self._backlog.histories.change(history)
-        self._dispose(history)
-
-    def _dispose(self, history: History) -> None:
-        """Do with an ended record what the policy says."""
-        assert history.end_reason is not None
-        action = action_after(self._policy, history.end_reason)
-        if action == "drop":
-            self._backlog.finish((history.offset,))
-            self._endings.remember((history.offset,))
-            self._counts.dropped += 1
-        else:
-            self._endings.add(history.offset, action)
 
     def end_transaction(self, transaction: TransactionIdentity, outcome: Outcome, now_ms: int, wall_ms: int) -> None:
         """Finish what was accepted in a transaction, or let it be delivered again."""
@@ -447,8 +434,11 @@ class QueuePartition(QueueView):
         if outcome == "commit":
             self._counts.accepted += open_count - self.transactions.count
         for offset, settlement in others:
-            lock = self._lock(Session(""), [offset], settlement.delivery_count, now_ms, wall_ms)
-            self._end_badly(offset, lock, settlement, wall_ms)
+            lock = self._lock(Session(""), [offset], self._ended_deliveries(offset), now_ms, wall_ms)
+            if settlement is None:
+                self._return(offset, lock, wall_ms)  # its worker may accept it in another transaction
+            else:
+                self._end_badly(offset, lock, settlement, wall_ms)
 
     # Time.
 
@@ -536,56 +526,6 @@ class QueuePartition(QueueView):
         self._is_changed = True
         self._backlog.on_not_written()
 
-    # Records that have ended otherwise than accepted.
-
-    @property
-    def dead_letters(self) -> DeadLetterBatch | None:
-        """What is being copied, or with which sequence the next batch is. To be sent only when it is stored."""
-        return self._endings.dead_letters
-
-    def archiving(self, count_max: int) -> list[QueueRecordState]:
-        """Records that wait to be copied to the dead letters and are in no batch, by offset."""
-        return self._backlog.histories.states(self._endings.waiting(count_max))
-
-    def copying(self) -> list[QueueRecordState]:
-        """Those that are in the batch, by offset."""
-        return self._backlog.histories.states(self._endings.copied)
-
-    def begin_archiving(self, batch: DeadLetterBatch) -> None:
-        """Decide how these records are copied; those that are being copied may go elsewhere, all together."""
-        self._endings.begin(batch)
-
-    def finish_archiving(self) -> None:
-        """The dead letters have the batch: its records are finished."""
-        offsets = self._endings.finish()
-        self._counts.dead_lettered += len(offsets)
-        self._backlog.finish(offsets)
-        self._endings.remember(offsets)
-
-    def decide(self, offset: int, decision: Decision) -> bool:
-        """Say from outside what becomes of a record. False: it is finished, in somebody's hands, or being copied."""
-        backlog = self._backlog
-        if offset in self._hands.held or not backlog.is_unfinished(offset) or self._endings.is_copied(offset):
-            return False
-        history = backlog.histories.kept.get(offset)
-        if history is not None and history.transaction is not None:
-            return False
-        backlog.withdraw(offset)
-        self._endings.remove(offset)
-        if decision == "drop":
-            self._counts.dropped += 1
-            backlog.finish((offset,))
-            self._endings.remember((offset,))
-            return True
-        history = backlog.keep(offset)
-        history.not_before_ms = 0
-        if decision in ("dead-letter", "expire"):
-            self._end(history, "expired" if decision == "expire" else "operator")
-        else:
-            history.end_reason = None
-            backlog.rest(history)
-        return True
-
     def check(self) -> None:
         """Check what must always hold.
 
@@ -594,3 +534,9 @@ class QueuePartition(QueueView):
         """
         self._hands.check()
         self._backlog.check(self._hands.held)
+
+
+def _final_reason(error: str, reason: str) -> str:
+    """The text for a dead letter: the error's name is all that identifies an exception such as `KeyError`."""
+    is_named = not error or reason == error or reason.startswith(f"{error}: ")
+    return (reason if is_named else f"{error}: {reason}" if reason else error)[:REASON_LENGTH_MAX]

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Iterator
+from typing import Final
+
+_MARKED_MIN: Final = 1_024
 
 
 class ReadyRecords:
@@ -46,6 +49,9 @@ class ReadyRecords:
     def remove(self, offset: int) -> None:
         """Take out one that is there."""
         self._marked.add(offset)
+        if len(self._marked) > _MARKED_MIN and 2 * len(self._marked) > len(self._row):
+            # Without workers nothing ever comes to the front.
+            self._row, self._marked = deque(self), set()
 
     def take(self, count: int) -> list[int]:
         """Take up to `count` from the front."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from logcluster.core.queues.answers import join_refusals
+from logcluster.core.queues.answers import ENDED_OTHERWISE, join_refusals
 from logcluster.core.queues.backlog import Backlog
 from logcluster.core.queues.deliveries import Refusal, Settlement
 from logcluster.core.queues.hands import Hands
@@ -24,15 +24,14 @@ class TransactionalAccepts:
     def __init__(self, backlog: Backlog, hands: Hands) -> None:
         self._backlog = backlog
         self._hands = hands
-        self._endings: dict[TransactionIdentity, dict[int, Settlement]] = {}
-        """How each delivery ends if its transaction is aborted."""
+        self._endings: dict[TransactionIdentity, dict[int, Settlement | None]] = {}
+        """How each delivery ends if its transaction is aborted; None: its worker has not said, so it is returned."""
         for offset, history in backlog.histories.kept.items():
             if history.transaction is not None:
-                self._add(offset, history, history.transaction)
+                self._add(offset, history.transaction)
 
-    def _add(self, offset: int, history: History, transaction: TransactionIdentity) -> None:
-        returned = Settlement((offset,), history.delivery_count, "release", is_returned=True)
-        self._endings.setdefault(transaction, {})[offset] = returned
+    def _add(self, offset: int, transaction: TransactionIdentity) -> None:
+        self._endings.setdefault(transaction, {})[offset] = None
 
     def __contains__(self, transaction: TransactionIdentity) -> bool:
         """Whether something waits for its end: then its coordinator knows the queue."""
@@ -69,6 +68,8 @@ class TransactionalAccepts:
                 return "" if known.transaction == transaction else "it is accepted in another transaction"
             if known is not None and known.end_reason is not None:
                 return "it ended otherwise"
+            if known is not None and known.is_refused(delivery_count):
+                return ENDED_OTHERWISE
             backlog.withdraw(offset)
         history = backlog.keep(offset)
         history.delivery_count = max(history.delivery_count, delivery_count)
@@ -77,22 +78,24 @@ class TransactionalAccepts:
         history.not_before_ms = 0
         history.transaction = transaction
         backlog.histories.change(history)
-        self._add(offset, history, transaction)
+        self._add(offset, transaction)
         return ""
 
     def note(self, history: History, settlement: Settlement) -> str:
         """Somebody settles a record that is accepted in a transaction; returns why that is refused, or nothing.
 
-        The transaction decides. If it is aborted, what its worker says of the delivery counts.
+        The transaction decides. If it is aborted, the first release or rejection of the delivery counts.
         """
         assert history.transaction is not None
         if settlement.kind == "renew" or settlement.delivery_count != history.delivery_count:
             return "it is accepted in a transaction"
-        if settlement.kind != "accept":
-            self._endings[history.transaction][history.offset] = settlement
-        return ""
+        if settlement.kind == "accept":
+            return ""
+        endings = self._endings[history.transaction]
+        first = endings[history.offset] = endings[history.offset] or settlement
+        return "" if first.kind == settlement.kind else ENDED_OTHERWISE
 
-    def end(self, transaction: TransactionIdentity, outcome: Outcome) -> Iterable[tuple[int, Settlement]]:
+    def end(self, transaction: TransactionIdentity, outcome: Outcome) -> Iterable[tuple[int, Settlement | None]]:
         """A transaction has ended; returns the deliveries that end by that without being accepted, and how."""
         ended = self._endings.pop(transaction, {})
         if outcome == "commit":

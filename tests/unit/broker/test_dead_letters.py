@@ -32,7 +32,7 @@ async def test_a_rejected_record_becomes_a_letter_with_its_history() -> None:
         history = read_history(letter.headers)
         assert (letter.key, letter.value) == (b"k1", b"b")
         assert history is not None
-        assert history[:9] == ("jobs", 0, 1, 5_001, "g", "rejected", "no such airport", 1, 1)
+        assert history[:9] == ("jobs", 0, 1, 5_001, "g", "rejected", "ValueError: no such airport", 1, 1)
         assert history.first_delivered_ms <= began_ms <= history.time_ms
         assert bench.letters.names == ["dlq.g"]
         progress = bench.keeper.writes[-1].progress

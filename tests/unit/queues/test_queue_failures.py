@@ -315,3 +315,15 @@ def test_a_long_reason_and_an_endless_delay_are_cut():
     [state] = bench.stored.records
     assert len(state.last_reason) == 1_000
     assert state.not_before_ms < 2**63
+
+
+@pytest.mark.parametrize("kind", ["release", "reject"])
+@pytest.mark.parametrize(
+    ("error", "reason", "expected"),
+    [("KeyError", "'id'", "KeyError: 'id'"), ("KeyError", "", "KeyError"), ("", "bad", "bad"), ("E", "E: x", "E: x")],
+)
+def test_a_record_that_ends_keeps_the_name_of_its_error(kind, error, reason, expected):
+    bench = Bench([None], failure_count_limit=1)
+    bench.read()
+    bench.settle(kind, bench.acquire(), error=error, reason=reason)
+    assert [state.last_reason for state in bench.queue.archiving(1)] == [expected]

@@ -45,7 +45,7 @@ def test_a_refused_history_comes_again():
     bench = Bench([None] * 2)
     bench.read()
     bench.acquire()
-    bench.settle("release", [0, 1], writes=False)
+    bench.queue.end_session("s", bench.now_ms, bench.wall_ms)
     assert [record.offset for record in bench.queue.take_change().records] == [0, 1]
     bench.settle("accept", [1], session="t", writes=False)
     bench.queue.on_not_written()

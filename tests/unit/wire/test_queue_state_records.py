@@ -36,6 +36,7 @@ HISTORY = QueueRecordState(
     failure_count=3,
     lost_count=1,
     returned_count=2,
+    refused_delivery=4,
     not_before_ms=1_790_000_000_000,
     delay_ms=50,
     key_hash=2**64 - 1,

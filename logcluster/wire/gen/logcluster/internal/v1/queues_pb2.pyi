@@ -354,6 +354,7 @@ class QueueRecordValue(_message.Message):
     LOST_COUNT_FIELD_NUMBER: _builtins.int
     EXPIRES_AT_MS_FIELD_NUMBER: _builtins.int
     DELAY_MS_FIELD_NUMBER: _builtins.int
+    REFUSED_DELIVERY_FIELD_NUMBER: _builtins.int
     offset: _builtins.int
     delivery_count: _builtins.int
     failure_count: _builtins.int
@@ -373,6 +374,8 @@ class QueueRecordValue(_message.Message):
     """Wall clock; 0: it lives for ever."""
     delay_ms: _builtins.int
     """How long before `not_before_ms` the delay began; no leader lets the record wait for longer."""
+    refused_delivery: _builtins.int
+    """The last delivery that its worker released or rejected; 0: none. Release 0.2.0 ignores this field."""
     @_builtins.property
     def transaction(self) -> _transactions_pb2.TransactionIdentity:
         """Accepted in this transaction, which is not ended."""
@@ -394,10 +397,11 @@ class QueueRecordValue(_message.Message):
         lost_count: _builtins.int = ...,
         expires_at_ms: _builtins.int = ...,
         delay_ms: _builtins.int = ...,
+        refused_delivery: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["transaction", b"transaction"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delay_ms", b"delay_ms", "delivery_count", b"delivery_count", "end_reason", b"end_reason", "expires_at_ms", b"expires_at_ms", "failure_count", b"failure_count", "first_delivered_ms", b"first_delivered_ms", "has_key", b"has_key", "key_hash", b"key_hash", "last_reason", b"last_reason", "lost_count", b"lost_count", "not_before_ms", b"not_before_ms", "offset", b"offset", "returned_count", b"returned_count", "transaction", b"transaction"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delay_ms", b"delay_ms", "delivery_count", b"delivery_count", "end_reason", b"end_reason", "expires_at_ms", b"expires_at_ms", "failure_count", b"failure_count", "first_delivered_ms", b"first_delivered_ms", "has_key", b"has_key", "key_hash", b"key_hash", "last_reason", b"last_reason", "lost_count", b"lost_count", "not_before_ms", b"not_before_ms", "offset", b"offset", "refused_delivery", b"refused_delivery", "returned_count", b"returned_count", "transaction", b"transaction"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
