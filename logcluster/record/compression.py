@@ -2,6 +2,8 @@
 
 Invariants: `decompress` never returns, and never allocates in proportion to, more than `size_bytes_max`; what this
 module writes every Kafka client reads; output depends on the input only (no clock in a gzip header).
+A payload may be several complete streams in a row (gzip members, zstd or lz4 frames, xerial streams); their number is
+bounded by `size_bytes_max` too.
 Source: codec numbers of Kafka's record batch attributes; KIP-57 (lz4 frames with independent blocks), KIP-110 (zstd);
 the block framing of xerial's snappy-java:
 
@@ -14,6 +16,7 @@ from __future__ import annotations
 
 import struct
 import zlib
+from collections.abc import Callable
 from enum import IntEnum
 from typing import Final, Protocol
 
@@ -38,6 +41,15 @@ _ZSTD_WINDOW_SIZE_BYTES_MAX: Final = 1 << 27
 _FIRST_GUESS_RATIO: Final = 8
 _CONTEXTS_KEPT_MAX: Final = 8
 _SCRATCH_SIZE_BYTES: Final = 256 * 1024
+_STREAM_COST_BYTES: Final = 1024
+"""Starting a stream takes about as long as decompressing this much, and counts against the bound accordingly."""
+_STREAMS_FREE: Final = 16
+_PIECE_SIZE_BYTES: Final = 16 * 1024
+"""Input is fed in pieces, because decompressors copy whatever follows the end of their stream."""
+_ZSTD_SKIPPABLE_MAGIC: Final = range(0x184D2A50, 0x184D2A60)
+_ZSTD_RLE_BLOCK: Final = 1
+_ZSTD_BLOCK_COST_BYTES: Final = 64
+_ZSTD_WORDS: Final = struct.Struct("<II")
 
 _XERIAL_MAGIC: Final = b"\x82SNAPPY\x00"
 _XERIAL_HEADER: Final = _XERIAL_MAGIC + struct.pack(">ii", 1, 1)
@@ -77,6 +89,12 @@ class Compression(IntEnum):
         raise UnsupportedCompression(f"no compression codec is called {name!r}", name=name)
 
 
+class Concatenated(bytes):
+    """The result of decompressing more than one stream. Many readers stop after the first."""
+
+    __slots__ = ()
+
+
 def compress(codec: Compression, payload: Buffer) -> bytes:
     """Compress the records of one batch; `NONE` copies them."""
     match codec:
@@ -95,11 +113,11 @@ def compress(codec: Compression, payload: Buffer) -> bytes:
 
 
 def decompress(codec: Compression, payload: Buffer, *, size_bytes_max: int) -> bytes:
-    """Decompress the records of one batch, at most `size_bytes_max` bytes.
+    """Decompress the records of one batch, at most `size_bytes_max` bytes; `Concatenated` from several streams.
 
     Raises:
         MessageTooLarge: the result would be larger; it was not built.
-        CorruptMessage: the payload is not one complete stream of this codec.
+        CorruptMessage: the payload is not a sequence of complete streams of this codec.
     """
     try:
         match codec:
@@ -141,6 +159,15 @@ def _incomplete(codec: Compression) -> CorruptMessage:
     return CorruptMessage(f"the batch's {codec.config_name} data is not one complete stream", codec=codec.config_name)
 
 
+def _check_stream_count(codec: Compression, count: int, size_bytes_max: int) -> None:
+    if (count - _STREAMS_FREE) * _STREAM_COST_BYTES > size_bytes_max:
+        raise MessageTooLarge(
+            f"the batch has too many {codec.config_name} streams",
+            codec=codec.config_name,
+            size_bytes_max=size_bytes_max,
+        )
+
+
 def _compress_zstd(payload: Buffer) -> bytes:
     try:
         compressor = _zstd_compressors.pop()
@@ -153,6 +180,57 @@ def _compress_zstd(payload: Buffer) -> bytes:
 
 
 def _decompress_zstd(payload: Buffer, size_bytes_max: int) -> bytes:
+    try:
+        # The library ignores whatever follows an empty or skippable frame.
+        if result := _decompress_zstd_single(payload, size_bytes_max):
+            return result
+    except zstandard.ZstdError:
+        pass
+    chunks: list[bytes] = []
+    rest_size_bytes = size_bytes_max
+    frames = _zstd_frames(memoryview(payload), size_bytes_max)
+    for frame in frames:
+        if _ZSTD_WORDS.unpack_from(frame)[0] not in _ZSTD_SKIPPABLE_MAGIC:
+            try:
+                chunks.append(_decompress_zstd_single(frame, max(rest_size_bytes, 1)))
+            except MessageTooLarge:
+                raise _too_large(Compression.ZSTD, size_bytes_max) from None
+            rest_size_bytes -= len(chunks[-1])
+    if not chunks:
+        raise _incomplete(Compression.ZSTD)
+    return chunks[0] if len(frames) == 1 else Concatenated(b"".join(chunks))
+
+
+def _zstd_frames(view: memoryview, size_bytes_max: int) -> list[memoryview]:
+    """Split a payload into frames by their block headers (RFC 8878, section 3.1)."""
+    frames: list[memoryview] = []
+    position = block_count = 0
+    while position < len(view):
+        start = position
+        magic, length = _ZSTD_WORDS.unpack_from(view, position)
+        if magic in _ZSTD_SKIPPABLE_MAGIC:
+            position += _ZSTD_WORDS.size + length
+        else:
+            has_checksum = zstandard.get_frame_parameters(view[start:]).has_checksum
+            position += zstandard.frame_header_size(view[start:])
+            block = 0
+            while not block & 1:  # the last block
+                if position + 3 > len(view):
+                    raise _incomplete(Compression.ZSTD)
+                block = int.from_bytes(view[position : position + 3], "little")
+                position += 3 + (1 if block >> 1 & 3 == _ZSTD_RLE_BLOCK else block >> 3)
+                block_count += 1
+                count = block_count * _ZSTD_BLOCK_COST_BYTES // _STREAM_COST_BYTES
+                _check_stream_count(Compression.ZSTD, count, size_bytes_max)
+            position += 4 * has_checksum
+        if position > len(view):
+            raise _incomplete(Compression.ZSTD)
+        frames.append(view[start:position])
+        _check_stream_count(Compression.ZSTD, len(frames), size_bytes_max)
+    return frames
+
+
+def _decompress_zstd_single(payload: Buffer, size_bytes_max: int) -> bytes:
     declared = zstandard.frame_content_size(payload)
     if declared > size_bytes_max:
         raise _too_large(Compression.ZSTD, size_bytes_max)
@@ -164,7 +242,7 @@ def _decompress_zstd(payload: Buffer, size_bytes_max: int) -> bytes:
     try:
         return _decompress_zstd_frame(payload, guess)
     except zstandard.ZstdError:
-        return _decompress_zstd_frame(payload, _measure_zstd(payload, size_bytes_max))
+        return _decompress_zstd_frame(payload, max(_measure_zstd(payload, size_bytes_max), 1))
 
 
 def _decompress_zstd_frame(payload: Buffer, size_bytes: int) -> bytes:
@@ -191,13 +269,40 @@ def _measure_zstd(payload: Buffer, size_bytes_max: int) -> int:
     return size_bytes
 
 
-class _Lz4Decompressor(Protocol):
-    """The part used here of a class that has no types of its own."""
+class _Decompressor(Protocol):
+    """What the decompressors of zlib and lz4 have in common."""
 
-    eof: bool
-    unused_data: bytes | None
+    @property
+    def eof(self) -> bool: ...
 
-    def decompress(self, data: Buffer, max_length: int) -> bytes: ...
+    @property
+    def unused_data(self) -> bytes | None: ...
+
+    def decompress(self, data: Buffer, /, max_length: int) -> bytes: ...
+
+
+def _decompress_rest(
+    codec: Compression, first: bytes, rest: bytes, new: Callable[[], _Decompressor], size_bytes_max: int
+) -> Concatenated:
+    """Decompress the streams that follow the first."""
+    view, chunks, size_bytes = memoryview(rest), [first], len(first)
+    position, count = 0, 1
+    while position < len(view):
+        count += 1
+        _check_stream_count(codec, count, size_bytes_max)
+        decompressor = new()
+        while not decompressor.eof:
+            if size_bytes > size_bytes_max:
+                raise _too_large(codec, size_bytes_max)
+            if position == len(view):
+                raise _incomplete(codec)
+            piece = view[position : position + _PIECE_SIZE_BYTES]
+            position += len(piece)
+            # Input is left over only when the output exceeds the bound.
+            chunks.append(decompressor.decompress(piece, max_length=size_bytes_max + 1 - size_bytes))
+            size_bytes += len(chunks[-1])
+        position -= len(decompressor.unused_data or b"")
+    return Concatenated(b"".join(chunks))
 
 
 def _decompress_lz4(payload: Buffer, size_bytes_max: int) -> bytes:
@@ -205,7 +310,7 @@ def _decompress_lz4(payload: Buffer, size_bytes_max: int) -> bytes:
     if declared > size_bytes_max:
         raise _too_large(Compression.LZ4, size_bytes_max)
     # `lz4.frame.decompress` grows past a declared size that lies; the decompressor object honours its bound.
-    decompressor: _Lz4Decompressor = LZ4FrameDecompressor()  # type: ignore[no-untyped-call]
+    decompressor: _Decompressor = LZ4FrameDecompressor()  # type: ignore[no-untyped-call]
     limit = declared or min(size_bytes_max, len(payload) * _FIRST_GUESS_RATIO)
     result = decompressor.decompress(payload, max_length=limit)
     chunks = [result]
@@ -218,9 +323,28 @@ def _decompress_lz4(payload: Buffer, size_bytes_max: int) -> bytes:
             raise _incomplete(Compression.LZ4)
         chunks.append(chunk)
         size_bytes += len(chunk)
+    result = result if len(chunks) == 1 else b"".join(chunks)
     if decompressor.unused_data:
-        raise _incomplete(Compression.LZ4)
-    return result if len(chunks) == 1 else b"".join(chunks)
+        return _decompress_rest(Compression.LZ4, result, decompressor.unused_data, _Lz4Frame, size_bytes_max)
+    return result
+
+
+class _Lz4Frame:
+    """Decompresses a frame in small steps, because the library allocates `max_length` bytes for every call."""
+
+    def __init__(self) -> None:
+        self._frame: _Decompressor = LZ4FrameDecompressor()  # type: ignore[no-untyped-call]
+        self.eof = False
+        self.unused_data: bytes | None = None
+
+    def decompress(self, data: Buffer, /, max_length: int) -> bytes:
+        chunks = [self._frame.decompress(bytes(data), max_length=_PIECE_SIZE_BYTES)]
+        size_bytes = len(chunks[0])
+        while chunks[-1] and size_bytes < max_length and not self._frame.eof:
+            chunks.append(self._frame.decompress(b"", max_length=_PIECE_SIZE_BYTES))
+            size_bytes += len(chunks[-1])
+        self.eof, self.unused_data = self._frame.eof, self._frame.unused_data
+        return b"".join(chunks)
 
 
 def _decompress_gzip(payload: Buffer, size_bytes_max: int) -> bytes:
@@ -228,8 +352,12 @@ def _decompress_gzip(payload: Buffer, size_bytes_max: int) -> bytes:
     result = decompressor.decompress(payload, size_bytes_max + 1)
     if len(result) > size_bytes_max:
         raise _too_large(Compression.GZIP, size_bytes_max)
-    if not decompressor.eof or decompressor.unused_data:
+    if not decompressor.eof:
         raise _incomplete(Compression.GZIP)
+    if rest := decompressor.unused_data:
+        return _decompress_rest(
+            Compression.GZIP, result, rest, lambda: zlib.decompressobj(_GZIP_WINDOW_BITS), size_bytes_max
+        )
     return result
 
 
@@ -254,8 +382,14 @@ def _decompress_snappy(payload: Buffer, size_bytes_max: int) -> bytes:
     chunks: list[bytes] = []
     rest_size_bytes = size_bytes_max
     position = len(_XERIAL_HEADER)
+    stream_count = 1
     while position < len(view):
         (length,) = _BLOCK_LENGTH.unpack_from(view, position)
+        if length < 0 and view[position : position + len(_XERIAL_HEADER)] == _XERIAL_HEADER:
+            position += len(_XERIAL_HEADER)
+            stream_count += 1
+            _check_stream_count(Compression.SNAPPY, stream_count, size_bytes_max)
+            continue
         position += _BLOCK_LENGTH.size
         if not 0 < length <= len(view) - position:
             raise _incomplete(Compression.SNAPPY)
@@ -263,7 +397,7 @@ def _decompress_snappy(payload: Buffer, size_bytes_max: int) -> bytes:
         rest_size_bytes -= len(chunk)
         position += length
         chunks.append(chunk)
-    return b"".join(chunks)
+    return b"".join(chunks) if stream_count == 1 else Concatenated(b"".join(chunks))
 
 
 def _decompress_snappy_block(block: memoryview, rest_size_bytes: int, size_bytes_max: int) -> bytes:

@@ -18,8 +18,8 @@ from aiokafka.record.default_records import DefaultRecordBatch
 
 from logcluster.model.errors import CorruptMessage, InvalidRecord, MessageTooLarge
 from logcluster.model.limits import DECOMPRESSED_BATCH_SIZE_BYTES_MAX, HEADERS_PER_RECORD_MAX, KIB
-from logcluster.record.compression import Buffer, Compression, decompress
-from logcluster.record.header import CODEC_MASK, HEADER_SIZE_BYTES, BatchHeader
+from logcluster.record.compression import Buffer, Compression, Concatenated, compress, decompress
+from logcluster.record.header import CODEC_MASK, HEADER_SIZE_BYTES, BatchHeader, seal
 from logcluster.record.timestamps import NO_TIMESTAMP, RecordTimes
 
 WINDOW_SIZE_BYTES: Final = 32 * KIB
@@ -131,6 +131,15 @@ class BatchRecords:
         """Of the records that are still to be read."""
         return len(self._buffer) - self._position
 
+    @property
+    def is_concatenated(self) -> bool:
+        """Whether the records were compressed as several streams."""
+        return isinstance(self._buffer, Concatenated)
+
+    def as_one_stream(self) -> bytes:
+        """The compressed batch with its records compressed again, as a single stream."""
+        return seal(self.header, compress(self.header.codec, self._buffer))
+
     def guess_window(self, record_count: int) -> Window:
         """Take a window at the next record without looking for its end, as if all `record_count` had one size.
 
@@ -240,7 +249,7 @@ def plain_batch(data: bytes | memoryview, header: BatchHeader, record_count: int
 
 
 def check_at_once(data: bytes, header: BatchHeader, keys: KeyWatch | None = None) -> tuple[int, RecordTimes] | None:
-    """Do the work of `check_in_steps` in one step; None, and nothing done, for a large batch.
+    """Do the work of `check_in_steps` in one step; None, and nothing done, for a large or concatenated batch.
 
     Returns: what it has cost, in looks at a record, and the times of the records.
 
@@ -253,9 +262,12 @@ def check_at_once(data: bytes, header: BatchHeader, keys: KeyWatch | None = None
         codec = header.codec
         payload = memoryview(data)[HEADER_SIZE_BYTES:]
         try:
-            payload = memoryview(decompress(codec, payload, size_bytes_max=AT_ONCE_SIZE_BYTES_MAX))
+            records = decompress(codec, payload, size_bytes_max=AT_ONCE_SIZE_BYTES_MAX)
         except MessageTooLarge:
             return None
+        if isinstance(records, Concatenated):
+            return None
+        payload = memoryview(records)
         cost = decompression_cost(codec, len(payload))
         data = plain_batch(data, header, header.record_count, payload)
     reader: Iterable[DecodedRecord] = DefaultRecordBatch(data)

@@ -16,8 +16,9 @@ from typing import Any, Final, NamedTuple
 from logcluster.broker.replication.replica import Replica
 from logcluster.model.errors import LogClusterError, MessageTooLarge, Overloaded, UnknownServerError
 from logcluster.model.ids import TopicId
-from logcluster.model.limits import MIB, UNCHECKED_BATCHES_SIZE_BYTES_MAX
+from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, MIB, UNCHECKED_BATCHES_SIZE_BYTES_MAX
 from logcluster.model.probes import probe
+from logcluster.record.batch import validate_batch
 from logcluster.record.header import BatchHeader
 from logcluster.record.steps import BatchRecords, KeyWatch, check_at_once, check_in_steps, decompression_cost
 from logcluster.record.timestamps import RecordTimes, times_in_header
@@ -126,7 +127,7 @@ class BatchChecks:
             return partial(self._check_large, batch, header, keys)
         self.turns.spend(decompression_cost(header.codec, records.size_bytes))
         steps = check_in_steps(records, keys)
-        if self.turns.is_full:
+        if self.turns.is_full or records.is_concatenated:
             return partial(self._finish, batch, records, steps, keys)
         self.turns.spend(next(steps))
         if records.size_bytes:
@@ -229,7 +230,11 @@ class BatchChecks:
         for cost in steps:
             self.turns.spend(cost)
             await self.turns.next()
-        return CheckedBatch(batch, records.header, records.times, keys)
+        if not records.is_concatenated:
+            return CheckedBatch(batch, records.header, records.times, keys)
+        # Many consumers read only the first stream of a batch (docs/adr/0030).
+        batch = await self._disk.run(records.as_one_stream)
+        return CheckedBatch(batch, validate_batch(batch, size_bytes_max=BATCH_SIZE_BYTES_MAX), records.times, keys)
 
     async def close(self) -> None:
         """End what is under way; nobody is called any more."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import random
 import struct
 import subprocess
 import sys
@@ -17,12 +18,14 @@ from aiokafka import codec as aiokafka_codec
 
 from logcluster.model.errors import CorruptMessage, MessageTooLarge, UnsupportedCompression
 from logcluster.model.limits import MIB
-from logcluster.record.compression import Compression, compress, decompress
+from logcluster.record.compression import Compression, Concatenated, compress, decompress
 
 CODECS = list(Compression)
 REAL_CODECS = [codec for codec in CODECS if codec is not Compression.NONE]
 TEXT = b"".join(b"line %d of some text that repeats\n" % i for i in range(4_000))
 LIMIT = 64 * MIB
+NOISE = random.Random(1).randbytes(100_000)
+SKIPPABLE = struct.pack("<II", 0x184D2A53, 5) + b"notes"
 
 
 def zstd_without_size(payload: bytes) -> bytes:
@@ -45,6 +48,20 @@ FOREIGN = {
     "zstd streamed": (Compression.ZSTD, zstd_without_size(TEXT)),
     "zstd streamed, beyond the first guess": (Compression.ZSTD, zstd_without_size(TEXT + bytes(2 * MIB))),
     "zstd level 22": (Compression.ZSTD, zstandard.ZstdCompressor(level=22, write_checksum=True).compress(TEXT)),
+    "zstd with skippable frames": (Compression.ZSTD, SKIPPABLE + zstandard.compress(TEXT) + SKIPPABLE),
+}
+FOREIGN |= {
+    f"{codec.config_name} {write.__module__} concatenated": (
+        codec,
+        b"".join(map(write, (b"", TEXT[:7], TEXT[7:], b"", NOISE, bytes(MIB), NOISE[:999]))),
+    )
+    for codec, write in (
+        (Compression.GZIP, gzip.compress),
+        (Compression.SNAPPY, aiokafka_codec.snappy_encode),
+        (Compression.LZ4, lz4.frame.compress),
+        (Compression.ZSTD, zstandard.compress),
+        (Compression.ZSTD, zstd_without_size),
+    )
 }
 
 
@@ -66,6 +83,33 @@ def test_any_buffer_is_taken(codec: Compression) -> None:
 def test_streams_of_other_writers_are_read(name: str) -> None:
     codec, packed = FOREIGN[name]
     assert decompress(codec, packed, size_bytes_max=LIMIT)[: len(TEXT)] == TEXT
+
+
+@pytest.mark.parametrize("name", [name for name in FOREIGN if "concatenated" in name])
+def test_every_stream_of_a_concatenation_is_read(name: str) -> None:
+    found = decompress(*FOREIGN[name], size_bytes_max=LIMIT)
+    assert found == TEXT + NOISE + bytes(MIB) + NOISE[:999]
+    assert isinstance(found, Concatenated)
+
+
+@pytest.mark.parametrize("codec", REAL_CODECS)
+def test_the_number_of_streams_is_bounded(codec: Compression) -> None:
+    packed = compress(codec, b"") * 100
+    assert decompress(codec, packed, size_bytes_max=MIB) == b""
+    with pytest.raises(MessageTooLarge, match="too many"):
+        decompress(codec, packed, size_bytes_max=10_000)
+
+
+@pytest.mark.parametrize("codec", REAL_CODECS)
+def test_a_bomb_in_a_later_stream_is_not_built(codec: Compression) -> None:
+    packed = compress(codec, b"x") + compress(codec, bytes(32 * MIB))
+    tracemalloc.start()
+    try:
+        with pytest.raises(MessageTooLarge):
+            decompress(codec, packed, size_bytes_max=MIB)
+        assert tracemalloc.get_traced_memory()[1] < 8 * MIB
+    finally:
+        tracemalloc.stop()
 
 
 def test_other_readers_read_our_streams() -> None:
