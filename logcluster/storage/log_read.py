@@ -17,6 +17,7 @@ from logcluster.model.epochs import LeaderEpochHistory
 from logcluster.model.errors import CorruptMessage, UnsupportedVersion
 from logcluster.record.batch import HEADER_SIZE_BYTES, BatchHeader, check_crc, decode_records, read_header
 from logcluster.record.control import ControlRecord
+from logcluster.record.steps import DecodedRecord
 from logcluster.record.timestamps import NO_TIMESTAMP, is_plausible
 from logcluster.storage.batch_scan import LogRead, misplacement, pass_sound, wrong_epoch
 from logcluster.storage.filesystem import File
@@ -300,23 +301,46 @@ def find_newest(
 ) -> TimestampOffset | None:
     """The first record with the newest timestamp of all; None when no record has one."""
     newest = max((segment.max_timestamp_ms for segment in segments), default=NO_TIMESTAMP)
-    while newest > NO_TIMESTAMP:
-        found = find_timestamp(segments, newest, start_offset=start_offset, end_offset=end_offset, epochs=epochs)
-        if found is not None:
-            return found
-        newest = _newest_below(segments, newest, range(start_offset, end_offset), epochs)
-    return None
+    if newest <= NO_TIMESTAMP:
+        return None
+    found = find_timestamp(segments, newest, start_offset=start_offset, end_offset=end_offset, epochs=epochs)
+    if found is None and (newest := _newest_within(segments, range(start_offset, end_offset), epochs)) > NO_TIMESTAMP:
+        return find_timestamp(segments, newest, start_offset=start_offset, end_offset=end_offset, epochs=epochs)
+    return found
 
 
-def _newest_below(segments: Sequence[Segment], limit: int, offsets: range, epochs: LeaderEpochHistory) -> int:
-    """The newest batch timestamp below `limit` in the range; the newest one lies outside of it."""
+def _newest_within(segments: Sequence[Segment], offsets: range, epochs: LeaderEpochHistory) -> int:
+    """The newest timestamp in the range. A batch that lies partly outside it is read record by record."""
     newest = NO_TIMESTAMP
-    for header, _ in iterate_batches(segments, offsets.start, epochs=epochs):
-        if header.base_offset >= offsets.stop:
-            break
-        if newest < header.max_timestamp_ms < limit:
-            newest = header.max_timestamp_ms
+    for segment in segments[segment_for(segments, offsets.start) :]:
+        if segment.next_offset <= offsets.start or segment.max_timestamp_ms <= newest:
+            continue
+        index = segment.index
+        file = segment.open_for_read()
+        try:
+            scan = segment.scan(file, index.floor(max(0, offsets.start)), index=index, epochs=epochs)
+            for position, header in scan:
+                if header.base_offset >= offsets.stop:
+                    return newest
+                if header.next_offset <= offsets.start or header.max_timestamp_ms <= newest or not header.record_count:
+                    continue
+                if offsets.start <= header.base_offset and header.next_offset <= offsets.stop:
+                    newest = header.max_timestamp_ms
+                else:
+                    records = _records(segment, file, position, header)
+                    newest = max([newest, *(record.timestamp for record in records if record.offset in offsets)])
+            if scan.problem is not None:
+                raise segment.damaged(scan.position, scan.problem)
+        finally:
+            file.close()
     return newest
+
+
+def _records(segment: Segment, file: File, position: int, header: BatchHeader) -> Sequence[DecodedRecord]:
+    try:
+        return decode_records(file.read_at(position, header.size_bytes))
+    except CorruptMessage as error:
+        raise segment.damaged(position, error.message) from error
 
 
 def _find_record(
@@ -328,11 +352,7 @@ def _find_record(
     offsets: range,
     believed_ms: int = _TIMESTAMP_MAX,
 ) -> TimestampOffset | None:
-    try:
-        records = decode_records(file.read_at(position, header.size_bytes))
-    except CorruptMessage as error:
-        raise segment.damaged(position, error.message) from error
-    for record in records:
+    for record in _records(segment, file, position, header):
         if record.offset in offsets and timestamp_ms <= record.timestamp <= believed_ms:
             return TimestampOffset(record.offset, record.timestamp)
     return None
