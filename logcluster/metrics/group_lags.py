@@ -75,7 +75,7 @@ class GroupLags:
         for group in _groups(self._shards()):
             for key, offset in group.offsets.items():
                 name = self._topic_name(key)
-                if name is None:
+                if name is None or offset.offset < 0:
                     continue
                 lag = lags.setdefault((group.name, name), TopicLag())
                 found = self._measure(group.name, key, offset.offset, lag)

@@ -223,11 +223,11 @@ def fetch_from_message(message: pb.FetchOffsetsRequest) -> FetchOffsets:
 
 
 def offset_to_message(item: FetchedOffset) -> pb.CommittedOffset:
-    """Write one committed offset, or that there is none."""
+    """Write one committed offset, or that there is none; a negative one, from a Kafka client, counts as none."""
     message = pb.CommittedOffset(topic=item.topic, topic_id=item.topic_id or b"", partition=item.partition)
     if item.error is not None:
         message.error.CopyFrom(error_detail(item.error))
-    if item.value is not None:
+    if item.value is not None and item.value.offset >= 0:
         message.offset = item.value.offset
         if item.value.leader_epoch is not None:
             message.leader_epoch = item.value.leader_epoch

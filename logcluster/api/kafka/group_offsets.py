@@ -1,13 +1,14 @@
 """OffsetCommit, OffsetFetch and OffsetDelete: the same offsets as those of every other client.
 
-Two things are as in Kafka, and not as our own clients have them. An offset beyond the end of its log is taken, because
-clients know no error for it. And no commit leaves an event in the group's history: this protocol does not tell an
-operator's reset from what a consumer outside of the group commits every few seconds.
+Two things are as in Kafka, and not as our own clients have them. Any offset is accepted: clients have no error code
+for one beyond the end of the log, and kafkajs commits -1 or -2 to reset its position. And no commit leaves an event in
+the group's history: this protocol does not distinguish an operator's reset from the commit of a standalone consumer.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Any, Final
 
 from logcluster.api.kafka.codec.messages import MessageApi, from_uuid, to_uuid
@@ -50,9 +51,14 @@ _LIKE: Final[dict[type[LogClusterError], int]] = {
 
 
 class GroupOffsetRequests:
-    """Answers for groups that this broker coordinates, whatever their kind."""
+    """Answers for groups that this broker coordinates, whatever their kind.
 
-    def __init__(self, groups: GroupRequests) -> None:
+    Args:
+        allows_negative: whether the cluster's feature level permits negative offsets.
+    """
+
+    def __init__(self, groups: GroupRequests, *, allows_negative: Callable[[], bool] = lambda: True) -> None:
+        self._allows_negative = allows_negative
         self._groups = groups
 
     def served(self) -> tuple[Served, ...]:
@@ -69,7 +75,9 @@ class GroupOffsetRequests:
         """Keep offsets; every error is one of partitions."""
         response = OFFSET_COMMIT.response
         part = response.OffsetCommitResponseTopic
-        errors = await commit_each(self._groups, caller, request, _commit)
+        errors = await commit_each(
+            self._groups, caller, request, partial(_commit, allow_negative=self._allows_negative())
+        )
         return response(
             topics=[
                 part(
@@ -198,11 +206,11 @@ def committer_id(member_id: str, generation: int) -> str | None:
     return member_id or (None if generation < 0 else "")
 
 
-def _commit(request: Any) -> CommitOffsets:
+def _commit(request: Any, *, allow_negative: bool) -> CommitOffsets:
     return CommitOffsets(
         group=request.group_id,
         member_id=committer_id(request.member_id, request.generation_id_or_member_epoch),
-        member_epoch=request.generation_id_or_member_epoch,
+        member_epoch=max(request.generation_id_or_member_epoch, NO_MEMBER_EPOCH),
         instance_id=request.group_instance_id,
         items=tuple(
             CommitItem(
@@ -217,6 +225,7 @@ def _commit(request: Any) -> CommitOffsets:
             for item in topic.partitions
         ),
         allow_out_of_range=True,
+        allow_negative=allow_negative,
     )
 
 

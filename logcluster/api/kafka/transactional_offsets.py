@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from logcluster.api.kafka.codec.messages import MessageApi
@@ -28,9 +30,14 @@ WITHOUT_ANNOUNCEMENT: Final = 5
 
 
 class TransactionalOffsetRequests:
-    """Answers for groups that this broker coordinates."""
+    """Answers for groups that this broker coordinates.
 
-    def __init__(self, groups: GroupRequests) -> None:
+    Args:
+        allows_negative: whether the cluster's feature level permits negative offsets.
+    """
+
+    def __init__(self, groups: GroupRequests, *, allows_negative: Callable[[], bool] = lambda: True) -> None:
+        self._allows_negative = allows_negative
         self._groups = groups
 
     def served(self) -> tuple[Served, ...]:
@@ -41,7 +48,9 @@ class TransactionalOffsetRequests:
         """Hold offsets back until the transaction ends; every error is one of partitions."""
         response = TXN_OFFSET_COMMIT.response
         result = response.TxnOffsetCommitResponseTopic
-        errors = await commit_each(self._groups, caller, request, _commit)
+        errors = await commit_each(
+            self._groups, caller, request, partial(_commit, allow_negative=self._allows_negative())
+        )
         return response(
             topics=[
                 result(
@@ -58,7 +67,7 @@ class TransactionalOffsetRequests:
         )
 
 
-def _commit(request: Any) -> CommitOffsets:
+def _commit(request: Any, *, allow_negative: bool) -> CommitOffsets:
     # Older versions do not say which member commits.
     member_id = committer_id(request.member_id, request.generation_id)
     return CommitOffsets(
@@ -79,6 +88,7 @@ def _commit(request: Any) -> CommitOffsets:
             for item in topic.partitions
         ),
         allow_out_of_range=True,
+        allow_negative=allow_negative,
         transaction=TransactionIdentity(request.transactional_id, request.producer_id, request.producer_epoch),
         is_announced=request.version < WITHOUT_ANNOUNCEMENT,
     )

@@ -228,6 +228,8 @@ class GroupRequests:
             # A transaction has a coordinator of its own, and a static member an error that calls do not carry.
             if not (self._forwarder and request.member_id) or request.transaction or request.instance_id:
                 raise
+            if any(item.offset < 0 for item in request.items):
+                raise  # the native call that forwards a commit accepts no negative offsets
         return await self._forwarder.commit(request, timeout_ms=timeout_ms)
 
     async def fetch(self, caller: Caller, request: FetchOffsets, *, timeout_ms: int) -> tuple[FetchedOffset, ...]:

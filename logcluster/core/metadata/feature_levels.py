@@ -51,6 +51,8 @@ RIGHTS_LEVEL: Final = 2
 """From here on every node knows users and their rights; older ones would let everybody do everything."""
 VERBATIM_PASSWORDS_LEVEL: Final = 3
 """From here on a verifier may have keys for two forms of a password; older nodes would drop the second."""
+NEGATIVE_OFFSETS_LEVEL: Final = 3
+"""From here on a group may store negative offsets; older brokers would pass them on to native clients."""
 
 
 def level_needed(record: MetadataRecord) -> int:

@@ -277,6 +277,12 @@ async def committed_partition() -> Partition:
     return partition
 
 
+async def test_a_negative_commit_has_no_lag_series() -> None:
+    lags = lags_of(group_at(-2), await committed_partition(), SetClock(), CountingDisk())
+    await lags.look()
+    assert "group_lag_records billing orders" not in values(lags.collect)
+
+
 async def test_lag_is_counted_in_records_and_in_time() -> None:
     partition, clock, disk = await committed_partition(), SetClock(), CountingDisk()
     shard = group_at(1)

@@ -2,8 +2,9 @@
 
 Who may commit. A member, what it has or is giving up, with an epoch between the one in which it was given the
 partition and its own (KIP-1251): so an epoch that grew while a commit was on its way refuses nothing, and a member
-that lost a partition, even if it got it back since, can commit nothing that it read before. Somebody without a member
-id, only while the group has no members. An error belongs to one partition; the others of the request are committed.
+that lost a partition, even if it got it back since, can commit nothing that it read before. A caller without a member
+id or with a negative epoch, only while the group has no members. An error belongs to one partition; the others of the
+request are committed.
 """
 
 from __future__ import annotations
@@ -105,6 +106,8 @@ def commit(group: Group, request: CommitOffsets, context: Context) -> Result[Gro
 
 def _committer(group: Group, request: CommitOffsets) -> CurrentValue | None:
     """What the member that commits has; None: it may commit any partition."""
+    if request.member_id is not None and request.member_epoch < 0 and not group.member_count:
+        return None  # a consumer that never subscribes may still send a member id (KIP-1082)
     if group.member_count > len(group.members):
         check_committer(group, request)
         return None
@@ -151,7 +154,7 @@ def _commit_one(
         raise OffsetMetadataTooLarge(
             f"the text with the offset has {size_bytes} bytes, at most {size_bytes_max} are allowed"
         )
-    if item.offset < 0 or (item.leader_epoch is not None and item.leader_epoch < 0):
+    if (item.offset < 0 and not request.allow_negative) or (item.leader_epoch or 0) < 0:
         raise InvalidRequest(f"offset {item.offset} of leader epoch {item.leader_epoch}: neither can be negative")
     if item.end_offset is not None and item.offset > item.end_offset and not request.allow_out_of_range:
         raise OffsetOutOfRange(
@@ -234,7 +237,7 @@ def fetch(group: Group, request: FetchOffsets, topics: Topics) -> Result[GroupSt
         UnknownMemberId: the group has no such member.
         FencedMemberEpoch: the member epoch is above the known one.
     """
-    if request.member_id is not None and group.kind == "consumer":
+    if request.member_id is not None and request.member_epoch >= 0 and group.kind == "consumer":
         current = group.currents.get(request.member_id)
         if current is None:
             raise UnknownMemberId(

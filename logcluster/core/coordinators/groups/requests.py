@@ -135,6 +135,8 @@ class CommitOffsets:
     instance_id: str | None = None
     """Of a static member of a classic group, whose `member_epoch` is the generation."""
     allow_out_of_range: bool = False
+    allow_negative: bool = False
+    """Accept negative offsets, with which Kafka clients reset their position."""
     reason: str = ""
     """For the event log, when this is a reset by an operator; empty for an ordinary commit."""
     sequence: int = 0

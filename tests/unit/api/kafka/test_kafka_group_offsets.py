@@ -12,6 +12,7 @@ from kafka_messages import ask
 
 from logcluster.api.kafka.codec.messages import to_uuid
 from logcluster.api.kafka.group_offsets import OFFSET_COMMIT, OFFSET_DELETE, OFFSET_FETCH, GroupOffsetRequests
+from logcluster.client.group_descriptions import committed_offsets
 from logcluster.model.errors import (
     CoordinatorLoadInProgress,
     CoordinatorNotAvailable,
@@ -144,10 +145,34 @@ async def test_what_ours_commits_is_what_a_client_of_kafka_reads(world: World, v
 @pytest.mark.parametrize("version", [2, 10])
 async def test_errors_are_those_of_single_partitions(world: World, version: int) -> None:
     unknown = UnknownTopicId.code if version >= 10 else UnknownTopicOrPartition.code
-    found = await world.commit(version, {"t-0": 1, "t-9": 1, "gone-0": 1, "t-1": -5})
-    assert list(found.values()) == [0, UnknownTopicOrPartition.code, unknown, InvalidRequest.code]
+    found = await world.commit(version, {"t-0": 1, "t-9": 1, "gone-0": 1})
+    assert list(found.values()) == [0, UnknownTopicOrPartition.code, unknown]
     long = {"committed_metadata": "x" * 5_000}
     assert await world.commit(version, {"t-0": 1}, partition=long) == {"t-0": OffsetMetadataTooLarge.code}
+
+
+@pytest.mark.parametrize("offset", [-1, -2])
+async def test_a_negative_offset_is_stored_and_native_clients_see_none(world: World, offset: int) -> None:
+    await world.commit(5, {"t-0": 7, "t-1": 3})
+    assert await world.commit(5, {"t-0": offset}) == {"t-0": 0}
+    assert (await world.fetch(4, "t-0"))[1]["t-0"][0] == offset
+    service, context = world.groups.service, world.groups.context
+    fetched = await service.FetchOffsets(pb.FetchOffsetsRequest(group="g"), context)
+    assert [(item.partition, item.offset) for item in committed_offsets(fetched.offsets)] == [(1, 3)]
+
+
+async def test_negative_offsets_wait_for_the_feature_level(world: World) -> None:
+    world.served = GroupOffsetRequests(world.groups.requests, allows_negative=lambda: False).served()
+    assert await world.commit(5, {"t-0": -2, "t-1": 3}) == {"t-0": InvalidRequest.code, "t-1": 0}
+
+
+async def test_a_consumer_that_never_subscribed_commits_with_its_own_member_id(world: World) -> None:
+    standalone = {"member_id": "generated", "generation_id_or_member_epoch": -1}
+    for offset in (1, 2):
+        assert await world.commit(9, {"t-0": offset}, **standalone) == {"t-0": 0}
+    assert (await world.fetch(9, "t-0", member_id="generated", member_epoch=-1))[1]["t-0"][0] == 2
+    world.groups.group("g").join("a", "t")
+    assert await world.commit(9, {"t-0": 3}, **standalone) == {"t-0": UnknownMemberId.code}
 
 
 async def test_an_error_of_the_whole_commit_stands_with_every_partition(world: World) -> None:
