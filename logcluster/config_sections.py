@@ -17,6 +17,7 @@ from logcluster.model.limits import (
     LOG_TAIL_CACHE_SIZE_BYTES_MAX,
     MIB,
     OFFSET_METADATA_BYTES_MAX,
+    PARTITIONS_PER_TOPIC_MAX,
     REBALANCE_TIMEOUT_MS_MAX,
     REPLICATION_FACTOR_MAX,
     SESSION_TIMEOUT_MS_MAX,
@@ -251,6 +252,8 @@ class KafkaSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
     auto_create_topics_enable: bool = True
     """Make a topic that such a client names and that is not there, if the client lets the broker do so."""
+    num_partitions: Annotated[int, Meta(ge=1, le=PARTITIONS_PER_TOPIC_MAX)] = 1
+    """Partitions of a topic that such a client creates without a count, or that is created automatically."""
 
 
 class LogSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -52,7 +52,7 @@ from logcluster.broker.requests.rights import RightsRequests
 from logcluster.broker.requests.share_groups import ShareGroupAdmin
 from logcluster.config import NodeConfig
 from logcluster.config_sections import GroupsSection
-from logcluster.core.metadata.feature_levels import TRANSACTIONS_LEVEL
+from logcluster.core.metadata.feature_levels import NEGATIVE_OFFSETS_LEVEL, TRANSACTIONS_LEVEL
 from logcluster.node_authentication import NodeAuthentication
 from logcluster.node_coordinators import NodeCoordinators
 from logcluster.rpc.certificates import Certificates
@@ -111,13 +111,19 @@ def build_kafka_listener(
     fetch = FetchRequests(node.fetch, brokers, clock=clock, quotas=node.quotas)
     loader.subscribe(fetch)
     scope = TaskScope("kafka")
-    automatic = AutomaticTopics(changes, is_on=config.kafka.auto_create_topics_enable, clock=clock, scope=scope)
+    automatic = AutomaticTopics(
+        changes,
+        is_on=config.kafka.auto_create_topics_enable,
+        clock=clock,
+        scope=scope,
+        partitions=config.kafka.num_partitions,
+    )
     served = (
-        *ProduceRequests(produce, brokers).served(),
+        *ProduceRequests(produce, brokers, turns=turns).served(),
         *fetch.served(),
         *PositionRequests(offsets).served(),
         *MetadataRequests(brokers, automatic=automatic, access=access, clock=clock, turns=turns).served(),
-        *TopicRequests(changes, brokers).served(),
+        *TopicRequests(changes, brokers, partitions=config.kafka.num_partitions).served(),
         *PartitionRequests(changes, brokers, access=access).served(),
         *ClusterRequests(brokers, node.hosted, access=access).served(),
         *QuorumRequests(
@@ -175,7 +181,9 @@ def _groups(
     """Everything that is asked about groups of every kind."""
     shares = ShareGroupAdmin(coordinators.groups.share_members, coordinators.queues.everywhere, access=access)
     return (
-        *GroupOffsetRequests(groups).served(),
+        *GroupOffsetRequests(
+            groups, allows_negative=lambda: brokers.image.feature_level >= NEGATIVE_OFFSETS_LEVEL
+        ).served(),
         *GroupAdminRequests(groups, shares, access=access).served(),
         *ClassicGroupRequests(groups).served(),
         *ConsumerGroupRequests(
@@ -202,7 +210,9 @@ def _transactions(
             new_instance_id=lambda: coordinators.random_id().hex(),
             access=access,
         ).served(),
-        *TransactionalOffsetRequests(groups).served(),
+        *TransactionalOffsetRequests(
+            groups, allows_negative=lambda: loader.image.feature_level >= NEGATIVE_OFFSETS_LEVEL
+        ).served(),
         *TransactionAdminRequests(
             host, ProducerRequests(node.replicas, access=access), image=lambda: loader.image, access=access
         ).served(),

@@ -12,6 +12,7 @@ from kafka_wire import frame, until
 
 from logcluster.api.kafka.codec.primitives import unsigned
 from logcluster.api.kafka.fetch import FETCH_SESSION_ID_NOT_FOUND
+from logcluster.api.kafka.record_errors import RECORD_ERRORS_MAX, SEARCH_COST_MAX
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.core.metadata.image import EMPTY, MetadataDelta
 from logcluster.core.metadata.rights_image import RightsImage
@@ -21,6 +22,8 @@ from logcluster.model.limits import PARTITIONS_PER_REQUEST_MAX
 from logcluster.model.rights import CONSUMER_BYTE_RATE, QuotaKey
 from logcluster.record.batch import decode_records
 from logcluster.record.builder import build_batch
+from logcluster.record.compression import Compression, compress
+from logcluster.record.header import HEADER_SIZE_BYTES, read_header, seal
 from logcluster.runtime.clock import SystemClock
 
 OTHER_ID = b"another topic id"
@@ -169,7 +172,56 @@ async def test_sessions_are_declined() -> None:
         client = await cluster.connect()
         offered = await client.fetch((0, 0), session_epoch=0)
         assert (offered.error_code, offered.session_id, len(offered.responses)) == (0, 0, 1)
-        assert (await client.fetch((0, 0), session_id=9)).error_code == FETCH_SESSION_ID_NOT_FOUND
+        assert (await client.fetch((0, 0), session_id=9, session_epoch=1)).error_code == FETCH_SESSION_ID_NOT_FOUND
+
+
+@pytest.mark.parametrize(("session_id", "epoch"), [(-1, -1), (12345, -1), (12345, 0)])
+async def test_a_full_fetch_ignores_the_session_id(session_id: int, epoch: int) -> None:
+    async with KafkaWorld() as cluster:
+        client = await cluster.connect()
+        await client.produce((0, batch(b"a")))
+        answer = await client.fetch((0, 0), session_id=session_id, session_epoch=epoch)
+        assert (answer.error_code, answer.session_id) == (0, 0)
+        assert [record.value for record in decode_records(parts_of(answer)[0].records)] == [b"a"]
+
+
+@pytest.mark.parametrize("version", [8, 13])
+@pytest.mark.parametrize("codec", [Compression.NONE, Compression.ZSTD])
+async def test_a_rejected_batch_names_its_invalid_records(version: int, codec: Compression) -> None:
+    config = {"cleanup.policy": "compact", "message.timestamp.after.max.ms": "1000"}
+    async with KafkaWorld(**config) as cluster:
+        client = await cluster.connect()
+
+        async def rejected(*records: tuple[int, bytes | None, bytes]) -> tuple[int, list[int]]:
+            data = build_batch([(*record, []) for record in records], compression=codec)
+            (ack,) = parts_of(await client.produce((0, data), version=version))
+            assert all(error.batch_index_error_message for error in ack.record_errors)
+            return ack.error_code, [error.batch_index for error in ack.record_errors]
+
+        good, keyless, long = (5, b"k", b"v"), (5, None, b"v"), bytes(100_000)
+        found = await rejected(good, keyless, (5, b"", long), (5, None, long), good, keyless)
+        assert found == (errors.InvalidRecord.code, [1, 3, 5])
+        found = await rejected(good, (2**50, b"k", b"v"), good, (2**50, b"k", long))
+        assert found == (errors.InvalidTimestamp.code, [1, 3])
+        assert (await rejected(*[keyless] * 2_000))[1] == list(range(RECORD_ERRORS_MAX))
+        assert await rejected(*[good] * 3 * SEARCH_COST_MAX, keyless) == (errors.InvalidRecord.code, [])
+        assert await rejected(good) == (0, [])
+
+
+@pytest.mark.parametrize("codec", [codec for codec in Compression if codec])
+@pytest.mark.parametrize("value_size_bytes", [10, 2_000_000])
+async def test_concatenated_streams_are_stored_as_one(codec: Compression, value_size_bytes: int) -> None:
+    values = [b"first", bytes(value_size_bytes)]
+    plain = build_batch([(1_000, None, value, []) for value in values])
+    records = plain[HEADER_SIZE_BYTES:]
+    header = read_header(plain)._replace(attributes=int(codec))
+    async with KafkaWorld() as cluster:
+        client = await cluster.connect()
+        data = seal(header, compress(codec, records[:9]) + compress(codec, records[9:]))
+        assert error_codes(await client.produce((0, data))) == [0]
+        stored = parts_of(await client.fetch((0, 0)))[0].records
+        assert stored[HEADER_SIZE_BYTES:] == compress(codec, records)
+        assert [record.value for record in decode_records(stored)] == values
 
 
 async def test_append_time_is_told_and_written() -> None:

@@ -9,7 +9,7 @@ import msgspec
 from logcluster.api.kafka.config_entries import OF_TOPICS, ConfigEntry, ConfigSource, ConfigType
 from logcluster.broker.requests.admin import ConfigValue
 from logcluster.config import NodeConfig
-from logcluster.core.controller.topics import PARTITIONS_DEFAULT, REPLICATION_FACTOR_DEFAULT
+from logcluster.core.controller.topics import REPLICATION_FACTOR_DEFAULT
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
 
 _OF_NODE: Final = {
@@ -25,6 +25,7 @@ _OF_NODE: Final = {
     "log.retention.check.interval.ms": "broker.retention_check_interval_ms",
     "max.connections": "listeners.connections_max",
     "node.id": "node.id",
+    "num.partitions": "kafka.num_partitions",
     "offset.metadata.max.bytes": "groups.offset_metadata_bytes_max",
     "offsets.retention.check.interval.ms": "groups.offsets_retention_check_interval_ms",
     "offsets.topic.num.partitions": "groups.partitions",
@@ -54,7 +55,6 @@ _OF_TOPICS: Final = {
 _FIXED: Final = {
     "default.replication.factor": REPLICATION_FACTOR_DEFAULT,
     "delete.topic.enable": True,
-    "num.partitions": PARTITIONS_DEFAULT,
 }
 
 
@@ -69,7 +69,27 @@ def broker_settings(config: NodeConfig) -> list[ConfigEntry]:
         ConfigEntry(name, _text(value), _text(value), ConfigSource.DEFAULT, _type(value), "The same in every cluster.")
         for name, value in _FIXED.items()
     ]
-    return sorted(entries)
+    return sorted([*entries, *_listeners(config)])
+
+
+def _listeners(config: NodeConfig) -> list[ConfigEntry]:
+    """The Kafka listener in Kafka's notation. The same port also serves clients that authenticate with SASL."""
+    listeners, protocol = config.listeners, "SSL" if config.tls.is_on else "PLAINTEXT"
+    hosts = {
+        "advertised.listeners": (listeners.public_host, "listeners.advertised_host"),
+        "listeners": (listeners.host, "listeners.host"),
+    }
+    return [
+        ConfigEntry(
+            name=name,
+            value=f"{protocol}://{f'[{host}]' if ':' in host else host}:{listeners.kafka_port}",
+            default="",
+            source=ConfigSource.STATIC_BROKER,
+            type=ConfigType.LIST,
+            documentation=f"{setting} and listeners.kafka_port in the configuration of the node.",
+        )
+        for name, (host, setting) in hosts.items()
+    ]
 
 
 def _of_node(name: str, setting: str, config: NodeConfig) -> ConfigEntry:

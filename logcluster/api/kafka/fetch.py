@@ -32,6 +32,8 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.turns import PARTITIONS_PER_TURN
 
 FETCH_SESSION_ID_NOT_FOUND: Final = 70
+FULL_FETCH_EPOCHS: Final = (-1, 0)
+"""Session epochs of a request that lists all its partitions. The session id is ignored then (KIP-227)."""
 UNSETTLED_MS: Final = 30_000
 """After a broker has come or gone; until then leaderships have moved, too."""
 UNSETTLED_WAIT_MS_MAX: Final = 500
@@ -72,7 +74,7 @@ class FetchRequests:
     async def fetch(self, request: Request) -> Answer:
         """Read, and wait for more if it is little."""
         asked = await finish(read_fetch(request, self._brokers.topic_name), request.turns)
-        if asked.session_id:
+        if asked.session_epoch not in FULL_FETCH_EPOCHS:
             return await finish(
                 write_fetched((), request.version, error_code=FETCH_SESSION_ID_NOT_FOUND), request.turns
             )

@@ -19,11 +19,12 @@ from logcluster.api.kafka.codec.produce import (
 )
 from logcluster.api.kafka.codec.steps import STEP_COST, Steps, begin, do_all, finish
 from logcluster.api.kafka.errors import leader_of, produce_error_code
+from logcluster.api.kafka.record_errors import record_errors
 from logcluster.api.kafka.requests import Answer, Handler, HangUp, Request, Served
 from logcluster.broker.requests.produce import ProduceCall, ProduceHandler
 from logcluster.broker.requests.turn_appends import Produced
 from logcluster.model.errors import InvalidRecord, InvalidRequiredAcks, LogClusterError, UnknownTopicId
-from logcluster.runtime.turns import PARTITIONS_PER_TURN
+from logcluster.runtime.turns import PARTITIONS_PER_TURN, LoopTurns
 
 ACKS_ALL: Final = -1
 ACKS_LEADER: Final = 1
@@ -40,7 +41,8 @@ _BATCH_SIZE_FROM: Final = 12
 class ProduceRequests:
     """Answers produce requests, as soon as each may be."""
 
-    def __init__(self, produce: ProduceHandler, brokers: KafkaBrokers) -> None:
+    def __init__(self, produce: ProduceHandler, brokers: KafkaBrokers, *, turns: LoopTurns | None = None) -> None:
+        self._turns = turns or LoopTurns()
         self._produce = produce
         self._brokers = brokers
 
@@ -58,7 +60,7 @@ class ProduceRequests:
         asked = begin(reading)
         if asked is None:
             return partial(self._produce_in_turns, reading)
-        acks = [PartitionAck(item.topic, item.partition, item.topic_id) for item in asked.partitions]
+        acks = [PartitionAck(item.topic, item.partition, item.topic_id, item.records) for item in asked.partitions]
 
         def end() -> None:
             answer(_failed_silently(acks) if asked.acks == ACKS_NONE else (do_all(self._write(acks, request)),))
@@ -72,7 +74,7 @@ class ProduceRequests:
     async def _produce_in_turns(self, reading: Steps[ProduceRequest], request: Request) -> Answer:
         """As `produce`, for very many partitions."""
         asked = await finish(reading, request.turns)
-        acks = [PartitionAck(item.topic, item.partition, item.topic_id) for item in asked.partitions]
+        acks = [PartitionAck(item.topic, item.partition, item.topic_id, item.records) for item in asked.partitions]
         settled = asyncio.get_running_loop().create_future()
 
         def end() -> None:
@@ -94,13 +96,24 @@ class ProduceRequests:
     def _open(self, request: Request, asked: ProduceRequest, ended: Callable[[], None]) -> ProduceCall[PartitionAck]:
         return self._produce.open(
             request.caller,
-            _report,
+            self._report,
             ended,
             acks_all=asked.acks == ACKS_ALL,
             timeout_ms=max(asked.timeout_ms, 0),
             transactional_id=asked.transactional_id,
             is_announced=request.version < WITHOUT_ANNOUNCEMENT,
         )
+
+    def _report(self, ack: PartitionAck, produced: Produced | None, error: LogClusterError | None) -> None:
+        """Record the result of one partition."""
+        if produced is not None:
+            ack.base_offset, ack.log_append_time_ms, ack.log_start_offset = produced
+        if error is not None:
+            ack.error_code, ack.message = produce_error_code(error), error.message
+            ack.base_offset = ack.log_append_time_ms = ack.log_start_offset = -1
+            ack.leader = leader_of(error)
+            if ack.records:
+                ack.record_errors = record_errors(ack.records, error, self._turns)
 
     def _write(self, acks: list[PartitionAck], request: Request) -> Steps[bytes]:
         return write_produced(acks, request.version, self._brokers.leaders(acks), throttle_ms=request.throttle_ms)
@@ -125,16 +138,6 @@ def _append(call: ProduceCall[PartitionAck], asked: ProduceRequest, item: Partit
             call.append(item, item.records, ack)
     if error is not None:
         call.refuse(ack, error)
-
-
-def _report(ack: PartitionAck, produced: Produced | None, error: LogClusterError | None) -> None:
-    """Note what the answer says of one partition."""
-    if produced is not None:
-        ack.base_offset, ack.log_append_time_ms, ack.log_start_offset = produced
-    if error is not None:
-        ack.error_code, ack.message = produce_error_code(error), error.message
-        ack.base_offset = ack.log_append_time_ms = ack.log_start_offset = -1
-        ack.leader = leader_of(error)
 
 
 def _failed_silently(acks: list[PartitionAck]) -> HangUp | None:

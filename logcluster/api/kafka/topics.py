@@ -10,7 +10,7 @@ from typing import Any, Final
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi, from_uuid, to_uuid
 from logcluster.api.kafka.config_entries import OF_TOPICS, ConfigEntry
-from logcluster.api.kafka.errors import error_code, error_fields
+from logcluster.api.kafka.errors import POLICY_VIOLATION, error_code, error_fields
 from logcluster.api.kafka.requests import Request, Served, slow_down
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.core.controller.requests import CreatePartitions, CreateTopics, DeleteTopics, NewTopic, TopicResult
@@ -48,9 +48,11 @@ class TopicRequests:
 
     Args:
         changes: takes them to the active controller; records are deleted by the broker that leads them.
+        partitions: of a topic that is created without a count; 0: the cluster's default.
     """
 
-    def __init__(self, changes: AdminRequests, brokers: KafkaBrokers) -> None:
+    def __init__(self, changes: AdminRequests, brokers: KafkaBrokers, *, partitions: int = 0) -> None:
+        self._partitions = partitions
         self._changes = changes
         self._brokers = brokers
 
@@ -70,7 +72,7 @@ class TopicRequests:
             try:
                 if error is not None:
                     raise error
-                new = _new_topic(topic)
+                new = _new_topic(topic, self._partitions)
                 self._changes.check(request.caller, CreateTopics(topics=(new,)))
                 wanted.append(new)
             except LogClusterError as refusal:
@@ -190,9 +192,12 @@ class TopicRequests:
         try:
             if before_offset is not None and before_offset < 0:
                 raise OffsetOutOfRange(offset=before_offset)
-            log_start_offset = await self._changes.delete_records(caller, topic, asked.partition_index, before_offset)
+            log_start_offset = await self._changes.delete_records(
+                caller, topic, asked.partition_index, before_offset, obeys_cleanup_policy=True
+            )
         except LogClusterError as error:
-            return answer(partition_index=asked.partition_index, low_watermark=_NO_OFFSET, error_code=error_code(error))
+            code = POLICY_VIOLATION if isinstance(error, InvalidConfig) else error_code(error)
+            return answer(partition_index=asked.partition_index, low_watermark=_NO_OFFSET, error_code=code)
         return answer(partition_index=asked.partition_index, low_watermark=log_start_offset)
 
 
@@ -205,7 +210,7 @@ def _each_once(topics: Sequence[Any]) -> list[tuple[Any, LogClusterError | None]
     ]
 
 
-def _new_topic(asked: Any) -> NewTopic:
+def _new_topic(asked: Any, partitions_default: int) -> NewTopic:
     """Raises: InvalidPartitions, InvalidReplicationFactor, InvalidReplicaAssignment, InvalidRequest, InvalidConfig."""
     without_value = [entry.name for entry in asked.configs if entry.value is None]
     if without_value:
@@ -226,7 +231,7 @@ def _new_topic(asked: Any) -> NewTopic:
         raise InvalidReplicationFactor(f"replication factor {asked.replication_factor}: from 1, or -1 for the default")
     return NewTopic(
         name=asked.name,
-        partitions=max(0, asked.num_partitions),
+        partitions=partitions_default if asked.num_partitions == UNSET else asked.num_partitions,
         replication_factor=max(0, asked.replication_factor),
         config=config,
     )

@@ -41,9 +41,9 @@ from logcluster.core.controller.topics import PARTITIONS_DEFAULT
 from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.group_config import keys_of
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.core.metadata.topic_config import CONFIG_KEYS, defaults_for_new_topics
+from logcluster.core.metadata.topic_config import CONFIG_KEYS, TopicConfig, defaults_for_new_topics
 from logcluster.model.caller import Caller
-from logcluster.model.errors import NotController, UnknownTopicOrPartition
+from logcluster.model.errors import InvalidConfig, NotController, UnknownTopicOrPartition
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.names import check_group_id
 
@@ -174,15 +174,27 @@ class AdminRequests:
         check_group_id(group)
         return _config_values(keys_of(group), self._loader.image.group_config(group))
 
-    async def delete_records(self, caller: Caller, topic: str, partition: int, before_offset: int | None) -> int:
+    async def delete_records(
+        self,
+        caller: Caller,
+        topic: str,
+        partition: int,
+        before_offset: int | None,
+        *,
+        obeys_cleanup_policy: bool = False,
+    ) -> int:
         """As the leader, delete records below an offset (None: below the high watermark); returns the log start.
 
         Raises:
             InvalidTopic: it is a topic of the cluster's own.
+            InvalidConfig: with `obeys_cleanup_policy`, the topic's `cleanup.policy` does not include `delete`.
             NotLeaderOrFollower, UnknownTopicOrPartition, OffsetOutOfRange: see `ReplicaManager.delete_records`.
         """
         self._access.check(caller, Operation.DELETE_RECORDS, topic)
         with audited(caller, "delete_records", f"{topic}-{partition}", before_offset=before_offset):
+            found = self._loader.image.topic_by_name(topic) if obeys_cleanup_policy else None
+            if found is not None and not is_internal(topic) and not TopicConfig.from_overrides(found.config).is_deleted:
+                raise InvalidConfig(f"the cleanup.policy of {topic!r} does not allow deleting records", topic=topic)
             return await self._replicas.delete_records(topic, partition, before_offset)
 
     async def _at_controller(self, caller: Caller, request: AdminRequest, *, is_forwarded: bool) -> AdminResult:

@@ -41,9 +41,13 @@ class AutomaticTopics:
     Args:
         is_on: otherwise nothing is ever made.
         scope: of the task that makes them.
+        partitions: of each topic; 0: the cluster's default.
     """
 
-    def __init__(self, changes: AdminRequests, *, is_on: bool, clock: Clock, scope: TaskScope) -> None:
+    def __init__(
+        self, changes: AdminRequests, *, is_on: bool, clock: Clock, scope: TaskScope, partitions: int = 0
+    ) -> None:
+        self._partitions = partitions
         self._changes = changes
         self._is_on = is_on
         self._clock = clock
@@ -101,7 +105,7 @@ class AutomaticTopics:
             self._is_at_work = False
 
     async def _make(self, caller: Caller, names: list[str]) -> None:
-        request = CreateTopics(topics=tuple(NewTopic(name=name) for name in names))
+        request = CreateTopics(topics=tuple(NewTopic(name=name, partitions=self._partitions) for name in names))
         try:
             results = cast(tuple[TopicResult, ...], await self._changes.change(caller, request))
         except LogClusterError as error:

@@ -24,4 +24,5 @@ def check_keys(replica: Replica, header: BatchHeader, keys: KeyWatch) -> None:
         raise InvalidRecord(
             f"a record for {replica.topic!r} has no key, by which the topic is compacted",
             hint="give every record a key, or set cleanup.policy=delete",
+            requires_key=True,
         )

@@ -32,8 +32,9 @@ def settle_times(
     config = replica.config
     try:
         check_times(times, now_ms, config.message_timestamp_before_max_ms, config.message_timestamp_after_max_ms)
-    except InvalidTimestamp:
+    except InvalidTimestamp as error:
         # Time has passed, or another clock decides: what was appended before is never refused definitely (P9).
         if not replica.holds(header):
+            error.facts["timestamp_min_ms"], error.facts["timestamp_max_ms"] = plain_times(replica, now_ms)
             raise
     return correct_newest(batch, header, times)

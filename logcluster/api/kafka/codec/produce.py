@@ -18,7 +18,7 @@ from logcluster.api.kafka.codec.partitions import (
     write_leader,
     write_partitions,
 )
-from logcluster.api.kafka.codec.primitives import INT32, READ_ERRORS, Reader, text
+from logcluster.api.kafka.codec.primitives import INT32, READ_ERRORS, Reader, size, text
 from logcluster.api.kafka.codec.steps import Steps
 from logcluster.api.kafka.requests import Api, Request
 
@@ -65,11 +65,16 @@ class PartitionAck:
         "log_start_offset",
         "message",
         "partition",
+        "record_errors",
+        "records",
         "topic",
         "topic_id",
     )
 
-    def __init__(self, topic: str, partition: int, topic_id: bytes = b"") -> None:
+    def __init__(self, topic: str, partition: int, topic_id: bytes = b"", records: bytes | None = None) -> None:
+        self.records = records
+        self.record_errors: Sequence[tuple[int, str]] = ()
+        """Index in the batch and reason, for each record that caused the error."""
         self.topic = topic
         self.topic_id = topic_id
         self.partition = partition
@@ -125,9 +130,17 @@ def _write_ack(ack: PartitionAck, *, version: int, is_flexible: bool) -> tuple[b
     if version >= WITH_LOG_START:
         part += _OFFSET.pack(ack.log_start_offset)
     if version >= WITH_MESSAGES:
-        part += _NO_RECORD_ERRORS[is_flexible] + text(ack.message, is_flexible=is_flexible)
+        errors = _write_record_errors(ack, is_flexible) if ack.record_errors else _NO_RECORD_ERRORS[is_flexible]
+        part += errors + text(ack.message, is_flexible=is_flexible)
     if not is_flexible:
         return (part,)
     if ack.leader is None or version < WITH_LEADERS:
         return (part + b"\x00",)
     return (part + tagged([(0, write_leader(ack.leader))]),)
+
+
+def _write_record_errors(ack: PartitionAck, is_flexible: bool) -> bytes:
+    tags = b"\x00" if is_flexible else b""
+    return size(len(ack.record_errors), is_flexible=is_flexible) + b"".join(
+        INT32.pack(index) + text(reason, is_flexible=is_flexible) + tags for index, reason in ack.record_errors
+    )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from kafka.protocol.admin import AlterConfigsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest
 from kafka_cluster import Cluster
@@ -306,3 +307,13 @@ async def test_what_has_settings_is_listed() -> None:
     assert await listed() == [(Resource.TOPIC, "orders"), (Resource.GROUP, "jobs")]
     assert await listed(Resource.GROUP) == [(Resource.GROUP, "jobs")]
     assert await listed(16) == []
+
+
+@pytest.mark.parametrize(("host", "shown"), [("broker-1", "broker-1"), ("fd00::1", "[fd00::1]")])
+def test_the_listener_and_the_partition_count_have_kafkas_names(host: str, shown: str) -> None:
+    listeners = msgspec.structs.replace(CONFIG.listeners, host="0.0.0.0", advertised_host=host, kafka_port=9092)
+    kafka = msgspec.structs.replace(CONFIG.kafka, num_partitions=4)
+    entries = broker_settings(msgspec.structs.replace(CONFIG, listeners=listeners, kafka=kafka))
+    values = {entry.name: entry.value for entry in entries}
+    assert values["advertised.listeners"] == f"PLAINTEXT://{shown}:9092"
+    assert (values["listeners"], values["num.partitions"]) == ("PLAINTEXT://0.0.0.0:9092", "4")

@@ -320,3 +320,13 @@ async def test_who_asks_for_very_many_topics_has_to_ask_again() -> None:
     await broker.ask(12, *(f"t{number}" for number in range(WAITING_MAX + 5)))
     await broker.until_made()
     assert len(broker.cluster.image.topic_ids) == WAITING_MAX + 5
+
+
+async def test_an_automatic_topic_gets_the_configured_partition_count() -> None:
+    broker = Broker()
+    automatic = AutomaticTopics(
+        broker.cluster.requests, is_on=True, clock=broker.clock, scope=broker.scope, partitions=4
+    )
+    automatic.want(CALLER, "new")
+    await broker.until_made()
+    assert len(broker.cluster.image.topic_by_name("new").partitions) == 4

@@ -265,3 +265,20 @@ async def test_who_changes_too_much_is_told_when_to_come_again(cluster: Cluster)
         answer = await ask(api, served, version, connection=connection, **fields)
         (result,) = getattr(answer, "topics", None) or getattr(answer, "responses", None) or answer.results
         assert (result.error_code, connection.slowed_ms) == (89, 700)
+
+
+async def test_a_topic_without_a_partition_count_gets_the_configured_one(cluster: Cluster) -> None:
+    served = TopicRequests(cluster.requests, cluster.brokers, partitions=4).served()
+    answer = await ask(CREATE_TOPICS, served, 7, topics=[topic("default"), topic("two", 2)], timeout_ms=1000)
+    assert {one.name: one.num_partitions for one in answer.topics} == {"default": 4, "two": 2}
+
+
+@pytest.mark.parametrize(("policy", "code"), [("compact", 44), ("compact,delete", 0)])
+async def test_records_are_deleted_only_if_the_cleanup_policy_allows(cluster: Cluster, policy: str, code: int) -> None:
+    await create(cluster, topic("a", configs=[Config("cleanup.policy", policy)]))
+    cluster.log_starts = {("a", 0): 3}
+    wanted = DeleteRecordsRequest.DeleteRecordsTopic
+    served = TopicRequests(cluster.requests, cluster.brokers).served()
+    answer = await ask(DELETE_RECORDS, served, 2, topics=[wanted("a", [wanted.DeleteRecordsPartition(0, 3)])])
+    assert answer.topics[0].partitions[0].error_code == code
+    assert len(cluster.deleted) == (code == 0)
