@@ -22,6 +22,7 @@ from logcluster.broker.authentication.identity import Identity, Peer
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.model import errors
 from logcluster.model.caller import Caller
+from logcluster.model.principals import UserIndex
 from logcluster.rpc.callers import caller_of
 from logcluster.rpc.grpc_callers import GrpcCallers
 from logcluster.rpc.lane.server import DISMISSAL_GRACE_MS, ServerConnection
@@ -52,6 +53,7 @@ class AuthenticationServicer(authentication_pb2_grpc.AuthenticationServiceServic
     ) -> None:
         self._authenticator = authenticator
         self._rights = rights
+        self._users = UserIndex()
         self._now_ms = now_ms
         self._proven: weakref.WeakKeyDictionary[ServerConnection, _Proven] = weakref.WeakKeyDictionary()
         authenticator.on_change(self.look_at_connections)
@@ -96,7 +98,7 @@ class AuthenticationServicer(authentication_pb2_grpc.AuthenticationServiceServic
         caller, rights = caller_of(context), self._rights()
         if rights is None:
             raise errors.BrokerNotAvailable("this node does not know the users yet")
-        user = rights.users.get(caller.principal)
+        user = self._users.find(rights.users, caller.principal)
         return pb.WhoAmIResponse(
             principal=caller.principal,
             roles=sorted({*caller.roles, *(user.roles if user is not None else ())}),

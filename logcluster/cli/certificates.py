@@ -1,8 +1,9 @@
-"""`logcluster certificate`: shut out certificates that fell into wrong hands, on every listener of every node."""
+"""`logcluster certificate`: show the principal of a certificate, and block certificates on every node."""
 
 from __future__ import annotations
 
 import hashlib
+import os
 import re
 import ssl
 from pathlib import Path
@@ -13,9 +14,12 @@ import typer
 from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
 from logcluster.cli.connection import client_within
 from logcluster.cli.group_text import count_text, time_text
-from logcluster.cli.output import done, print_rows
+from logcluster.cli.output import done, print_facts, print_rows
+from logcluster.cli.server_extra import require_server_extra
+from logcluster.model.pem import normalised_pem
+from logcluster.model.rights import USER
 
-certificates = new_group("Certificates that are shut out: block, list, unblock.")
+certificates = new_group("Certificates: show the principal of one; block, list, unblock.")
 
 FINGERPRINT: Final = re.compile(r"[0-9a-f]{64}")
 _PEM: Final = re.compile(rb"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
@@ -28,6 +32,44 @@ CertificatesArgument = Annotated[
         help="The certificate in PEM form, or its SHA-256 as `openssl x509 -noout -fingerprint -sha256` prints it.",
     ),
 ]
+
+
+@command(
+    certificates,
+    "principal",
+    example="logcluster certificate principal billing.crt\n"
+    "logcluster certificate principal billing.crt --config node.toml",
+)
+async def principal(
+    settings: Settings,
+    file: Annotated[Path, typer.Argument(metavar="FILE", help="The certificate in PEM form; of a chain, the first.")],
+    config: Annotated[
+        Path | None, typer.Option("--config", help="Apply the principal rules and node subjects of this node.toml.")
+    ] = None,
+) -> None:
+    """Show the principal of a certificate, as access rules name it. Needs no cluster."""
+    require_server_extra("logcluster certificate principal")
+    from logcluster.config import load  # with logcluster[server] only
+    from logcluster.core.rights.principal_rules import PrincipalRules
+    from logcluster.rpc.callers import subject_of
+    from logcluster.rpc.certificates import Certificates
+
+    der = _read_der(file)
+    _expires_ms(der)  # refuses what is no certificate
+    known = Certificates()
+    if config is not None:
+        node = load(config, environment=os.environ)
+        known = Certificates(rules=PrincipalRules(node.security.principal_rules), node_subjects=node.tls.node_subjects)
+    holder = known.holder_of(der)
+    print_facts(
+        settings,
+        {
+            "principal": USER + holder.principal,
+            "subject": subject_of(der),
+            "node": holder.is_node,
+            "fingerprint": holder.fingerprint,
+        },
+    )
 
 
 @command(
@@ -86,14 +128,19 @@ def fingerprint_of(text: str) -> tuple[str, int]:
     path = Path(text)
     if not path.exists():
         raise typer.BadParameter(f"{text!r} is neither a file nor a fingerprint (64 hexadecimal digits of SHA-256)")
-    match = _PEM.search(path.read_bytes())
-    if match is None:
-        raise typer.BadParameter(f"{text} holds no certificate in PEM form; convert it with openssl")
-    try:
-        der = ssl.PEM_cert_to_DER_cert(match[0].decode("ascii"))
-    except ValueError as error:
-        raise typer.BadParameter(f"{text} holds no readable certificate: {error}") from error
+    der = _read_der(path)
     return hashlib.sha256(der).hexdigest(), _expires_ms(der)
+
+
+def _read_der(path: Path) -> bytes:
+    """The first certificate of a file."""
+    match = _PEM.search(normalised_pem(path.read_bytes()))
+    if match is None:
+        raise typer.BadParameter(f"{path} holds no certificate in PEM form; convert it with openssl")
+    try:
+        return ssl.PEM_cert_to_DER_cert(match[0].decode("ascii"))
+    except ValueError as error:
+        raise typer.BadParameter(f"{path} holds no readable certificate: {error}") from error
 
 
 def _expires_ms(der: bytes) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from logcluster.model.principals import acl_principal_key
 from logcluster.model.rights import ANY, Acl, AclOperation, PatternType, Permission, ResourceType
 
 
@@ -23,7 +24,7 @@ class AclFilter(NamedTuple):
     def matches(self, acl: Acl) -> bool:
         """Is the rule meant?"""
         return (
-            self.principal in (None, acl.principal)
+            (self.principal is None or acl_principal_key(self.principal) == acl_principal_key(acl.principal))
             and self.host in (None, acl.host)
             and self.permission in (None, acl.permission)
             and self.operation in (None, acl.operation)

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from logcluster.core.rights.principal_rules import PrincipalRules
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.errors import AuthenticationFailed
+from logcluster.model.principals import principal_key
 from logcluster.rpc.callers import subject_of
 
 REMEMBERED_MAX: Final = 4_096
@@ -45,7 +46,7 @@ class Certificates:
 
     def __init__(self, *, rules: PrincipalRules | None = None, node_subjects: Iterable[str] = ()) -> None:
         self._rules = rules or PrincipalRules()
-        self._node_subjects = frozenset(node_subjects)
+        self._node_subjects = frozenset(map(principal_key, node_subjects))
         self._holders: dict[bytes, Holder] = {}
         self._blocked: Collection[str] = frozenset()
         self._watchers: list[Callable[[], None]] = []
@@ -57,7 +58,7 @@ class Certificates:
             subject = subject_of(certificate)
             holder = Holder(
                 principal=self._rules.name_of(subject),
-                is_node=subject in self._node_subjects,
+                is_node=principal_key(subject) in self._node_subjects,
                 fingerprint=hashlib.sha256(certificate).hexdigest(),
             )
             if len(self._holders) >= REMEMBERED_MAX:

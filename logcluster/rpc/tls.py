@@ -8,8 +8,11 @@ is normally agreed on. `node_tls` is the side of a node.
 from __future__ import annotations
 
 import asyncio
+import os
 import ssl
-from collections.abc import Callable
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +20,7 @@ import grpc
 
 from logcluster.model.errors import InvalidConfig, TlsHandshakeFailed
 from logcluster.model.ids import Endpoint
+from logcluster.model.pem import normalised_pem
 from logcluster.model.tls import Tls
 from logcluster.wire.handshakes import meaning
 
@@ -35,7 +39,7 @@ PEER_SPEAKS_TLS: Final = "the peer speaks TLS, and this side does not"
 
 
 def read_file(key: str, path: str | Path) -> bytes:
-    """The content of a certificate, key or bundle.
+    """The content of a certificate, key or bundle, as `normalised_pem` makes it.
 
     Args:
         key: what the setting is called, for the error.
@@ -44,7 +48,7 @@ def read_file(key: str, path: str | Path) -> bytes:
         InvalidConfig: it cannot be read, or holds nothing of its kind.
     """
     try:
-        content = Path(path).read_bytes()
+        content = normalised_pem(Path(path).read_bytes())
     except OSError as error:
         hint = "correct the path, or let the user of this process read the file"
         raise InvalidConfig(f"{key}: cannot read {path}: {error.strerror}", hint=hint, key=key) from error
@@ -53,6 +57,23 @@ def read_file(key: str, path: str | Path) -> bytes:
         kind = "private key" if key.endswith("key_file") else "certificate"
         raise InvalidConfig(f"{key}: {path} holds no {kind} in PEM form", hint="convert it with openssl", key=key)
     return content
+
+
+@contextmanager
+def _file_with(content: bytes, original: str | Path) -> Iterator[str | Path]:
+    """A path for `ssl`, which reads only files: the original if it is normalised already, else a private copy."""
+    if Path(original).read_bytes() == content:
+        yield original
+    elif hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir():  # keeps a key off the disk
+        with os.fdopen(os.memfd_create("pem"), "wb") as file:
+            file.write(content)
+            file.flush()
+            yield f"/proc/self/fd/{file.fileno()}"
+    else:
+        with tempfile.TemporaryDirectory() as directory:
+            path = Path(directory, "pem")
+            path.write_bytes(content)
+            yield path
 
 
 def load_identity(context: ssl.SSLContext, cert_file: str | Path, key_file: str | Path, *, prefix: str = "") -> None:
@@ -64,8 +85,8 @@ def load_identity(context: ssl.SSLContext, cert_file: str | Path, key_file: str 
     Raises:
         InvalidConfig: a file is bad, the key is encrypted, or it is not the certificate's key.
     """
-    read_file(f"{prefix}cert_file", cert_file)
-    read_file(f"{prefix}key_file", key_file)
+    certificate = read_file(f"{prefix}cert_file", cert_file)
+    private_key = read_file(f"{prefix}key_file", key_file)
     is_encrypted = False
 
     def ask_password() -> str:
@@ -74,7 +95,8 @@ def load_identity(context: ssl.SSLContext, cert_file: str | Path, key_file: str 
         return ""
 
     try:
-        context.load_cert_chain(cert_file, key_file, password=ask_password)
+        with _file_with(certificate, cert_file) as cert_path, _file_with(private_key, key_file) as key_path:
+            context.load_cert_chain(cert_path, key_path, password=ask_password)
     except (ssl.SSLError, ValueError, OSError) as error:
         key = f"{prefix}key_file"
         if is_encrypted:
@@ -100,9 +122,10 @@ def load_authorities(context: ssl.SSLContext, ca_file: str | Path, *, prefix: st
         InvalidConfig: the file is bad.
     """
     key = f"{prefix}ca_file"
-    read_file(key, ca_file)
+    authorities = read_file(key, ca_file)
     try:
-        context.load_verify_locations(cafile=ca_file)
+        with _file_with(authorities, ca_file) as path:
+            context.load_verify_locations(cafile=path)
     except (ssl.SSLError, OSError) as error:
         raise InvalidConfig(
             f"{key}: {ca_file} cannot be used: {_words(error)}", hint="it must hold certificates in PEM form", key=key

@@ -26,7 +26,7 @@ from logcluster.core.controller.rights_requests import (
 )
 from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState
-from logcluster.core.metadata.feature_levels import RIGHTS_LEVEL
+from logcluster.core.metadata.feature_levels import RIGHTS_LEVEL, VERBATIM_PASSWORDS_LEVEL
 from logcluster.core.metadata.records import (
     AclRecord,
     BlockedCertificateRecord,
@@ -36,6 +36,7 @@ from logcluster.core.metadata.records import (
 )
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.rights import scram
+from logcluster.core.rights.quotas import quota_key
 from logcluster.model.errors import (
     InvalidConfig,
     InvalidRequest,
@@ -56,6 +57,7 @@ from logcluster.model.limits import (
     ROLES_PER_USER_MAX,
     USERS_MAX,
 )
+from logcluster.model.principals import UserIndex
 from logcluster.model.probes import probe
 from logcluster.model.rights import Acl, ScramVerifier, User
 from logcluster.model.rights_checks import (
@@ -86,6 +88,7 @@ class Rights:
         self._sessions = sessions
         self._demands_proof = demands_proof_of_nodes
         self._begun_ms = now_ms
+        self._users = UserIndex()
 
     @property
     def _rights(self) -> RightsImage:
@@ -135,14 +138,14 @@ class Rights:
 
     def _create_user(self, request: CreateUser, *, now_ms: int, index: int) -> Result:
         check_user_name(request.name)
-        verifiers = _checked_verifiers(request.name, request.verifiers)
+        verifiers = _checked_verifiers(request.name, request.verifiers, self._state.image.feature_level)
         roles = _checked_roles(request.roles)
-        known = self._rights.users.get(request.name)
+        known = self._users.find(self._rights.users, request.name)
         if known is not None:
             if verifiers and known.verifiers == verifiers:
                 probe("controller.user.created_again")  # salts are random: it is the same request
                 return Result(records=(), response=CreateUserResult(is_super=known.is_super))
-            raise UserExists(f"there is a user {request.name!r} already")
+            raise UserExists(f"there is a user {known.name!r} already")
         if self._rights.is_open:
             self._check_nodes(request.voters, now_ms)
         elif len(self._rights.users) >= USERS_MAX:
@@ -193,7 +196,7 @@ class Rights:
     def _alter_user(self, request: AlterUser, *, index: int) -> Result:
         user = self._find(request.name)
         verifiers = {verifier.mechanism: verifier for verifier in user.verifiers}
-        changed = _checked_verifiers(request.name, request.verifiers)
+        changed = _checked_verifiers(request.name, request.verifiers, self._state.image.feature_level)
         if {verifier.mechanism for verifier in changed} & {*request.remove_mechanisms}:
             raise InvalidRequest("a password for one mechanism is set and removed at once")
         verifiers.update((verifier.mechanism, verifier) for verifier in changed)
@@ -282,8 +285,10 @@ class Rights:
         quotas = self._rights.quotas
         records: dict[tuple[object, str], QuotaRecord] = {}
         added = 0
-        for key, name, value in request.changes:
-            check_quota(key, name, value)
+        spellings = {quota_key(key): key for key in quotas}
+        for given, name, value in request.changes:
+            check_quota(given, name, value)
+            key = given if given in quotas else spellings.setdefault(quota_key(given), given)
             if (key, name) in records:
                 raise InvalidRequest(f"{name} is set twice for the same user, client id, address or prefix")
             records[key, name] = QuotaRecord(key=key, name=name, value=value)
@@ -333,7 +338,7 @@ def _check_count(count: int, count_max: int, what: str) -> None:
         raise InvalidRequest(f"a request has at most {count_max} {what}, not {count}")
 
 
-def _checked_verifiers(name: str, verifiers: Iterable[ScramVerifier]) -> tuple[ScramVerifier, ...]:
+def _checked_verifiers(name: str, verifiers: Iterable[ScramVerifier], feature_level: int) -> tuple[ScramVerifier, ...]:
     by_mechanism: dict[str, ScramVerifier] = {}
     if verifiers and not scram.is_name(name):
         raise UnacceptableCredential(
@@ -343,7 +348,11 @@ def _checked_verifiers(name: str, verifiers: Iterable[ScramVerifier]) -> tuple[S
         check_verifier(verifier)
         if verifier.mechanism in by_mechanism:
             raise UnacceptableCredential(f"there are two verifiers for {verifier.mechanism}")
-        by_mechanism[verifier.mechanism] = verifier
+        by_mechanism[verifier.mechanism] = (
+            verifier
+            if feature_level >= VERBATIM_PASSWORDS_LEVEL
+            else replace(verifier, verbatim_stored_key=b"", verbatim_server_key=b"")
+        )
     return tuple(by_mechanism[mechanism] for mechanism in sorted(by_mechanism))
 
 

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 from logcluster.model.caller import Caller
+from logcluster.model.principals import principal_key
 from logcluster.model.rights import (
     CONNECTION_CREATION_RATE,
     CONSUMER_BYTE_RATE,
@@ -114,7 +115,7 @@ class QuotaMeters:
 
     def change(self, quotas: Mapping[QuotaKey, Mapping[str, float]]) -> None:
         """Other quotas hold from now on; what was taken before is not forgotten."""
-        self._quotas = quotas
+        self._quotas = _by_principal_key(quotas)
         self.known.clear()
 
     def of(self, caller: Caller, now_ms: int) -> CallerMeters:
@@ -140,7 +141,7 @@ class QuotaMeters:
             return UNLIMITED
         found: list[Meter | None] = []
         for name in _OF_CALLERS:
-            held = find_quota(self._quotas, name, caller.principal, caller.client_id)
+            held = find_quota(self._quotas, name, principal_key(caller.principal), caller.client_id)
             found.append(None if held is None else self._meter(held[0], held[1], now_ms))
         return CallerMeters(*found) if any(found) else UNLIMITED
 
@@ -162,6 +163,21 @@ class QuotaMeters:
             left = dict(by_debt[: self._meters_max // 2])
         self._meters = left
         self.known.clear()
+
+
+def quota_key(key: QuotaKey) -> QuotaKey:
+    """The form in which a quota's entity is compared; see `principal_key`."""
+    return key._replace(user=principal_key(key.user)) if key.user and "=" in key.user else key
+
+
+def _by_principal_key(quotas: Mapping[QuotaKey, Mapping[str, float]]) -> dict[QuotaKey, Mapping[str, float]]:
+    """Release 0.2.0 may have stored several spellings of a subject; the one that it applied keeps precedence."""
+    found: dict[QuotaKey, Mapping[str, float]] = {}
+    for key, values in quotas.items():
+        compared = quota_key(key)
+        other = found.get(compared)
+        found[compared] = values if other is None else {**other, **values} if key == compared else {**values, **other}
+    return found
 
 
 def find_quota(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from controller_bench import Bench
 
@@ -61,6 +63,17 @@ def user(bench, name):
 
 
 # -- users -------------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("level", "forms"), [(2, 1), (3, 2)])
+def test_verbatim_keys_are_stored_once_every_node_knows_them(level, forms):
+    image, _ = EMPTY.apply([FeatureLevelRecord(feature_level=level)], offset=1, term=1)
+    bench = Bench(image=image, demands_proof_of_nodes=True)
+    both = replace(verifier(), verbatim_stored_key=b"S" * 32, verbatim_server_key=b"V" * 32)
+    bench.do(CreateUser(name="root", verifiers=(both,)))
+    assert len(user(bench, "root").verifiers[0].key_pairs) == forms
+    with pytest.raises(UnacceptableCredential):
+        bench.do(AlterUser(name="root", verifiers=(replace(both, verbatim_server_key=b""),)))
 
 
 def test_the_first_user_is_a_super_user_and_the_next_is_what_is_asked(bench):
@@ -427,3 +440,12 @@ def test_blocked_certificates_are_bounded(bench, monkeypatch):
     monkeypatch.setattr(LIMITS + "CERTIFICATES_PER_REQUEST_MAX", 1)
     with pytest.raises(InvalidRequest, match="at most 1"):
         bench.do(BlockCertificates(certificates={ONE: 0, OTHER: 0}, unblock=True))
+
+
+def test_two_spellings_of_a_subject_are_one_user_with_one_quota(ruled):
+    ruled.do(CreateUser(name="CN=a,O=b"))
+    with pytest.raises(UserExists, match="CN=a,O=b"):
+        ruled.do(CreateUser(name="cn=a, o=b"))
+    for name, rate in (("cn=a, o=b", 1.0), ("CN=a,O=b", 2.0)):
+        ruled.do(AlterQuotas(changes=(QuotaChange(QuotaKey(user=name), "producer_byte_rate", rate),)))
+    assert ruled.image.rights.quotas == {QuotaKey(user="cn=a, o=b"): {"producer_byte_rate": 2.0}}

@@ -41,3 +41,44 @@ def test_what_is_no_rule_is_refused_and_named(rule, told):
     with pytest.raises(InvalidConfig, match=told) as caught:
         PrincipalRules(["CN=a/b", rule])
     assert repr(rule) in caught.value.message
+
+
+@pytest.mark.parametrize(
+    ("rule", "name"),
+    [
+        ("RULE:^CN=(.*?),OU=.*$/$1/", "Billing"),
+        ("RULE:^CN=(.*?),OU=.*$/$1", "Billing"),
+        ("RULE:^CN=(.*?),OU=.*$/$1/L", "billing"),
+        ("^CN=(.*?),OU=.*$/$1/U", "BILLING"),
+        (r"RULE:^CN=(.*?),OU=(.*)\/(.*?),.*$/$1\/$3@$2/L", "billing/eu@pay"),
+        ("RULE:^CN=(other),.*$/$1/,\n RULE:^.*,O=(.*)$/$1/U, DEFAULT", "EXAMPLE"),
+        ("DEFAULT, RULE:^CN=(.*?),.*$/$1/", "CN=Billing,OU=Pay/EU,O=Example"),
+        ("CN=Billing,OU=Pay/EU.*/L", "L"),
+    ],
+)
+def test_rules_in_the_syntax_of_kafka(rule, name):
+    assert PrincipalRules([rule]).name_of("CN=Billing,OU=Pay/EU,O=Example") == name
+
+
+def test_a_rule_of_kafka_matches_the_subject_as_java_writes_it():
+    rules = PrincipalRules([r"RULE:^1\.2\.840\.113549\.1\.9\.1=#1603614062,CN=(.*)$/$1/"])
+    assert rules.name_of("1.2.840.113549.1.9.1=a@b,CN=billing") == "billing"
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        "RULE:^CN=(.*?)",
+        "RULE:^CN=(.*)$/$1/X",
+        "^CN=(.*)$/$1/X",
+        "RULE:^CN=(.*)$/${name}/",
+        "RULE:^CN=(.*)$/$1,DEFAULT",
+        "RULE:^CN=(.*)$/$1/,nonsense",
+        r"RULE:^CN=(\p{Alpha}+)$/$1/",
+        "RULE:^CN=([a-z&&[^b]]+)$/$1/",
+        "RULE:[1:$1@$0](.*@EXAMPLE.COM)s/@.*//",
+    ],
+)
+def test_a_rule_of_kafka_that_would_not_work_is_refused(rule):
+    with pytest.raises(InvalidConfig, match="principal_rules"):
+        PrincipalRules([rule])
