@@ -133,8 +133,8 @@ async def test_metadata_travels_both_ways(carrier: Carrier) -> None:
     call = stub.Unary(EchoRequest(behaviour="metadata"), metadata=sent, timeout=10)
     response = await call
     assert dict(response.seen) == {"x-name": "value", "x-blob-bin": "0001ff"}
-    assert dict(await call.initial_metadata())["x-first"] == "1"
-    trailing = dict(await call.trailing_metadata())
+    assert (await call.initial_metadata())["x-first"] == "1"
+    trailing = dict(iter(await call.trailing_metadata()))
     assert trailing["x-last"] == "2"
     assert trailing["x-raw-bin"] == b"\x01\xfe"
 
@@ -146,7 +146,7 @@ async def test_abort_gives_code_details_and_trailing_metadata(carrier: Carrier) 
         await call
     assert caught.value.code() is StatusCode.OUT_OF_RANGE
     assert caught.value.details() == "too far"
-    trailing = dict(caught.value.trailing_metadata())
+    trailing = dict(iter(caught.value.trailing_metadata()))
     assert trailing["why"] == "because"
     assert trailing["raw-bin"] == b"\x00\xff"
     assert await call.code() is StatusCode.OUT_OF_RANGE
