@@ -1,6 +1,6 @@
 # syntax=docker/dockerfile:1
-# From the checkout: docker build -f deploy/Dockerfile -t logcluster:0.1.0 .
-# The image of a node, and a toolbox: `docker run --rm logcluster:0.1.0 topic ls --bootstrap ...`.
+# From the checkout: docker build -f deploy/Dockerfile -t logcluster:0.3.0 .
+# The image of a node, and a toolbox: `docker run --rm logcluster:0.3.0 topic ls --bootstrap ...`.
 #
 # The default base is a version's tag; pin it by digest for builds that can be repeated:
 #   --build-arg BASE_IMAGE=python:3.13-slim-bookworm@sha256:...

@@ -62,7 +62,7 @@ if TYPE_CHECKING:
     )
     from logcluster.model.tls import Tls as Tls
 
-__version__ = "0.1.0"
+__version__ = "0.3.0"
 
 _NAMES = {
     "Acl": "logcluster.model.rights",

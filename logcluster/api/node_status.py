@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from importlib import metadata
 from typing import NamedTuple
 
+from logcluster import __version__
 from logcluster.observability.process_stats import process_stats
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.interpreter import running_interpreter
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2 as pb
 
-VERSION = metadata.version("logcluster")
+VERSION = __version__
 
 
 class NodeFacts(NamedTuple):

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from logcluster import __version__
 from logcluster.cli.command import CommandFailed, Settings, command, new_group
 from logcluster.cli.output import ask as ask_on_terminal, done
 
@@ -35,7 +36,7 @@ QUESTIONS: Final = {
 @command(
     app,
     "k8s",
-    example="logcluster generate k8s production --brokers 5 --storage 500Gi --image example.net/logcluster:0.1.0\n"
+    example="logcluster generate k8s production --brokers 5 --storage 500Gi --image example.net/logcluster:VERSION\n"
     "kubectl apply -k production",
 )
 def generate_k8s(  # noqa: PLR0913 - each is an option
@@ -75,7 +76,7 @@ def generate_k8s(  # noqa: PLR0913 - each is an option
     }
     kept = directory / ANSWERS_FILE
     before = Answers.from_json(kept.read_text(encoding="utf-8")) if kept.exists() else None
-    answers = before or Answers(image=f"logcluster:{_version()}")
+    answers = before or Answers(image=f"logcluster:{__version__}")
     answers = replace(answers, **{name: value for name, value in given.items() if value is not None})
     if ask:
         answers = _asked(answers, {name for name, value in given.items() if value is not None})
@@ -178,9 +179,3 @@ def _asked(answers: Answers, given: set[str]) -> Answers:
         if name not in given
     }
     return replace(answers, **found)
-
-
-def _version() -> str:
-    from importlib.metadata import version
-
-    return version("logcluster")

@@ -83,7 +83,7 @@ class Answers:
         if found is None or found.group("tag") == "latest":
             raise InvalidRequest(
                 f"image {self.image!r} is not fixed: it would change under running pods",
-                hint="name a version or a digest: NAME:0.1.0 or NAME@sha256:…",
+                hint="name a version or a digest: NAME:VERSION or NAME@sha256:…",
             )
 
     def check_follows(self, before: Answers) -> None:

@@ -58,12 +58,11 @@ PARTS: Final = (
 
 def _print_version(value: bool) -> None:
     if value:
-        from importlib.metadata import version
-
+        from logcluster import __version__
         from logcluster.runtime.build import running_build
         from logcluster.runtime.interpreter import running_interpreter
 
-        typer.echo(f"logcluster {version('logcluster')}\n{running_interpreter()}\n{running_build()} build")
+        typer.echo(f"logcluster {__version__}\n{running_interpreter()}\n{running_build()} build")
         raise typer.Exit
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-import tomllib
 from pathlib import Path
 
 import kubernetes_validate
@@ -13,6 +12,7 @@ import pytest
 import yaml
 from pod_support import K8S, OVERLAYS, ROOT
 
+import logcluster
 from logcluster.cli.generate_overlay import ADVERTISED_POSITION, ADVERTISED_VARIABLE
 
 FILES = sorted(K8S.rglob("*.yaml"))
@@ -58,7 +58,7 @@ def test_a_kustomization_names_files_that_exist_and_versions_that_are_fixed(path
 
 
 def test_the_overlays_take_the_image_of_this_version() -> None:
-    version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
+    version = logcluster.__version__
     for name in OVERLAYS:
         found = yaml.safe_load((K8S / "overlays" / name / "kustomization.yaml").read_text())
         assert [image["newTag"] for image in found["images"]] == [version]
