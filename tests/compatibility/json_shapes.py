@@ -44,6 +44,58 @@ STEPS: tuple[tuple[str, str, str], ...] = (
     ("sim list", "sim list invariants", ""),
     ("topic delete", "topic delete orders --yes", ""),
 )
+WORK = """
+import os, logcluster.sync
+
+with logcluster.sync.connect(os.environ["LOGCLUSTER_BOOTSTRAP"]) as client:
+    client.admin.create_topic("jobs", partitions=1, replication_factor=1)
+    with client.producer() as producer:
+        producer.send_many("jobs", [b"rejected", b"failed"])
+        producer.send("jobs", b"later", key=b"key", delay_ms=3_600_000)
+    with client.queue("jobs", group="workers") as queue:
+        queue.read(1, timeout_ms=60_000)[0].reject(reason="malformed")
+        queue.read(1, timeout_ms=60_000)[0].nack(delay_ms=600_000, reason="busy")
+    with client.producer(transactional_id="payments") as producer:
+        with producer.transaction() as transaction:
+            transaction.send("jobs", b"committed")
+        with producer.transaction() as transaction:
+            transaction.send("jobs", b"prepared")
+            transaction.prepare("shop")
+    while client.admin.queues.describe("workers").partitions[0].archiving_count:
+        pass
+"""
+"""Leaves a queue, a dead letter, a schedule and transactions for the following steps to show."""
+LATER_STEPS: tuple[tuple[str, str, str], ...] = (
+    # The commands that came with 0.2.0. Users are last, because access control applies from the first one on.
+    ("queue ls", "queue ls", ""),
+    ("queue describe", "queue describe workers", ""),
+    ("queue lag", "queue lag workers", ""),
+    ("queue peek", "queue peek workers jobs", ""),
+    ("queue drop", "queue drop workers jobs 0 1", ""),
+    ("queue policy set", "queue policy set workers -c queue.delivery.count.limit=5", ""),
+    ("queue policy show", "queue policy show workers", ""),
+    ("queue pause", "queue pause workers", ""),
+    ("dlq ls", "dlq ls", ""),
+    ("dlq show", "dlq show workers", ""),
+    ("dlq redrive", "dlq redrive workers --dry-run", ""),
+    ("dlq purge", "dlq purge workers --yes", ""),
+    ("queue delete", "queue delete workers --yes", ""),
+    ("schedule ls", "schedule ls jobs", ""),
+    ("txn ls", "txn ls", ""),
+    ("txn ls --prepared", "txn ls --prepared", ""),
+    ("txn describe", "txn describe payments", ""),
+    ("cluster upgrade", "cluster upgrade --dry-run", ""),
+    ("cluster quorum describe", "cluster quorum describe", ""),
+    ("user whoami", "user whoami", ""),
+    ("acl add", "acl add User:admin --operation read --topic jobs", ""),
+    ("acl ls", "acl ls", ""),
+    ("acl check", "acl check User:admin --operation read --topic jobs", ""),
+    ("quota set", "quota set producer_byte_rate=1000000 --for-user admin", ""),
+    ("quota ls", "quota ls", ""),
+    ("user create", "user create admin --no-password --keep-open --yes", ""),
+    ("user ls", "user ls", ""),
+    ("user describe", "user describe admin", ""),
+)
 
 
 def collect(port: int) -> dict[str, dict[str, list[str]]]:
@@ -70,6 +122,8 @@ def collect(port: int) -> dict[str, dict[str, list[str]]]:
         try:
             found = {"dev up": shape(run(f"dev up -n 1 --port {port} --detach"))}
             found.update({name: shape(run(arguments, text)) for name, arguments, text in STEPS})
+            subprocess.run([sys.executable, "-c", WORK], env=environment, check=True)
+            found.update({name: shape(run(arguments, text)) for name, arguments, text in LATER_STEPS})
         finally:
             found["dev down"] = shape(run("dev down"))
     return found

@@ -17,9 +17,9 @@ from typing import Any
 
 import public_names
 import pytest
+from recorded_releases import RELEASES, Release
 
 ROOT = Path(__file__).resolve().parents[2]
-RELEASES = sorted((ROOT / "tests" / "compatibility" / "released").iterdir())
 POSITIONAL = {"POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD"}
 
 
@@ -30,11 +30,6 @@ def today() -> dict[str, Any]:
         [sys.executable, public_names.__file__, str(ROOT)], capture_output=True, text=True, check=True, cwd=ROOT
     )
     names: dict[str, Any] = json.loads(finished.stdout)
-    return names
-
-
-def released(release: Path) -> dict[str, Any]:
-    names: dict[str, Any] = json.loads((release / "names.json").read_text(encoding="utf-8"))
     return names
 
 
@@ -155,33 +150,32 @@ CHANGES = {
 }
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
-def test_every_released_name_is_there_and_means_the_same(release: Path) -> None:
-    before = released(release)
+@pytest.mark.parametrize("release", RELEASES, ids=str)
+def test_every_released_name_is_there_and_means_the_same(release: Release) -> None:
+    before = release.read("names.json")
     assert len(before["python"]) > 40 and len(before["commands"]) > 40 and len(before["metrics"]) > 50
 
     assert broken(before, today()) == []
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
-def test_every_released_setting_takes_its_old_default(release: Path) -> None:
+@pytest.mark.parametrize("release", RELEASES, ids=str)
+def test_every_released_setting_takes_its_old_default(release: Release) -> None:
     from logcluster.core.metadata.config_keys import check_overrides
-    from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
     from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
     from logcluster.core.metadata.topic_config import validate_overrides
 
-    names = released(release)
-    validate_overrides(names["topic_settings"], feature_level=1)
+    names = release.read("names.json")
+    validate_overrides(names["topic_settings"], feature_level=release.feature_level)
     # The first release had none.
-    check_overrides(GROUP_CONFIG_KEYS, "group", names.get("group_settings", {}), feature_level=FEATURE_LEVEL_MAX)
+    check_overrides(GROUP_CONFIG_KEYS, "group", names.get("group_settings", {}), feature_level=release.feature_level)
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
-def test_the_protocol_only_grows(release: Path) -> None:
+@pytest.mark.parametrize("release", RELEASES, ids=str)
+def test_the_protocol_only_grows(release: Release) -> None:
     buf = shutil.which("buf", path=str(Path(sys.executable).parent)) or shutil.which("buf")
     assert buf is not None, "buf is among the development requirements"
     finished = subprocess.run(
-        [buf, "breaking", ".", "--against", str(release / "proto.binpb")],
+        [buf, "breaking", ".", "--against", str(release.folder / "proto.binpb")],
         cwd=ROOT / "proto",
         capture_output=True,
         text=True,
@@ -217,7 +211,7 @@ def _at(names: dict[str, Any], *path: str | int) -> Any:
     ],
 )
 def test_a_broken_promise_is_seen(path: tuple[str | int, ...], name: str | int, value: object) -> None:
-    before = released(RELEASES[0])
+    before = RELEASES[0].read("names.json")
     assert broken(before, before) == []
     changed = copy.deepcopy(before)
     place = _at(changed, *path)
