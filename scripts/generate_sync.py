@@ -65,7 +65,10 @@ TARGETS = (
         "logcluster.client.queue.queue",
         "Queue",
         base="logcluster.sync.delivering.BlockingDeliveries",
-        internal=frozenset({"take", "take_batch", "give_back", "settle", "failed", "ended", "check_transactional"}),
+        internal=frozenset(
+            {"take", "take_batch", "take_from_thread", "give_back", "check_transactional"}
+            | {"settle", "succeeded", "failed", "ended"}
+        ),
     ),
     Target(
         "logcluster.client.queue.delivery",

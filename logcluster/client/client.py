@@ -25,6 +25,7 @@ from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.group.options import ConsumerGroupOptions, group_options as read_group_options
 from logcluster.client.metadata import Metadata, answer_from_wire
 from logcluster.client.metadata_cache import MetadataCache
+from logcluster.client.misuse import misuse
 from logcluster.client.offsets import Isolation, isolation_to_wire
 from logcluster.client.option_checks import check_range, check_traces, check_transactional
 from logcluster.client.option_names import explains_options
@@ -200,7 +201,7 @@ class Client:
         """
         if self._context is not None:
             self._context.origin.check()
-            raise InvalidRequest("the client is open already", hint="share it; it serves any number of tasks")
+            raise misuse(InvalidRequest("the client is open already", hint="share it; it serves any number of tasks"))
         if self._transport == "grpc" and is_grpc_lost():
             raise InvalidConfig(
                 "gRPC cannot be used in this process: it was forked while its parent had gRPC connections, and lacks "
@@ -592,4 +593,6 @@ class Client:
 
     @staticmethod
     def _refuse() -> NoReturn:
-        raise InvalidRequest("the client is not open", hint="use `async with logcluster.connect(...) as client`")
+        raise misuse(
+            InvalidRequest("the client is not open", hint="use `async with logcluster.connect(...) as client`")
+        )

@@ -19,7 +19,9 @@ from typing import Self, TypeVar
 from logcluster.client.chunk import Chunk
 from logcluster.client.context import Context
 from logcluster.client.deliveries import Deliveries
+from logcluster.client.error_text import add_note
 from logcluster.client.fetcher import Fetcher, FetchOptions
+from logcluster.client.misuse import misuse
 from logcluster.client.option_checks import check_batch_bound
 from logcluster.client.pace import Pace
 from logcluster.client.partition_source import MakeSource
@@ -74,8 +76,8 @@ class Consumer:
         if self._scope.is_closed:
             self._start_over()
         elif self._fetcher is not None:
-            raise InvalidRequest(
-                "the consumer is open already", hint="make another one, or leave this one's block first"
+            raise misuse(
+                InvalidRequest("the consumer is open already", hint="make another one, or leave this one's block first")
             )
         self._fetcher = Fetcher(
             self._subscription,
@@ -103,7 +105,7 @@ class Consumer:
         """Let an exception that leaves the block say which record it may be about."""
         records = self._deliveries.current
         if isinstance(error, Exception) and records:
-            error.add_note(f"in hand: {place_of(records)}")
+            add_note(error, f"in hand: {place_of(records)}")
 
     def stop(self) -> None:
         """Take no more records: iterating, reading or processing ends, as at the end, behind what was delivered.
@@ -304,7 +306,9 @@ class Consumer:
         deliveries.settle()
         fetcher = self._fetcher
         if fetcher is None:
-            raise InvalidRequest("the consumer is not open", hint="use `async with client.consumer(...) as consumer`")
+            raise misuse(
+                InvalidRequest("the consumer is not open", hint="use `async with client.consumer(...) as consumer`")
+            )
         while not deliveries.has_ready:
             chunk = await self._current_chunk(fetcher)
             if self._is_stopping:
@@ -415,7 +419,9 @@ class Consumer:
             state.position = None
             state.not_before_ms = 0
         if self._fetcher is None:
-            raise InvalidRequest("the consumer is not open", hint="use `async with client.consumer(...) as consumer`")
+            raise misuse(
+                InvalidRequest("the consumer is not open", hint="use `async with client.consumer(...) as consumer`")
+            )
         await find_positions(self._fetcher, [state for state, _ in targets], context=self._context)
         self._fetcher.pump()
 

@@ -61,6 +61,8 @@ class Deliveries:
         """The application has the record that the batch gave last."""
         self._elsewhere: tuple[PartitionState | None, int] = (None, 0)
         """The partition that a loop in another thread reads, and where in the batch it began."""
+        self._is_elsewhere = False
+        """That loop has the current records."""
         self._current: Sequence[ConsumerRecord] | RecordColumns = ()
         self._unprocessed: dict[PartitionState, Firsts] = {}
         self._sources: dict[tuple[str, int], PartitionState] = {}
@@ -167,7 +169,13 @@ class Deliveries:
     def loop_elsewhere(self, count_max: int, now_ms: int) -> Iterator[ConsumerRecord]:
         """As `loop`, for one in another thread, which can be interrupted between taking a record and looking at it."""
         self._elsewhere = self._state, self._batch.delivered_count
+        self._is_elsewhere = True
         return self.loop(count_max, now_ms)
+
+    @property
+    def finished_elsewhere_count(self) -> int:
+        """How many records of its current batch the loop in another thread has finished; other threads read it."""
+        return max(0, self._batch.delivered_count - self._elsewhere[1] - 1) if self._is_elsewhere else 0
 
     def seen_elsewhere(self, count: int) -> None:
         """So many records the loop in another thread has seen, and is over: one that it took besides comes again."""
@@ -221,7 +229,7 @@ class Deliveries:
 
     def processed(self) -> None:
         """The application asks for more: what was delivered in a row is processed."""
-        self._is_looping = False
+        self._is_looping = self._is_elsewhere = False
         self.since_ms = None
         self._current = ()
         if self._unprocessed:

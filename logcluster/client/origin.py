@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
+from logcluster.client.misuse import misuse
 from logcluster.model.errors import InvalidRequest
 from logcluster.runtime import forks
 
@@ -17,12 +18,13 @@ _NOWHERE: Final = object()
 
 def inherited_error() -> InvalidRequest:
     """What somebody is told who uses the parent's client in a forked child."""
-    return InvalidRequest(
+    error = InvalidRequest(
         "this client was opened before the process was forked, and its connections belong to the parent: "
         "connect again in the child",
         hint="call `connect` in the child: in the target of a multiprocessing.Process, in gunicorn's `post_fork`, in "
         "Celery's `worker_process_init`",
     )
+    return misuse(error)
 
 
 class Origin:
@@ -50,8 +52,9 @@ class Origin:
         if self.is_inherited:
             raise inherited_error()
         if running is not None:
-            raise InvalidRequest(
+            error = InvalidRequest(
                 "this client was opened in another event loop, and can only be used there: connect again in this one",
                 hint="put `async with logcluster.connect(...)` inside of what `asyncio.run` runs; from threads, use "
                 "`logcluster.sync`",
             )
+            raise misuse(error)

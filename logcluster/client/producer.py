@@ -22,6 +22,7 @@ from logcluster.client.batch import Batch
 from logcluster.client.chunks import RECORD_OVERHEAD_BYTES, Chunk, append_each, extend
 from logcluster.client.context import Context
 from logcluster.client.futures import Outcomes, RecordFuture, SentRecords, has_failed, lost_records, wait_for
+from logcluster.client.misuse import misuse
 from logcluster.client.records import Headers, RecordAck, header_pairs
 from logcluster.client.routes import Routes
 from logcluster.client.schedules.calls import cancel
@@ -102,13 +103,17 @@ class Producer:
         """
         self._context.origin.check()
         if self._is_open:
-            raise InvalidRequest(
-                "the producer is open already", hint="share this one, or make another one with `client.producer()`"
+            raise misuse(
+                InvalidRequest(
+                    "the producer is open already", hint="share this one, or make another one with `client.producer()`"
+                )
             )
         if self._context.connections.is_closed:
-            raise InvalidRequest(
-                "the client of this producer is closed",
-                hint="make a new one with `client.producer()` of an open client",
+            raise misuse(
+                InvalidRequest(
+                    "the client of this producer is closed",
+                    hint="make a new one with `client.producer()` of an open client",
+                )
             )
         if self._scope.is_closed:
             self._start_over()
@@ -173,8 +178,10 @@ class Producer:
             InvalidTransactionState: the producer has no `transactional_id`.
             ProducerFenced: another producer has begun to use it.
         """
-        raise InvalidTransactionState(
-            "this producer has no transactions", hint='make it with `client.producer(transactional_id="...")`'
+        raise misuse(
+            InvalidTransactionState(
+                "this producer has no transactions", hint='make it with `client.producer(transactional_id="...")`'
+            )
         )
 
     # Sending.
@@ -523,7 +530,7 @@ class Producer:
     def _check_open(self) -> None:
         self._context.origin.check()
         if not self._is_open:
-            raise ShuttingDown("the producer is closed", hint="send inside `async with client.producer()`")
+            raise misuse(ShuttingDown("the producer is closed", hint="send inside `async with client.producer()`"))
 
     def _on_fault(self, task_name: str, error: BaseException) -> None:
         """A bug: nothing may wait for a task that is gone."""

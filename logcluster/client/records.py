@@ -5,7 +5,7 @@ Plain immutable values, built a million times a second, hence named tuples.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from typing import Literal, NamedTuple, Self
 
@@ -71,8 +71,8 @@ class ConsumerRecord(NamedTuple):
     headers: Headers
 
 
-Handler = Callable[[ConsumerRecord], Awaitable[object]]
-"""A coroutine function that processes one record."""
+Handler = Callable[[ConsumerRecord], object]
+"""Processes one record: a coroutine function, or a plain function, which runs in a thread."""
 
 
 def place_of(records: Sequence[ConsumerRecord]) -> str:

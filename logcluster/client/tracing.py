@@ -14,10 +14,11 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence, Sized
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import lru_cache, partial
 from typing import Final, TypeVar
 
+from logcluster.client.error_text import safe_text
 from logcluster.client.futures import RecordFuture, SentRecords
 from logcluster.client.producer import Producer
 from logcluster.client.records import ConsumerRecord, Headers, RecordAck, RecordsLost, header_pairs
@@ -90,7 +91,8 @@ def processing(records: ConsumerRecord | Sequence[ConsumerRecord], *, group: str
         with trace.use_span(span, record_exception=False, set_status_on_exception=False):
             yield span
     except BaseException as error:
-        span.record_exception(error)
+        with suppress(Exception):  # it calls the exception's `__str__`
+            span.record_exception(error)
         _mark_failed(span, error)
         raise
     finally:
@@ -343,7 +345,7 @@ def _links(many_headers: Iterable[Headers]) -> list[Link]:
 
 def _mark_failed(span: Span, error: BaseException) -> None:
     span.set_attribute(ERROR_TYPE, _type_name(error))
-    span.set_status(StatusCode.ERROR, error.message if isinstance(error, LogClusterError) else str(error))
+    span.set_status(StatusCode.ERROR, error.message if isinstance(error, LogClusterError) else safe_text(error))
 
 
 def _type_name(error: BaseException) -> str:

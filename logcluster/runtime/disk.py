@@ -63,6 +63,10 @@ class ThreadedDisk:
         self._is_closed = False
 
     async def run(self, work: Callable[[], Result]) -> Result:
+        return await self.submit(work)
+
+    def submit(self, work: Callable[[], Result]) -> asyncio.Future[Result]:
+        """As `run`, but returns the future of the result."""
         if self._is_closed:
             raise RuntimeError(f"the threads of {self._name!r} have ended")
         loop = asyncio.get_running_loop()
@@ -75,13 +79,14 @@ class ThreadedDisk:
             thread = Thread(target=self._work, name=f"{self._name}_{len(self._threads)}", daemon=True)
             self._threads.append(thread)
             thread.start()
-        return await answer
+        return answer
 
-    def close(self) -> None:
+    def close(self, *, wait: bool = True) -> None:
+        """See `DiskExecutor.close`; without `wait`, the threads end when their work is done."""
         self._is_closed = True
         for _ in self._threads:
             self._queue.put(None)
-        for thread in self._threads:
+        for thread in self._threads if wait else ():
             thread.join()
 
     def _work(self) -> None:

@@ -1,14 +1,14 @@
 """What the blocking queue and its deliveries have beyond what is generated: iterating, and the fields of a record.
 
-The way to the event loop is taken once for all records that are there, not once per record. Those that the loop did not
-get to go back to the queue's own, for whoever asks next.
+The loop takes one record at a time from the queue's inbox, as the asynchronous one does, and keeps none of its own. It
+crosses to the event loop only when it has to wait, or the queue has something else to do.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from logcluster.client.queue.delivery import Delivery
 from logcluster.client.queue.queue import Queue
@@ -17,8 +17,6 @@ from logcluster.sync.blocking import Blocking, BlockingContext, in_front
 
 if TYPE_CHECKING:
     from logcluster.sync.queue import BlockingDelivery
-
-RECORDS_PER_CALL_MAX: Final = 1_000
 
 
 class BlockingDeliveries(BlockingContext):
@@ -33,16 +31,18 @@ class BlockingDeliveries(BlockingContext):
 
         async def take() -> bool:
             # Noted here and not by whoever waits, whom Ctrl-C may keep from it.
-            unseen.extend(reversed(await target.take_batch(RECORDS_PER_CALL_MAX) or ()))
+            unseen.extend(await target.take_batch(1) or ())
             return bool(unseen)
 
         try:
             while self._wait(take()):
                 while unseen:
                     yield in_front(unseen.pop())
+                    if not self._is_inherited and (delivery := target.take_from_thread()) is not None:
+                        unseen.append(delivery)
         finally:
             if unseen and self._is_usable:
-                self._call(lambda: target.give_back(unseen[::-1]))
+                self._call(lambda: target.give_back(unseen))
 
     def _undo(self, result: object) -> None:
         if isinstance(result, list) and result and isinstance(result[0], Delivery):

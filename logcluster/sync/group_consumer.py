@@ -50,6 +50,10 @@ class BlockingGroupConsumer(BlockingConsumer, of=_GroupConsumer):
         """Since when the application has been with its records (wall clock), if that is long; else 0."""
         return self._target.processing_since_ms
 
+    def stop(self) -> None:
+        """See `Consumer.stop`; may also be called from a handler's thread."""
+        self._call(self._target.stop)
+
     def close(self) -> None:
         """Commit what is done, give everything up, leave the group. Calling again does nothing.
 
@@ -89,7 +93,8 @@ class BlockingGroupConsumer(BlockingConsumer, of=_GroupConsumer):
         handled when this ends, for whatever reason, are the next to be read.
 
         Args:
-            handler: a coroutine function that takes a record; with traces on, each call of it is a span.
+            handler: a coroutine function that takes a record, or a plain function, which runs in a thread. With traces
+                on, each call of it is a span.
             on_error: what to do when it raises. "stop": raise that here. "skip": log the record's place, count it in
                 `skipped_count`, and go on as if it were handled. "retry": call the handler again, after 100 ms at
                 first and up to 30 s later; records of the same key wait, and some others. "dead-letter": copy the
@@ -98,7 +103,8 @@ class BlockingGroupConsumer(BlockingConsumer, of=_GroupConsumer):
 
         Raises:
             Exception: what the handler raised first, with a note that names topic, partition and offset; nothing from
-                that record on is committed of its partition.
+                that record on is committed of its partition. A usage error is raised whatever `on_error` says.
+            InvalidRequest: the handler is unsuitable, or `process` runs already.
             LogClusterError: a partition cannot be read on, or a dead letter cannot be written.
         Ctrl-C: handlers are cancelled, too; their records come again.
         """

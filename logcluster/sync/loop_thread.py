@@ -11,6 +11,7 @@ import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, Generic, TypeVar
 
+from logcluster.client.misuse import misuse
 from logcluster.runtime import forks
 
 Result = TypeVar("Result")
@@ -188,9 +189,11 @@ class LoopThread:
     def _loop_for_others(self) -> asyncio.AbstractEventLoop:
         loop = self._loop
         if loop is None:
-            raise RuntimeError("no client is open in this process: use `with logcluster.sync.connect(...) as client`")
+            raise misuse(
+                RuntimeError("no client is open in this process: use `with logcluster.sync.connect(...) as client`")
+            )
         if threading.current_thread() is self._thread:
-            raise RuntimeError("a blocking call from the event loop would wait for itself")
+            raise misuse(RuntimeError("a blocking call from the event loop would wait for itself"))
         return loop
 
     @staticmethod

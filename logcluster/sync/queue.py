@@ -33,7 +33,7 @@ class BlockingQueue(BlockingDeliveries, of=_Queue):
     def stop(self) -> None:
         """Take no more records: iterating, reading or processing ends, and handlers that run finish.
 
-        May be called at any time, also by a signal handler of the event loop; calling again does nothing.
+        May be called at any time, also from a handler's thread or a signal handler; calling again does nothing.
         """
         self._call(self._target.stop)
 
@@ -86,7 +86,7 @@ class BlockingQueue(BlockingDeliveries, of=_Queue):
         """Accept many records at once; see `Delivery.ack`.
 
         Raises:
-            InvalidRecordState: some were not this worker's any more; the others are accepted.
+            InvalidRecordState: some were released or rejected, or no longer this worker's; the others are accepted.
             LogClusterError: nobody knows, of some.
         Ctrl-C: they are accepted all the same.
         """
@@ -106,13 +106,17 @@ class BlockingQueue(BlockingDeliveries, of=_Queue):
         """Handle records in parallel, at most `concurrency` at once, until `stop` or `close`.
 
         A record is accepted when its handler returns. One whose handler raises is released by the group's policy,
-        counted in `failed_count`, and the others go on. With `processing_timeout_ms` a handler that takes longer is
-        cancelled, which is a failure like any other.
+        counted in `failed_count`, and the others go on. An outcome that the handler chose itself, such as `nack`,
+        wins over both. With `processing_timeout_ms` a handler that takes longer has failed: a coroutine is cancelled,
+        and a thread counts against `concurrency` until it returns.
 
         Args:
-            handler: a coroutine function that takes a `Delivery`; with traces on, each call of it is a span.
+            handler: a coroutine function that takes a `Delivery`, or a plain function, which runs in a thread and
+                calls the delivery's methods without `await`. With traces on, each call of it is a span.
 
         Raises:
+            InvalidRequest, InvalidTransactionState, ...: the handler is unsuitable, or used the client wrongly; its
+                record goes back, which is no failure.
             LogClusterError: the queue cannot go on.
         Ctrl-C: handlers are cancelled, too; their records go back, which is no failure.
         """
@@ -125,7 +129,8 @@ class BlockingDelivery(BlockingRecord, of=_Delivery):
         with delivery:
             work(delivery.value)  # accepts it; an exception releases it, and goes on
 
-    Or by hand, with one of the methods. Each returns when its outcome is durable. Calling one again does no harm.
+    Or explicitly, with one of the methods, also inside the block. Each returns when its outcome is durable. The first
+    outcome wins: repeating it does no harm, and a different one raises `InvalidRecordState`.
     """
 
     _target: _Delivery

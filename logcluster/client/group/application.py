@@ -7,8 +7,7 @@ event loop runs on; while it does not, the loop stands still, and so does everyt
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from logcluster.client.deliveries import Deliveries
@@ -20,6 +19,22 @@ LOOK_MS: Final = 200
 LOOP_SHARE: Final = 50
 """Of the time that the application kept the event loop, one part in so many is given back to it."""
 LOOP_SHARE_MS_MAX: Final = 100
+
+
+class _Handling:
+    """The block of one handler call. Not a generator, because `contextmanager` fails on immutable exceptions."""
+
+    __slots__ = ("_since_ms",)
+
+    def __init__(self, since_ms: dict[object, int], now_ms: int) -> None:
+        self._since_ms = since_ms
+        since_ms[self] = now_ms
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, *_: object) -> None:
+        del self._since_ms[self]
 
 
 class Application:
@@ -40,24 +55,34 @@ class Application:
         self._limit_ms = limit_ms
         self._handling_since_ms: dict[object, int] = {}
         self._loop_ran_ms = clock.monotonic_ms()
+        self._progress = (0, 0, 0)
+        """Of a loop in another thread: the start of its batch, how many records it had finished, and since when."""
 
-    @contextmanager
-    def handling(self) -> Iterator[None]:
-        """A handler has a record."""
-        handler = object()
-        self._handling_since_ms[handler] = self._clock.monotonic_ms()
-        try:
-            yield
-        finally:
-            del self._handling_since_ms[handler]
+    def handling(self) -> _Handling:
+        """A handler has a record until the block is left."""
+        return _Handling(self._handling_since_ms, self._clock.monotonic_ms())
 
     @property
     def away_ms(self) -> int:
         """How long the application has had what it has had longest."""
         since_ms = list(self._handling_since_ms.values())
         if (in_a_row_since_ms := self._deliveries.since_ms) is not None:
-            since_ms.append(in_a_row_since_ms)
+            since_ms.append(self._record_since_ms(in_a_row_since_ms))
         return self._clock.monotonic_ms() - min(since_ms) if since_ms else 0
+
+    def _record_since_ms(self, batch_since_ms: int) -> int:
+        """Since when the application has had its current record.
+
+        The blocking loop takes a whole batch and reads no clock, so each of its records counts from when it is first
+        observed here, at most `LOOK_MS` late.
+        """
+        count = self._deliveries.finished_elsewhere_count
+        if not count:
+            return batch_since_ms
+        progress = self._progress
+        if progress[:2] != (batch_since_ms, count):
+            progress = self._progress = batch_since_ms, count, self._clock.monotonic_ms()
+        return progress[2]
 
     @property
     def processing_since_ms(self) -> int:

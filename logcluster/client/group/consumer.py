@@ -11,7 +11,7 @@ application takes.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from types import TracebackType
 
 from logcluster.client.consumer import Consumer
@@ -23,6 +23,8 @@ from logcluster.client.group.failures import FailedRecords, OnError
 from logcluster.client.group.options import GroupOptions
 from logcluster.client.group.processing import Processing
 from logcluster.client.group.transactional_offsets import TransactionalOffsets
+from logcluster.client.handlers import HandlerRunner, call_on_loop
+from logcluster.client.misuse import misuse
 from logcluster.client.records import ConsumerRecord, Handler, PartitionKey
 from logcluster.client.subscription import Subscription
 from logcluster.model.errors import InvalidRequest, LogClusterError
@@ -106,6 +108,11 @@ class GroupConsumer(Consumer):
         self._name_current_record(error)
         await self._close(is_patient=error_type is None, is_done=error_type is None)
 
+    def stop(self) -> None:
+        """See `Consumer.stop`; may also be called from a handler's thread."""
+        if not call_on_loop(self._context.origin.loop, super().stop):
+            super().stop()
+
     async def close(self) -> None:
         """Commit what is done, give everything up, leave the group. Calling again does nothing.
 
@@ -181,8 +188,10 @@ class GroupConsumer(Consumer):
         if self._fetcher is None or self._scope.is_closed:
             raise InvalidRequest("the consumer is not open", hint="enter the consumer's block before the transaction's")
         if self._processing is not None:
-            raise InvalidRequest(
-                "`process` commits by itself what its handlers have done", hint="iterate over the consumer instead"
+            raise misuse(
+                InvalidRequest(
+                    "`process` commits by itself what its handlers have done", hint="iterate over the consumer instead"
+                )
             )
 
     # -- handlers ------------------------------------------------------------------------------------------------
@@ -194,7 +203,8 @@ class GroupConsumer(Consumer):
         handled when this ends, for whatever reason, are the next to be read.
 
         Args:
-            handler: a coroutine function that takes a record; with traces on, each call of it is a span.
+            handler: a coroutine function that takes a record, or a plain function, which runs in a thread. With traces
+                on, each call of it is a span.
             on_error: what to do when it raises. "stop": raise that here. "skip": log the record's place, count it in
                 `skipped_count`, and go on as if it were handled. "retry": call the handler again, after 100 ms at
                 first and up to 30 s later; records of the same key wait, and some others. "dead-letter": copy the
@@ -203,12 +213,14 @@ class GroupConsumer(Consumer):
 
         Raises:
             Exception: what the handler raised first, with a note that names topic, partition and offset; nothing from
-                that record on is committed of its partition.
+                that record on is committed of its partition. A usage error is raised whatever `on_error` says.
+            InvalidRequest: the handler is unsuitable, or `process` runs already.
             LogClusterError: a partition cannot be read on, or a dead letter cannot be written.
         Cancellation: handlers are cancelled, too; their records come again.
         """
-        if concurrency < 1:
-            raise InvalidRequest("concurrency is at least 1")
+        runner = HandlerRunner[ConsumerRecord](handler, concurrency=concurrency)
+        if self._processing is not None:
+            raise misuse(InvalidRequest("`process` runs already", hint="raise its `concurrency`"))
         if self._deliveries.is_transactional:
             raise InvalidRequest(
                 "this consumer's offsets are committed with transactions, which handlers cannot share",
@@ -224,18 +236,21 @@ class GroupConsumer(Consumer):
             on_skipped=self._count_skipped,
             send_letter=letters.send,
         )
+        call: Callable[[ConsumerRecord], Awaitable[object]] = runner.__call__
         if self._context.options.traces:
             from logcluster.client.tracing import traced
 
-            handler = traced(handler, group=self._group_options.member.group)
+            call = traced(call, group=self._group_options.member.group)
 
         async def handle(record: ConsumerRecord) -> None:
             if self._pace.is_turn_due():
                 await self._let_others_run()
             with self._assignment.application.handling():
-                await handler(record)
+                await call(record)
 
-        self._processing = Processing(handle, self._deliveries.singly, concurrency=concurrency, failed=failed)
+        self._processing = Processing(
+            handle, self._deliveries.singly, concurrency=concurrency, failed=failed, runner=runner
+        )
         try:
             await self._processing.run(self._take_singly)
         finally:

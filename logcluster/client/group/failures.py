@@ -10,6 +10,9 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Final, Literal, NamedTuple, get_args
 
+from logcluster.client.error_text import add_note, describe_error
+from logcluster.client.handlers import check_takes_one_argument
+from logcluster.client.misuse import is_misuse
 from logcluster.client.records import ConsumerRecord, place_of
 from logcluster.client.retry import RetryPolicy
 from logcluster.model.errors import InvalidRequest, LogClusterError
@@ -63,6 +66,8 @@ class FailedRecords:
     ) -> None:
         if on_error not in ACTIONS and not callable(on_error):
             raise InvalidRequest(f"on_error={on_error!r} is unknown", hint=f"one of {ACTIONS}, or a function")
+        if callable(on_error):
+            check_takes_one_argument(on_error, name="on_error", hint="it receives a `FailedRecord`")
         self._on_error = on_error
         self._clock = clock
         self._generator = generator
@@ -73,15 +78,19 @@ class FailedRecords:
         """Decide about a failure; False: the record is to be tried again.
 
         Raises:
-            Exception: the handler's own, with a note that names the record; or what `on_error` raised.
+            Exception: the handler's own, with a note that names the record; or what `on_error` raised. A usage error
+                is always raised.
             LogClusterError: the dead letter could not be written.
             InvalidRequest: `on_error` returned no action.
         """
         place = place_of([record])
+        if is_misuse(error):
+            add_note(error, f"a usage error, not counted as a failure of {place}")
+            raise error
         try:
             action = await self._decide(FailedRecord(record, error, attempts))
         except Exception as second:
-            second.add_note(f"on_error was asked about {place}")
+            add_note(second, f"on_error was asked about {place}")
             raise
         match action:
             case "skip":
@@ -97,10 +106,12 @@ class FailedRecords:
                 logger.warning("a record that cannot be processed is a dead letter now: %s", place, exc_info=error)
                 return True
             case "retry":
-                logger.info("attempt %d failed, and there will be another: %s: %r", attempts, place, error)
+                logger.info(
+                    "attempt %d failed, and there will be another: %s: %r", attempts, place, describe_error(error)
+                )
                 return False
             case "stop":
-                error.add_note(f"not processed: {place}")
+                add_note(error, f"not processed: {place}")
                 raise error
         raise InvalidRequest(f"on_error returned {action!r} for {place}", hint=f"return one of {ACTIONS}") from error
 

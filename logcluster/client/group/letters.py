@@ -8,6 +8,7 @@ from typing import Final
 from logcluster.client.accumulator import AccumulatorOptions
 from logcluster.client.admin import Admin
 from logcluster.client.context import Context
+from logcluster.client.error_text import describe_error
 from logcluster.client.producer import Producer
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import InvalidConfig
@@ -19,7 +20,6 @@ from logcluster.wire.gen.logcluster.v1 import data_pb2
 
 TOPIC_CONFIG: Final = {"retention.ms": "-1", "max.message.bytes": str(BATCH_SIZE_BYTES_MAX)}
 """As leaders make these topics."""
-ERROR_LENGTH_MAX: Final = 1_000
 _OPTIONS: Final = AccumulatorOptions(
     batch_size_bytes=512 * KIB,
     buffer_size_bytes=64 * MIB,
@@ -53,7 +53,6 @@ class LetterSender:
         async with self._lock:
             producer = self._producer or await self._begin()
         wall_ms = self._context.clock.now_ms()
-        text = str(error)
         history = LetterHistory(
             topic=record.topic,
             partition=record.partition,
@@ -61,7 +60,7 @@ class LetterSender:
             timestamp_ms=max(0, record.timestamp_ms),
             group=self._group,
             reason="failed",
-            error=(f"{type(error).__name__}: {text}" if text else type(error).__name__)[:ERROR_LENGTH_MAX],
+            error=describe_error(error),
             delivery_count=attempts,
             failure_count=attempts,
             first_delivered_ms=0,

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import zlib
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final, TypeVar
 
 from logcluster.client.deliveries import Item, SingleDeliveries
 from logcluster.client.group.failures import FailedRecords
-from logcluster.client.records import ConsumerRecord, Handler
+from logcluster.client.handlers import HandlerRunner
+from logcluster.client.records import ConsumerRecord
 from logcluster.client.subscription import PartitionState
 from logcluster.model.errors import ShuttingDown
 from logcluster.runtime.scope import TaskScope
@@ -28,12 +29,24 @@ Take = Callable[[int], Coroutine[Any, Any, list[Item] | None]]
 
 
 class Processing:
-    """One call of `GroupConsumer.process`: queues with one worker each; the first failure ends everything."""
+    """One call of `GroupConsumer.process`: queues with one worker each; the first failure ends everything.
+
+    Args:
+        runner: what `handler` calls, if it may use threads.
+    """
 
     def __init__(
-        self, handler: Handler, deliveries: SingleDeliveries, *, concurrency: int, failed: FailedRecords
+        self,
+        handler: Callable[[ConsumerRecord], Awaitable[object]],
+        deliveries: SingleDeliveries,
+        *,
+        concurrency: int,
+        failed: FailedRecords,
+        runner: HandlerRunner[ConsumerRecord] | None = None,
     ) -> None:
         self._handler = handler
+        self._runner = runner
+        self._is_ending = False
         self._deliveries = deliveries
         self._failed = failed
         self._queues: list[asyncio.Queue[Item]] = [asyncio.Queue(RECORDS_PER_WORKER_MAX) for _ in range(concurrency)]
@@ -51,17 +64,25 @@ class Processing:
             async with TaskScope("client/process", on_fault=lambda _name, _error: None) as scope:
                 for number, queue in enumerate(self._queues):
                     self._workers.append(scope.spawn(self._work(queue), name=f"worker-{number}"))
-                while (items := await self._unless_failed(take(BATCH_RECORDS_MAX), scope)) is not None:
-                    for item in items:
-                        queue = self._queue_of(item[1])
-                        if queue.full():
-                            await self._unless_failed(queue.put(item), scope)
-                        else:
-                            queue.put_nowait(item)
-                for queue in self._queues:
-                    await self._unless_failed(queue.join(), scope)
+                try:
+                    await self._distribute(take, scope)
+                finally:
+                    self._is_ending = True
+                    if self._runner is not None:
+                        self._runner.close()
         finally:
             self._is_over.set()
+
+    async def _distribute(self, take: Take, scope: TaskScope) -> None:
+        while (items := await self._unless_failed(take(BATCH_RECORDS_MAX), scope)) is not None:
+            for item in items:
+                queue = self._queue_of(item[1])
+                if queue.full():
+                    await self._unless_failed(queue.put(item), scope)
+                else:
+                    queue.put_nowait(item)
+        for queue in self._queues:
+            await self._unless_failed(queue.join(), scope)
 
     # For whoever closes the consumer meanwhile.
 
@@ -72,7 +93,7 @@ class Processing:
 
     def is_asked_by_handler(self) -> bool:
         """Does a handler run this, which nobody can wait for here?"""
-        return asyncio.current_task() in self._workers
+        return asyncio.current_task() in self._workers or (self._runner is not None and self._runner.is_caller)
 
     async def wait_until_over(self) -> None:
         """Wait for the handlers that run, of a consumer that stops; those that take too long are cancelled."""
@@ -93,7 +114,7 @@ class Processing:
 
     async def _work(self, queue: asyncio.Queue[Item]) -> None:
         abandoned: set[PartitionState] = set()
-        while True:
+        while not self._is_ending:
             state, record = await queue.get()
             if state in abandoned:
                 # One of the same key may be what was not handled, and this one must not overtake it.

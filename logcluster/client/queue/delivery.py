@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Sequence
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from functools import wraps
 from types import TracebackType
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, Self
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self
 
+from logcluster.client.error_text import safe_text
+from logcluster.client.misuse import is_misuse, misuse
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.transactions import TransactionIdentity
@@ -33,8 +37,10 @@ RETURN: Final = Outcome(pb.SETTLEMENT_KIND_RELEASE, is_returned=True)
 
 
 def failure(error: BaseException) -> Outcome:
-    """What a release says of an exception."""
-    return Outcome(pb.SETTLEMENT_KIND_RELEASE, error=type(error).__name__, reason=str(error))
+    """The outcome of work that ended with an exception; a usage error is not the record's failure."""
+    if is_misuse(error):
+        return RETURN
+    return Outcome(pb.SETTLEMENT_KIND_RELEASE, error=safe_text(type(error).__name__), reason=safe_text(error))
 
 
 class Owner(Protocol):
@@ -44,6 +50,10 @@ class Owner(Protocol):
         self, deliveries: Sequence[Delivery], outcome: Outcome, transaction: TransactionIdentity | None = None
     ) -> Awaitable[None]:
         """Settle, or accept when a transaction is committed; the outcome comes by awaiting, and comes about without."""
+        ...
+
+    def succeeded(self, delivery: Delivery) -> Awaitable[None]:
+        """Its block ended without an exception: accept it, unless it has an outcome already."""
         ...
 
     def failed(self, delivery: Delivery, error: BaseException) -> None:
@@ -57,7 +67,8 @@ class Delivery(ConsumerRecord):
         async with delivery:
             await work(delivery.value)  # accepts it; an exception releases it, and goes on
 
-    Or by hand, with one of the methods. Each returns when its outcome is durable. Calling one again does no harm.
+    Or explicitly, with one of the methods, also inside the block. Each returns when its outcome is durable. The first
+    outcome wins: repeating it does no harm, and a different one raises `InvalidRecordState`.
     """
 
     _lease: Lease
@@ -123,9 +134,54 @@ class Delivery(ConsumerRecord):
         self, error_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         if error is None:
-            await self.ack()
+            await self._lease.owner.succeeded(self)
         else:
             self._lease.owner.failed(self, error)
+
+
+def _blocking(method: Callable[..., Coroutine[Any, Any, None]]) -> Any:
+    """A method of `Delivery` that blocks in a thread, and is still awaited on an event loop."""
+
+    @wraps(method)
+    def call(self: ThreadDelivery, *arguments: Any, **options: Any) -> Any:
+        work = method(self, *arguments, **options)
+        if asyncio._get_running_loop() is not None:
+            return work
+        return asyncio.run_coroutine_threadsafe(work, self._loop).result()
+
+    return call
+
+
+class ThreadDelivery(Delivery):
+    """A delivery as a plain handler receives it, with the methods of `logcluster.sync.BlockingDelivery`.
+
+    It remains a `Delivery`, because the handler may be a lambda that only passes it to a coroutine function.
+    """
+
+    _loop: asyncio.AbstractEventLoop
+
+    @classmethod
+    def of(cls, delivery: Delivery) -> Self:
+        """The same delivery, for a thread; called on the queue's event loop."""
+        copy = tuple.__new__(cls, delivery)
+        copy._lease, copy._loop = delivery._lease, asyncio.get_running_loop()
+        return copy
+
+    ack = _blocking(Delivery.ack)
+    nack = _blocking(Delivery.nack)
+    reject = _blocking(Delivery.reject)
+    renew = _blocking(Delivery.renew)
+    _leave = _blocking(Delivery.__aexit__)
+
+    def __enter__(self) -> Self:
+        if asyncio._get_running_loop() is not None:
+            raise misuse(InvalidRequest("`with delivery` would block the event loop", hint="use `async with delivery`"))
+        return self
+
+    def __exit__(
+        self, error_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self._leave(error_type, error, traceback)
 
 
 def released(delay_ms: int | None, error: str, reason: str) -> Outcome:
@@ -137,10 +193,14 @@ def released(delay_ms: int | None, error: str, reason: str) -> Outcome:
     if delay_ms is not None and (
         not isinstance(delay_ms, int) or isinstance(delay_ms, bool) or not 0 <= delay_ms <= DELAY_MS_MAX
     ):
-        raise InvalidRequest(f"delay_ms={delay_ms!r}: from 0 to {DELAY_MS_MAX} ms are possible")
-    return Outcome(pb.SETTLEMENT_KIND_RELEASE, delay_ms=delay_ms, error=error, reason=reason)
+        raise misuse(InvalidRequest(f"delay_ms={delay_ms!r}: it must be an integer from 0 to {DELAY_MS_MAX}"))
+    return Outcome(pb.SETTLEMENT_KIND_RELEASE, delay_ms=delay_ms, error=_text(error), reason=_text(reason))
 
 
 def rejected(error: str, reason: str) -> Outcome:
     """The outcome of `reject`."""
-    return Outcome(pb.SETTLEMENT_KIND_REJECT, error=error, reason=reason)
+    return Outcome(pb.SETTLEMENT_KIND_REJECT, error=_text(error), reason=_text(reason))
+
+
+def _text(value: object) -> str:
+    return "" if value is None else safe_text(value)

@@ -3,12 +3,16 @@
 A record that waits here is one that no other worker can have. So by default little is fetched ahead, and more only when
 the application is found waiting although a broker had more than it was asked for. What waits behind a record that takes
 long goes back.
+
+The blocking loop takes from `ready` in its own thread (`take_from_thread`). Records therefore leave it only by
+`popleft`, which is atomic, and the event loop never iterates over it or assumes that it is still non-empty.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
+from itertools import repeat, starmap
 from typing import Final
 
 from logcluster.client.queue.delivery import Delivery
@@ -45,14 +49,34 @@ class Inbox:
 
     def take(self, count_max: int) -> list[Delivery]:
         """The next records, as far as they are here."""
-        ready = self.ready
-        if count_max >= len(ready):
-            taken = list(ready)
-            ready.clear()
-        else:
-            taken = [ready.popleft() for _ in range(count_max)]
+        taken = self._pop(count_max)
         self.has_taken()
         return taken
+
+    def take_from_thread(self) -> Delivery | None:
+        """The next record, for another thread; None if there is none, or if the event loop has to fetch more first."""
+        if self._fetchers and self._is_low:
+            return None
+        try:
+            return self.ready.popleft()
+        except IndexError:
+            return None
+
+    def _pop(self, count_max: int) -> list[Delivery]:
+        ready = self.ready
+        taken: list[Delivery] = []
+        try:
+            taken.extend(starmap(ready.popleft, repeat((), min(count_max, len(ready)))))
+        except IndexError:
+            return taken  # another thread took the rest
+        return taken
+
+    def wait_ms(self, now_ms: int) -> int | None:
+        """How long the next record has been waiting; None if there is none."""
+        try:
+            return now_ms - self.ready[0]._lease.acquired_ms
+        except IndexError:
+            return None
 
     def has_taken(self) -> None:
         """Something was taken from `ready`: is there room for more?"""
@@ -115,16 +139,15 @@ class Inbox:
 
     def take_stuck(self, now_ms: int) -> list[Delivery]:
         """Records that have waited for too long behind others, and are to go back; nothing is fetched ahead then."""
-        if self._is_fixed or not self.ready or now_ms - self.ready[0]._lease.acquired_ms <= HOARD_MS:
+        if self._is_fixed or (self.wait_ms(now_ms) or 0) <= HOARD_MS:
             return []
-        stuck = list(self.ready)
-        self.ready.clear()
         self._limit = 0
-        return stuck
+        return self._pop(len(self.ready))
 
     def drop_lost(self) -> None:
         """Forget records that are not this worker's any more."""
-        self.ready = deque(delivery for delivery in self.ready if delivery._lease.holds(delivery.offset))
+        self.ready.extend([one for one in self._pop(len(self.ready)) if one._lease.holds(one.offset)])
+        self.has_taken()
 
     def tell(self) -> None:
         """There is something to know for whoever waits."""

@@ -13,6 +13,7 @@ from logcluster.model.ids import TopicPartition
 
 if TYPE_CHECKING:
     from logcluster.client.queue.delivery import Delivery, Owner
+    from logcluster.client.queue.settling import Asked
 
 OLD_MS: Final = 60_000
 """Records that the application has had for so long are reported."""
@@ -61,9 +62,11 @@ class Lease:
         "last_reason",
         "leader_epoch",
         "locked_ms",
+        "outcomes",
         "owner",
         "place",
         "settled_epoch",
+        "transactional",
     )
 
     def __init__(
@@ -92,6 +95,10 @@ class Lease:
         """Of the one that has last done what was said of some of them."""
         self.locked_ms = acquired_ms
         """Since when, at least, the lock is counted; moves when it is renewed."""
+        self.outcomes: dict[int, Asked] = {}
+        """By offset, the first settlement of each delivery outside of transactions."""
+        self.transactional: set[int] = set()
+        """Offsets that were passed to a transaction."""
 
     def holds(self, offset: int) -> bool:
         """Is this delivery of the record still this worker's, as far as is known?"""
@@ -139,6 +146,12 @@ class Leases:
                 taken_ms = lease.place.taken_ms
                 taken_ms.pop(offset, None)  # what is last is the latest
                 taken_ms[offset] = now_ms
+
+    @staticmethod
+    def untaken(deliveries: Iterable[Delivery]) -> None:
+        """The application did not get these after all."""
+        for delivery in deliveries:
+            delivery._lease.place.taken_ms.pop(delivery.offset, None)
 
     def overdue(self, taken_before_ms: int) -> Iterator[tuple[Lease, list[int]]]:
         """Records that the application has had since before this time."""

@@ -5,8 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
+from logcluster.client.error_text import add_note, describe_error
+from logcluster.client.handlers import HandlerRunner
+from logcluster.client.misuse import is_misuse
 from logcluster.client.queue.delivery import ACCEPT, RETURN, Delivery, Outcome, failure
 from logcluster.client.records import place_of
 from logcluster.model.errors import ShuttingDown
@@ -16,8 +19,8 @@ logger = logging.getLogger("logcluster.client")
 
 FINISH_MS_MAX: Final = 30_000
 """Whoever closes a queue waits so long for handlers that run."""
-DeliveryHandler = Callable[[Delivery], Awaitable[object]]
-"""A coroutine function that processes one record."""
+DeliveryHandler = Callable[[Delivery], Awaitable[object]] | Callable[[Any], object]
+"""Processes one record: a coroutine function, or a plain function, which runs in a thread."""
 
 
 class Source(Protocol):
@@ -35,10 +38,22 @@ class Source(Protocol):
 
 
 class Processing:
-    """One call of `Queue.process`."""
+    """One call of `Queue.process`.
 
-    def __init__(self, handler: DeliveryHandler, source: Source, *, timeout_ms: int | None) -> None:
+    Args:
+        handler: calls `runner`, possibly within a span.
+    """
+
+    def __init__(
+        self,
+        handler: Callable[[Delivery], Awaitable[object]],
+        source: Source,
+        *,
+        runner: HandlerRunner[Delivery],
+        timeout_ms: int | None,
+    ) -> None:
         self._handler = handler
+        self._runner = runner
         self._source = source
         self._timeout_s = None if timeout_ms is None else timeout_ms / 1000
         self._workers: list[asyncio.Task[None]] = []
@@ -51,23 +66,27 @@ class Processing:
         Raises:
             LogClusterError: the queue cannot go on.
             ShuttingDown: handlers did not finish in time.
+            Exception: a usage error in a handler.
         """
         try:
             async with TaskScope("client/process", on_fault=lambda _name, _error: None) as scope:
                 for number in range(concurrency):
                     self._workers.append(scope.spawn(self._work(), name=f"worker-{number}"))
                 running: set[asyncio.Future[None]] = {*self._workers, self._late}
-                while running != {self._late}:
-                    done, running = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
-                    for task in done:
-                        task.result()
+                try:
+                    while running != {self._late}:
+                        done, running = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
+                        for task in done:
+                            task.result()
+                finally:
+                    self._runner.close()
         finally:
             self._late.cancel()
             self._is_over.set()
 
     def is_asked_by_handler(self) -> bool:
         """Does a handler run this, which nobody can wait for here?"""
-        return asyncio.current_task() in self._workers
+        return asyncio.current_task() in self._workers or self._runner.is_caller
 
     async def wait_until_over(self) -> None:
         """Wait for the handlers that run, of a queue that stops; those that take too long are cancelled."""
@@ -80,7 +99,7 @@ class Processing:
             await self._is_over.wait()
 
     async def _work(self) -> None:
-        while (delivery := await self._source.take()) is not None:
+        while not self._runner.is_closed and (delivery := await self._source.take()) is not None:
             await self._source.ended(delivery, await self._handle(delivery))
 
     async def _handle(self, delivery: Delivery) -> Outcome:
@@ -96,11 +115,15 @@ class Processing:
                 await self._source.ended(delivery, RETURN)
                 raise
             return self._failed(delivery, error)  # not of this worker: the handler met a cancelled task of its own
-        except Exception as error:  # noqa: BLE001 - the policy says what becomes of it
+        except Exception as error:
+            if is_misuse(error):
+                await self._source.ended(delivery, RETURN)
+                add_note(error, f"a usage error, not counted as a failure of {place_of([delivery])}")
+                raise
             return self._failed(delivery, error)
         return ACCEPT
 
     def _failed(self, delivery: Delivery, error: BaseException) -> Outcome:
         self._source.failed_count += 1
-        logger.warning("not processed, and released: %s: %r", place_of([delivery]), error)
+        logger.warning("the handler failed: %s: %r", place_of([delivery]), describe_error(error))
         return failure(error)

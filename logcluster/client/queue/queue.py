@@ -3,15 +3,27 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from types import TracebackType
 from typing import Final, Self
 
 from logcluster.client.context import Context
-from logcluster.client.pace import Pace
-from logcluster.client.queue.delivery import ACCEPT, RENEW, Delivery, Outcome, failure, rejected, released
+from logcluster.client.handlers import HandlerRunner, call_on_loop
+from logcluster.client.misuse import misuse
+from logcluster.client.pace import LOOP_HELD_MS_MAX, Pace
+from logcluster.client.queue.delivery import (
+    ACCEPT,
+    RENEW,
+    Delivery,
+    Outcome,
+    ThreadDelivery,
+    failure,
+    rejected,
+    released,
+)
 from logcluster.client.queue.leases import Lease
 from logcluster.client.queue.options import QueueOptions
+from logcluster.client.queue.outcomes import automatic_outcome, has_outcome, settle_again
 from logcluster.client.queue.processing import DeliveryHandler, Processing
 from logcluster.client.queue.worker import Worker
 from logcluster.client.resumable import Renew, Resumable
@@ -19,7 +31,6 @@ from logcluster.model.errors import InvalidRequest, ShuttingDown
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.runtime.scope import TaskScope
 
-CONCURRENCY_MAX: Final = 10_000
 PENDING_MAX: Final = 1_000
 """Handlers wait for outcomes when there are more without one."""
 INTERRUPTED_MS: Final = 1_000
@@ -48,7 +59,8 @@ class Queue:
         self._processing: Processing | None = None
         self._closing = asyncio.Lock()
         self._is_stopping = False
-        self._interrupted: set[asyncio.TimerHandle] = set()
+        self._interrupted: dict[tuple[Lease, int], asyncio.TimerHandle] = {}
+        """Deliveries whose block was cancelled, with the timers that release them."""
         self.failed_count = 0
         """Records whose handler in `process` has failed."""
 
@@ -61,7 +73,9 @@ class Queue:
         """
         self._context.origin.check()
         if self._worker is not None:
-            raise InvalidRequest("the queue is open already", hint="make another one, or leave this one's block first")
+            raise misuse(
+                InvalidRequest("the queue is open already", hint="make another one, or leave this one's block first")
+            )
         self._scope = TaskScope("client/queue", on_fault=self._on_fault)
         self._is_stopping = False
         self._worker = Worker(self._options, self, context=self._context, scope=self._scope)
@@ -86,11 +100,12 @@ class Queue:
     def stop(self) -> None:
         """Take no more records: iterating, reading or processing ends, and handlers that run finish.
 
-        May be called at any time, also by a signal handler of the event loop; calling again does nothing.
+        May be called at any time, also from a handler's thread or a signal handler; calling again does nothing.
         """
         self._is_stopping = True
-        if self._worker is not None:
-            self._worker.inbox.tell()
+        worker = self._worker
+        if worker is not None and not call_on_loop(self._context.origin.loop, worker.inbox.tell):
+            worker.inbox.tell()
 
     async def close(self) -> None:
         """Wait for handlers and outcomes, and give back what is not settled, which counts as no failure.
@@ -108,10 +123,11 @@ class Queue:
             if worker is None:
                 return
             self._context.origin.check()
-            if is_patient and self._processing is not None and not self._processing.is_asked_by_handler():
+            if is_patient and self._processing is not None:
                 self.stop()
-                await self._processing.wait_until_over()
-            for timer in self._interrupted:
+                if not self._processing.is_asked_by_handler():
+                    await self._processing.wait_until_over()
+            for timer in self._interrupted.values():
                 timer.cancel()
             self._interrupted.clear()
             self._worker = None
@@ -156,8 +172,7 @@ class Queue:
             max_wait_ms: yield an empty list when nothing came for so long; by default wait.
         Cancellation: of `anext`: nothing was taken; call it again.
         """
-        if max_records is not None and max_records < 1:
-            raise InvalidRequest("a list has at least one record")
+        _check_max_records(max_records)
         return Resumable(lambda renew: self._batches(renew, max_records, max_wait_ms))
 
     async def _batches(
@@ -182,11 +197,14 @@ class Queue:
             LogClusterError: the queue cannot go on.
         Cancellation: nothing was taken.
         """
+        if max_records == 0:
+            return []
+        _check_max_records(max_records)
         return await self.take_batch(max_records, timeout_ms=timeout_ms) or []
 
     async def take(self) -> Delivery | None:
         """The next record; None at the end. Cancellation: nothing was taken."""
-        deliveries = await self.take_batch(1)
+        deliveries = None if self._is_stopping else await self.take_batch(1)
         return deliveries[0] if deliveries else None
 
     async def take_batch(self, max_records: int | None, *, timeout_ms: int | None = None) -> list[Delivery] | None:
@@ -194,8 +212,8 @@ class Queue:
         worker = self._open()
         inbox = worker.inbox
         if self._pace.is_turn_due():
-            if inbox.ready:
-                inbox.waited(self._pace.looked_ms - inbox.ready[0]._lease.acquired_ms)
+            if (wait_ms := inbox.wait_ms(self._pace.looked_ms)) is not None:
+                inbox.waited(wait_ms)
             await self._clock.sleep_ms(0)
             self._pace.loop_ran()
         if not inbox.ready:
@@ -203,9 +221,8 @@ class Queue:
         deadline_ms = None if timeout_ms is None else self._clock.monotonic_ms() + timeout_ms
         while not self._is_stopping:
             worker.raise_problem()
-            if inbox.ready:
+            if inbox.ready and (deliveries := inbox.take(len(inbox.ready) if max_records is None else max_records)):
                 inbox.taken_ms = self._pace.looked_ms
-                deliveries = inbox.take(len(inbox.ready) if max_records is None else max_records)
                 if self._options.processing_timeout_ms is not None:
                     worker.leases.taken(deliveries, self._clock.monotonic_ms())
                 return deliveries
@@ -224,15 +241,33 @@ class Queue:
             self._pace.loop_ran()
         return None
 
+    def take_from_thread(self) -> Delivery | None:
+        """The next record, for a loop in another thread; None: that loop has to call `take` on the event loop.
+
+        That is whenever `take` would do more than remove a record from the inbox, so both loops behave alike.
+        """
+        worker = self._worker
+        if worker is None or self._is_stopping or worker.has_problem:
+            return None
+        now_ms = self._clock.monotonic_ms()
+        if now_ms - worker.inbox.taken_ms >= LOOP_HELD_MS_MAX:
+            return None
+        delivery = worker.inbox.take_from_thread()
+        if delivery is not None and self._options.processing_timeout_ms is not None:
+            call_on_loop(self._context.origin.loop, lambda: worker.leases.taken((delivery,), now_ms))
+        return delivery
+
     def give_back(self, deliveries: Sequence[Delivery]) -> None:
         """Nobody has looked at these, which were taken last: they are the next."""
         if self._worker is not None:
-            self._worker.inbox.give_back([one for one in deliveries if one._lease.holds(one.offset)])
+            held = [one for one in deliveries if one._lease.holds(one.offset)]
+            self._worker.leases.untaken(held)
+            self._worker.inbox.give_back(held)
 
     def _open(self) -> Worker:
         self._context.origin.check()
         if self._worker is None:
-            raise InvalidRequest("the queue is not open", hint="use `async with client.queue(...) as queue`")
+            raise misuse(InvalidRequest("the queue is not open", hint="use `async with client.queue(...) as queue`"))
         return self._worker
 
     # Outcomes.
@@ -249,7 +284,10 @@ class Queue:
         by_lease = self._by_lease(deliveries)
         if outcome is RENEW and self._options.processing_timeout_ms is not None:
             worker.leases.taken(deliveries, self._clock.monotonic_ms())
-        await worker.settler.settle(by_lease, outcome, transaction)
+        if outcome is not RENEW and has_outcome(by_lease):
+            await settle_again(worker.settler, by_lease, outcome, transaction)
+        else:
+            await worker.settler.settle(by_lease, outcome, transaction)
 
     def check_transactional(self, context: Context) -> None:
         """Check that records of this queue can be accepted in transactions of a producer with this context.
@@ -258,29 +296,35 @@ class Queue:
             InvalidRequest: why not.
         """
         if self._context.connections.is_closed:
-            raise InvalidRequest("the client of this queue is closed", hint="use a queue of an open client")
+            raise misuse(InvalidRequest("the client of this queue is closed", hint="use a queue of an open client"))
         if self._context.cache.cluster_id != context.cache.cluster_id:
-            raise InvalidRequest("the queue is in another cluster", hint="a transaction stays within one cluster")
+            raise misuse(
+                InvalidRequest("the queue is in another cluster", hint="a transaction stays within one cluster")
+            )
         self._open()
 
     def _by_lease(self, deliveries: Sequence[Delivery]) -> dict[Lease, list[int]]:
         by_lease: dict[Lease, list[int]] = {}
         last: Lease | None = None
-        for delivery in deliveries:
-            lease = delivery._lease
-            if lease is not last:
-                if lease.owner is not self:
-                    raise InvalidRequest("this record was taken from another queue", hint="settle it there")
-                last = lease
-                add = by_lease.setdefault(lease, []).append
-            add(delivery.offset)
+        try:
+            for delivery in deliveries:
+                lease = delivery._lease
+                if lease is not last:
+                    if lease.owner is not self:
+                        raise misuse(InvalidRequest("this record was taken from another queue", hint="settle it there"))
+                    last = lease
+                    add = by_lease.setdefault(lease, []).append
+                add(delivery.offset)
+        except (AttributeError, TypeError) as error:
+            hint = "pass a list of deliveries, or call the method of one delivery"
+            raise misuse(InvalidRequest("the argument is not a list of deliveries", hint=hint)) from error
         return by_lease
 
     async def ack(self, deliveries: Sequence[Delivery]) -> None:
         """Accept many records at once; see `Delivery.ack`.
 
         Raises:
-            InvalidRecordState: some were not this worker's any more; the others are accepted.
+            InvalidRecordState: some were released or rejected, or no longer this worker's; the others are accepted.
             LogClusterError: nobody knows, of some.
         Cancellation: they are accepted all the same.
         """
@@ -296,31 +340,43 @@ class Queue:
         """Give up many records at once; see `Delivery.reject`, and `ack` for errors."""
         await self.settle(deliveries, rejected(error, reason))
 
+    async def succeeded(self, delivery: Delivery) -> None:
+        """The block of a delivery ended without an exception."""
+        lease, offset = delivery._lease, delivery.offset
+        outcome = automatic_outcome(lease, offset, ACCEPT)
+        if outcome is ACCEPT:
+            await self._open().settler.settle({lease: (offset,)}, outcome)
+        elif outcome is not None:
+            await self.ended(delivery, outcome)
+
     def failed(self, delivery: Delivery, error: BaseException) -> None:
         """The work on a record ended with an exception, which is on its way to whoever called."""
         worker = self._worker
         if worker is None or self._context.origin.is_inherited or isinstance(error, GeneratorExit):
             return
-        held = {delivery._lease: (delivery.offset,)}
         if isinstance(error, Exception):
-            worker.settle_by_itself(held, failure(error))
+            _settle_automatically(worker, delivery, failure(error))
             return
+        key = delivery._lease, delivery.offset
 
         # Cancelled: if the program ends, the queue is left soon, and the record goes back without a failure.
         def go_on() -> None:
-            self._interrupted.discard(timer)
-            worker.settle_by_itself(held, failure(error))
+            del self._interrupted[key]
+            _settle_automatically(worker, delivery, failure(error))
 
-        timer = asyncio.get_running_loop().call_later(INTERRUPTED_MS / 1000, go_on)
-        self._interrupted.add(timer)
+        if key not in self._interrupted:
+            self._interrupted[key] = asyncio.get_running_loop().call_later(INTERRUPTED_MS / 1000, go_on)
 
     async def ended(self, delivery: Delivery, outcome: Outcome) -> None:
         """A handler is done; returns when the next one may begin."""
         worker = self._worker
-        if worker is not None:
-            future = worker.settle_by_itself({delivery._lease: (delivery.offset,)}, outcome)
-            if worker.settler.pending_count > PENDING_MAX:
-                await asyncio.wait({future})
+        if worker is None:
+            return
+        if outcome is ACCEPT and self._interrupted and (delivery._lease, delivery.offset) in self._interrupted:
+            return  # its block was cancelled, which came first
+        future = _settle_automatically(worker, delivery, outcome)
+        if future is not None and worker.settler.pending_count > PENDING_MAX:
+            await asyncio.wait({future})
 
     # Handlers.
 
@@ -328,27 +384,43 @@ class Queue:
         """Handle records in parallel, at most `concurrency` at once, until `stop` or `close`.
 
         A record is accepted when its handler returns. One whose handler raises is released by the group's policy,
-        counted in `failed_count`, and the others go on. With `processing_timeout_ms` a handler that takes longer is
-        cancelled, which is a failure like any other.
+        counted in `failed_count`, and the others go on. An outcome that the handler chose itself, such as `nack`,
+        wins over both. With `processing_timeout_ms` a handler that takes longer has failed: a coroutine is cancelled,
+        and a thread counts against `concurrency` until it returns.
 
         Args:
-            handler: a coroutine function that takes a `Delivery`; with traces on, each call of it is a span.
+            handler: a coroutine function that takes a `Delivery`, or a plain function, which runs in a thread and
+                calls the delivery's methods without `await`. With traces on, each call of it is a span.
 
         Raises:
+            InvalidRequest, InvalidTransactionState, ...: the handler is unsuitable, or used the client wrongly; its
+                record goes back, which is no failure.
             LogClusterError: the queue cannot go on.
         Cancellation: handlers are cancelled, too; their records go back, which is no failure.
         """
-        if not isinstance(concurrency, int) or not 1 <= concurrency <= CONCURRENCY_MAX:
-            raise InvalidRequest(f"concurrency={concurrency!r}: from 1 to {CONCURRENCY_MAX} are possible")
+        runner = HandlerRunner[Delivery](handler, concurrency=concurrency, for_thread=ThreadDelivery.of)
         self._open()
         if self._processing is not None:
-            raise InvalidRequest("`process` runs already", hint="raise its `concurrency`")
+            raise misuse(InvalidRequest("`process` runs already", hint="raise its `concurrency`"))
+        handle: Callable[[Delivery], Awaitable[object]] = runner.__call__
         if self._context.options.traces:
             from logcluster.client.tracing import traced
 
-            handler = traced(handler, group=self._options.group)
-        self._processing = Processing(handler, self, timeout_ms=self._options.processing_timeout_ms)
+            handle = traced(handle, group=self._options.group)
+        self._processing = Processing(handle, self, runner=runner, timeout_ms=self._options.processing_timeout_ms)
         try:
             await self._processing.run(concurrency)
         finally:
             self._processing = None
+
+
+def _settle_automatically(worker: Worker, delivery: Delivery, outcome: Outcome) -> asyncio.Future[None] | None:
+    """Settle a delivery whose handler or block has ended, unless it has an outcome already."""
+    lease, offset = delivery._lease, delivery.offset
+    chosen = automatic_outcome(lease, offset, outcome)
+    return None if chosen is None else worker.settle_by_itself({lease: (offset,)}, chosen)
+
+
+def _check_max_records(max_records: int | None) -> None:
+    if max_records is not None and max_records < 1:
+        raise misuse(InvalidRequest("a list has at least one record"))

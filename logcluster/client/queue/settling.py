@@ -40,16 +40,22 @@ GRACE_MS: Final = 1_000
 class Asked:
     """One wish to settle, of any number of records; `future` has the outcome when all of them have theirs."""
 
-    __slots__ = ("count", "deadline_ms", "error", "future", "left", "refused_count")
+    __slots__ = ("count", "deadline_ms", "error", "future", "left", "outcome", "refused_count")
 
-    def __init__(self, future: asyncio.Future[None], *, deadline_ms: int) -> None:
+    def __init__(self, future: asyncio.Future[None], outcome: Outcome, *, deadline_ms: int) -> None:
         self.future = future
+        self.outcome = outcome
         self.deadline_ms = deadline_ms
         self.count = 0
         self.left = 0
         """Parts without an outcome."""
         self.refused_count = 0
         self.error: LogClusterError | None = None
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether brokers have confirmed all of it."""
+        return not self.left and self.error is None
 
     def end(self) -> None:
         """One part has its outcome."""
@@ -129,17 +135,20 @@ class Settler:
         offsets: Mapping[Lease, Sequence[int]],
         outcome: Outcome,
         transaction: TransactionIdentity | None = None,
+        *,
+        is_binding: bool = True,
     ) -> asyncio.Future[None]:
         """Settle; what comes about does so whether somebody waits for it or not.
 
         Args:
             transaction: accept the records when it is committed.
+            is_binding: keep it as the outcome of these deliveries; see `outcomes`.
         """
         future: asyncio.Future[None] = self._loop.create_future()
         if not offsets:
             future.set_result(None)
             return future
-        asked = Asked(future, deadline_ms=self._clock.monotonic_ms() + self._timeout_ms)
+        asked = Asked(future, outcome, deadline_ms=self._clock.monotonic_ms() + self._timeout_ms)
         asked.left = len(offsets)
         for lease, of_lease in offsets.items():
             asked.count += len(of_lease)
@@ -147,6 +156,12 @@ class Settler:
             self._waiting.append(part)
             if outcome is not RENEW:
                 self._endings.add(part)
+                if transaction is not None:
+                    lease.transactional.update(of_lease)
+                elif is_binding:
+                    outcomes = lease.outcomes
+                    for offset in of_lease:
+                        outcomes[offset] = asked
         self._pending.add(future)
         future.add_done_callback(self._pending.discard)
         if not self._is_flush_due:
@@ -287,7 +302,7 @@ class Settler:
             ]
             if lost:
                 part.asked.refused_count += len(lost)
-                error = _refusal(part.lease.place, lost, error_from_detail(item.error))
+                error = refusal_at(part.lease.place, lost, error_from_detail(item.error))
                 self._on_refused(part.lease, lost)
         self._end(part, error, is_counted=True)
 
@@ -332,7 +347,7 @@ def _fill(target: pb.PartitionSettlements, place: Place, parts: list[Part]) -> N
             settlement.offsets.extend(ordered)
 
 
-def _refusal(place: Place, offsets: Sequence[int], error: LogClusterError) -> LogClusterError:
+def refusal_at(place: Place, offsets: Sequence[int], error: LogClusterError) -> LogClusterError:
     """The same error, which says where."""
     where = f"offset {offsets[0]}" if len(offsets) == 1 else f"{len(offsets)} records from offset {offsets[0]}"
     text = f"topic {place.topic!r}, partition {place.partition}, {where}: {error.message}"

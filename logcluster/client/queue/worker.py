@@ -170,6 +170,11 @@ class Worker:
         except LogClusterError as error:
             logger.info("broker %d did not hear that this worker leaves: %s", session.broker_id, error.message)
 
+    @property
+    def has_problem(self) -> bool:
+        """Whether `raise_problem` would raise."""
+        return self.problem is not None or self._failure is not None
+
     def raise_problem(self) -> None:
         """Raise what somebody has to know, once.
 
@@ -283,9 +288,11 @@ class Worker:
         lease.place.leases.update(dict.fromkeys(offsets, lease))
         self.settle_by_itself({lease: offsets}, failure(error))
 
-    def settle_by_itself(self, offsets: Mapping[Lease, Sequence[int]], outcome: Outcome) -> asyncio.Future[None]:
+    def settle_by_itself(
+        self, offsets: Mapping[Lease, Sequence[int]], outcome: Outcome, *, is_binding: bool = True
+    ) -> asyncio.Future[None]:
         """Settle what nobody waits for; a failure is logged."""
-        future = self.settler.settle(offsets, outcome)
+        future = self.settler.settle(offsets, outcome, is_binding=is_binding)
         future.add_done_callback(self._settled_by_itself)
         return future
 
@@ -334,7 +341,11 @@ class Worker:
             self.settle_by_itself(by_lease, RETURN)
 
     def _give_up_overdue(self, taken_before_ms: int) -> None:
-        for lease, offsets in list(self.leases.overdue(taken_before_ms)):
+        for lease, overdue in list(self.leases.overdue(taken_before_ms)):
+            ending = self.settler.ending(lease)  # settled in time, and not confirmed yet
+            offsets = [offset for offset in overdue if offset not in ending]
+            if not offsets:
+                continue
             self.expired_count += len(offsets)
             logger.warning(
                 "group %s: not processed within %d ms, and given back: %s",
@@ -344,7 +355,7 @@ class Worker:
             )
             error = TimeoutError(f"not processed within {self._options.processing_timeout_ms} ms")
             lease.place.forget(lease, offsets)
-            self.settle_by_itself({lease: offsets}, failure(error))
+            self.settle_by_itself({lease: offsets}, failure(error), is_binding=False)
 
     def _renew(self, now_ms: int, renewal_ms: int) -> None:
         by_place: dict[Place, dict[Lease, Sequence[int]]] = {}
@@ -369,7 +380,7 @@ class Worker:
         if not old:
             return False
         if not has_warned:
-            waiting = {(delivery._lease.place, delivery.offset) for delivery in self.inbox.ready}
+            waiting = {(delivery._lease.place, delivery.offset) for delivery in self.inbox.ready.copy()}
             for lease, offsets in old:
                 kept = [offset for offset in offsets if (lease.place, offset) not in waiting]
                 if kept:

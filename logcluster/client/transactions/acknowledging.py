@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from logcluster.client.context import Context
+from logcluster.client.misuse import misuse
 from logcluster.client.queue.delivery import Delivery
 from logcluster.client.queue.queue import Queue
 from logcluster.model.errors import InvalidRequest
@@ -23,9 +24,11 @@ def by_queue(deliveries: Delivery | Sequence[Delivery], *, context: Context) -> 
     for delivery in (deliveries,) if isinstance(deliveries, Delivery) else deliveries:
         given: object = delivery
         if not isinstance(given, Delivery):
-            raise InvalidRequest(
-                "only records of a queue are accepted one by one",
-                hint="for those of a consumer, give it to `producer.transaction(consumer)`",
+            raise misuse(
+                InvalidRequest(
+                    "only records of a queue are accepted one by one",
+                    hint="for those of a consumer, give it to `producer.transaction(consumer)`",
+                )
             )
         queue = given._lease.owner
         assert isinstance(queue, Queue)

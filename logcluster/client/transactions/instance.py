@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from logcluster.client.batch import error_of
 from logcluster.client.context import Context
+from logcluster.client.misuse import is_misuse, misuse
 from logcluster.client.retry import Doubt
 from logcluster.client.transactions.continuity import Continuity, Place
 from logcluster.client.transactions.coordinator import TransactionCoordinators
@@ -66,13 +67,15 @@ class Instance:
             ProducerFenced: somebody has.
         """
         if self._fenced is not None:
-            raise error_of(ProducerFenced, self._fenced.message, self._fenced)
+            error = error_of(ProducerFenced, self._fenced.message, self._fenced)
+            raise misuse(error) if is_misuse(self._fenced) else error
 
     def note(self, error: LogClusterError) -> None:
         """Remember for good that somebody else uses the transactional id, if that is what `error` says."""
         if isinstance(error, ProducerFenced) and self._fenced is None:
             probe("client.transaction.fenced")
-            self._fenced = error
+            # Every later record would fail the same way. Two clients that resume one token are no mistake.
+            self._fenced = error if self._is_prepared else misuse(error)
 
     async def start(self) -> None:
         """Get an identity; whoever used the transactional id before is fenced, and what it left open is aborted.
@@ -118,9 +121,11 @@ class Instance:
         """
         self.check()
         if self.current is not None:
-            raise InvalidTransactionState(
-                "another transaction of this producer is open",
-                hint="end it first, or use a second producer with another `transactional_id`",
+            raise misuse(
+                InvalidTransactionState(
+                    "another transaction of this producer is open",
+                    hint="end it first, or use a second producer with another `transactional_id`",
+                )
             )
         self.current = transaction
         try:

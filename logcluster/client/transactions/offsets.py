@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from logcluster.client.context import Context
 from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.group.transactional_offsets import TransactionalOffsets
+from logcluster.client.misuse import misuse
 from logcluster.model.errors import InvalidRequest
 
 
@@ -36,11 +37,16 @@ def offsets_of(consumer: GroupConsumer, *, context: Context) -> TransactionalOff
     """
     given: object = consumer
     if not isinstance(given, GroupConsumer):
-        raise InvalidRequest(
-            "only a consumer of a group has offsets to commit", hint='make it with `client.consumer(..., group="...")`'
+        raise misuse(
+            InvalidRequest(
+                "only a consumer of a group has offsets to commit",
+                hint='make it with `client.consumer(..., group="...")`',
+            )
         )
     if consumer._context.connections.is_closed:
-        raise InvalidRequest("the client of this consumer is closed", hint="use a consumer of an open client")
+        raise misuse(InvalidRequest("the client of this consumer is closed", hint="use a consumer of an open client"))
     if consumer._context.cache.cluster_id != context.cache.cluster_id:
-        raise InvalidRequest("the consumer reads another cluster", hint="a transaction stays within one cluster")
+        raise misuse(
+            InvalidRequest("the consumer reads another cluster", hint="a transaction stays within one cluster")
+        )
     return consumer.transactional_offsets

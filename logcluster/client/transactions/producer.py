@@ -8,6 +8,7 @@ from typing import Self
 from logcluster.client.accumulator import AccumulatorOptions
 from logcluster.client.context import Context
 from logcluster.client.group.consumer import GroupConsumer
+from logcluster.client.misuse import misuse
 from logcluster.client.producer import Producer
 from logcluster.client.transactions.instance import Instance
 from logcluster.client.transactions.offsets import beginning
@@ -68,9 +69,11 @@ class TransactionalProducer(Producer):
         """Nothing is sent here."""
         super()._check_open()
         self._instance.check()
-        raise InvalidTransactionState(
-            "a producer with a `transactional_id` sends in transactions",
-            hint="`async with producer.transaction() as txn: await txn.send(...)`",
+        raise misuse(
+            InvalidTransactionState(
+                "a producer with a `transactional_id` sends in transactions",
+                hint="`async with producer.transaction() as txn: await txn.send(...)`",
+            )
         )
 
     @property

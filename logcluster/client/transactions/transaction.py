@@ -19,6 +19,7 @@ from logcluster.client.context import Context
 from logcluster.client.futures import SentRecords, lost_records
 from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.group.transactional_offsets import TransactionalOffsets
+from logcluster.client.misuse import misuse
 from logcluster.client.producer import Producer
 from logcluster.client.queue.delivery import ACCEPT, Delivery
 from logcluster.client.records import Headers, PartitionKey, RecordsLost
@@ -154,7 +155,8 @@ class Transaction(Producer):
 
     def _refusal(self) -> InvalidTransactionState:
         message, hint = _ANSWERS.get(self._state, ("the transaction has begun already", ""))
-        return InvalidTransactionState(message, hint=hint)
+        error = InvalidTransactionState(message, hint=hint)
+        return error if self._state == "doubtful" else misuse(error)
 
     def _check_open(self) -> None:
         self._context.origin.check()
@@ -163,8 +165,10 @@ class Transaction(Producer):
             raise self._refusal()
 
     def _check_schedulable(self) -> None:
-        raise InvalidTransactionState(
-            "a record of a transaction cannot come later", hint="send it with a producer without `transactional_id`"
+        raise misuse(
+            InvalidTransactionState(
+                "a record of a transaction cannot come later", hint="send it with a producer without `transactional_id`"
+            )
         )
 
     # -- what belongs to it ----------------------------------------------------------------------------------------
@@ -305,12 +309,16 @@ class Transaction(Producer):
         """
         self._check_open()
         if self._offsets:
-            raise InvalidTransactionState(
-                "offsets of a consumer cannot be prepared", hint="leave the consumer out of this transaction"
+            raise misuse(
+                InvalidTransactionState(
+                    "offsets of a consumer cannot be prepared", hint="leave the consumer out of this transaction"
+                )
             )
         if self._has_accepted:
-            raise InvalidTransactionState(
-                "records accepted from a queue cannot be prepared", hint="accept them when the token is stored"
+            raise misuse(
+                InvalidTransactionState(
+                    "records accepted from a queue cannot be prepared", hint="accept them when the token is stored"
+                )
             )
         self._hold_records()
         try:

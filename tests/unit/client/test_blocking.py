@@ -90,7 +90,7 @@ def test_a_loop_gets_the_records_of_an_aborted_transaction_again() -> None:
 
 
 @contextmanager
-def group_member() -> Iterator[tuple[Any, list[int]]]:
+def group_member(**options: Any) -> Iterator[tuple[Any, list[int]]]:
     """A member of a group with one partition, and what it commits."""
     cluster, client = open_fake()
     committed: list[int] = []
@@ -113,7 +113,7 @@ def group_member() -> Iterator[tuple[Any, list[int]]]:
         client.admin.create_topic("t", partitions=1)
         with client.producer() as producer:
             producer.send_many("t", [b"%d" % index for index in range(50)])
-        member = client.consumer("t", group="g", start="earliest", auto_commit_interval_ms=None)
+        member = client.consumer("t", group="g", start="earliest", auto_commit_interval_ms=None, **options)
         assignment = member._target._assignment
         assignment.commits, assignment.member.start, assignment.member.leave = Commits(), lambda: None, leave
         with member:

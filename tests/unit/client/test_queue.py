@@ -563,7 +563,7 @@ async def test_other_mistakes_are_named() -> None:
                 with pytest.raises(errors.InvalidRequest, match="delay_ms"):
                     await delivery.nack(delay_ms=delay_ms)  # type: ignore[arg-type]
             with pytest.raises(errors.InvalidRequest, match="concurrency"):
-                await queue.process(print, concurrency=0)  # type: ignore[arg-type]
+                await queue.process(print, concurrency=0)
             await delivery.ack()
 
 

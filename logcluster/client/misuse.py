@@ -1,0 +1,37 @@
+"""Usage errors: mistakes of the program that no retry of a record can correct.
+
+A handler or a delivery's block that ends with one passes it to the program, and the record is not counted as failed.
+The error class cannot tell them apart: an `InvalidRequest` may as well be caused by the content of one record, which
+must not stop the worker. So the code that detects the mistake marks the error.
+"""
+
+from __future__ import annotations
+
+from typing import Final, TypeVar
+
+Error = TypeVar("Error", bound=Exception)
+_MARK: Final = "_logcluster_misuse"
+
+
+def misuse(error: Error) -> Error:
+    """Mark an error as a usage error, and return it."""
+    setattr(error, _MARK, True)
+    return error
+
+
+def is_misuse(error: BaseException) -> bool:
+    """Whether an error is a usage error, was raised `from` one, or is a group that contains one."""
+    seen: set[int] = set()
+    pending = [error]
+    while pending:
+        current = pending.pop()
+        if id(current) in seen:
+            continue
+        seen.add(id(current))
+        if _MARK in vars(current):
+            return True
+        if isinstance(current, BaseExceptionGroup):
+            pending += current.exceptions
+        if current.__cause__ is not None:
+            pending.append(current.__cause__)
+    return False
