@@ -156,7 +156,7 @@ class HostedPartitions:
             log.warning("damaged_log_refetched", partition=name, leader_id=registration.leader_id)
             self._log_manager.replace_quarantined(key)
             self._damaged.forget(key)
-        config = TopicConfig.from_overrides(topic.config)
+        config = TopicConfig.of_topic(topic.name, topic.config)
         stored = self._log_manager.get_or_create(
             TopicPartition(topic.name, registration.partition), registration.topic_id, self._log_config(config)
         )
@@ -192,7 +192,7 @@ class HostedPartitions:
         topic = self.image.topics.get(topic_id)
         if topic is None:
             return
-        config = TopicConfig.from_overrides(topic.config)
+        config = TopicConfig.of_topic(topic.name, topic.config)
         log_config = self._log_config(config)
         for index in topic.partitions:
             partition = self.by_id.get(TopicIdPartition(topic_id, index))

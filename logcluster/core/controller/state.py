@@ -96,7 +96,8 @@ class ControllerState:
 
     def config_of(self, topic_id: TopicId) -> TopicConfig:
         """Parsed settings of a topic that exists."""
-        return TopicConfig.from_overrides(self.image.topics[topic_id].config)
+        topic = self.image.topics[topic_id]
+        return TopicConfig.of_topic(topic.name, topic.config)
 
     def topic_name(self, topic_id: TopicId) -> str:
         """Name of a topic that exists."""

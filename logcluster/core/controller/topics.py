@@ -40,6 +40,7 @@ from logcluster.core.metadata.records import (
 from logcluster.core.metadata.topic_config import (
     CONFIG_KEYS,
     TopicConfig,
+    check_internal_settings,
     defaults_for_new_topics,
     settings_of_internal_topics,
     validate_overrides,
@@ -333,6 +334,8 @@ class Topics:
             unset_keys=request.unset_keys,
             feature_level=self._state.image.feature_level,
         )
+        if is_internal(topic.name):
+            check_internal_settings(topic.name, changes)
         records: list[MetadataRecord] = [
             ConfigRecord(topic=topic.name, key=key, value=value) for key, value in changes.items()
         ]
@@ -344,7 +347,7 @@ class Topics:
         clears_eligible = "min.insync.replicas" in changed
         if not clears_eligible and "unclean.leader.election.enable" not in changed:
             return []
-        rules = PartitionRules.of(TopicConfig.from_overrides(config), trust_synced_logs=self._trust_synced_logs)
+        rules = PartitionRules.of(TopicConfig.of_topic(topic.name, config), trust_synced_logs=self._trust_synced_logs)
         live = LiveBrokers.of(self._state.image.brokers, damaged=self._damaged)
         records: list[MetadataRecord] = []
         for partition in topic.partitions.values():

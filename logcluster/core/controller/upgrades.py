@@ -22,7 +22,7 @@ from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MIN
 from logcluster.core.metadata.records import ConfigRecord, FeatureLevelRecord, MetadataRecord
-from logcluster.core.metadata.topic_config import settings_of_internal_topics
+from logcluster.core.metadata.topic_config import safe_internal_settings, settings_of_internal_topics
 from logcluster.model.errors import InconsistentClusterId, InvalidRequest, UnsupportedVersion
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.probes import probe
@@ -123,7 +123,10 @@ class Upgrades:
         return Result(records=records, response=response)
 
     def _settings_of_internal_topics(self, feature_level: int) -> Iterator[ConfigRecord]:
-        """What the cluster's own topics have lacked so far, because older nodes would not have understood it."""
+        """What the cluster's own topics have lacked so far, because older nodes would not have understood it.
+
+        Unsafe values, which release 0.2.0 accepted, are replaced as well.
+        """
         image = self._state.image
         # Settings of earlier levels were written then, and an operator may have changed them since.
         earlier = settings_of_internal_topics(image.feature_level)
@@ -131,7 +134,8 @@ class Upgrades:
         settings = {key: value for key, value in wanted.items() if earlier.get(key) != value}
         for name in sorted(filter(is_internal, image.topic_ids)):
             present = image.topics[image.topic_ids[name]].config
-            for key, value in settings.items():
+            safe = safe_internal_settings(present) if earlier else {}
+            for key, value in (safe | settings).items():
                 if present.get(key) != value:
                     yield ConfigRecord(topic=name, key=key, value=value)
 

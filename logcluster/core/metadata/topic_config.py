@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 from logcluster.core.metadata.config_keys import (
     DAY_MS,
@@ -24,6 +24,8 @@ from logcluster.core.metadata.config_keys import (
     parse_value,
     ratio,
 )
+from logcluster.model.errors import InvalidConfig
+from logcluster.model.internal_topics import is_internal
 from logcluster.model.limits import (
     BATCH_SIZE_BYTES_MAX,
     MESSAGE_SIZE_BYTES_DEFAULT,
@@ -204,6 +206,18 @@ class TopicConfig:
         """
         return _parsed(tuple(sorted(overrides.items())))
 
+    @classmethod
+    def of_topic(cls, name: str, overrides: Mapping[str, str]) -> TopicConfig:
+        """As `from_overrides`; on an internal topic, values that endanger its state are replaced by safe ones.
+
+        Release 0.2.0 accepted such values, so they can still be in the metadata.
+        """
+        if not is_internal(name):
+            return cls.from_overrides(overrides)
+        safe = safe_internal_settings(overrides)
+        safe.pop("cleanup.policy", None)  # depends on the feature level; harmless without retention
+        return cls.from_overrides({**overrides, **safe})
+
 
 @lru_cache(maxsize=1024)
 def _parsed(overrides: tuple[tuple[str, str], ...]) -> TopicConfig:
@@ -231,6 +245,54 @@ def settings_of_internal_topics(feature_level: int) -> dict[str, str]:
         return {}
     # Nobody reads them from the start but this cluster's brokers, and those take no hour.
     return {"cleanup.policy": "compact", "delete.retention.ms": str(HOUR_MS)}
+
+
+class _Requirement(NamedTuple):
+    safe_value: str
+    reason: str
+    is_minimum: bool = False
+
+    def allows(self, key: str, text: str | None) -> bool:
+        parse = CONFIG_KEYS[key].parse
+        value, safe = parse(CONFIG_KEYS[key].default if text is None else text), parse(self.safe_value)
+        return int(value) >= int(safe) if self.is_minimum else value == safe
+
+
+_DELETES_STATE: Final = "retention would delete state that is still current"
+_INTERNAL_REQUIREMENTS: Final[Mapping[str, _Requirement]] = {
+    "cleanup.policy": _Requirement("compact", "its state is the newest record of every key"),
+    "retention.ms": _Requirement("-1", _DELETES_STATE),
+    "retention.bytes": _Requirement("-1", _DELETES_STATE),
+    "delete.retention.ms": _Requirement(str(HOUR_MS), "a replica could miss a deletion", is_minimum=True),
+    "max.message.bytes": _Requirement(str(MESSAGE_SIZE_BYTES_DEFAULT), "its records need that room", is_minimum=True),
+    "unclean.leader.election.enable": _Requirement("false", "an election could lose acknowledged state"),
+}
+
+
+def check_internal_settings(topic: str, changes: Mapping[str, str | None]) -> None:
+    """Refuse changes that endanger the state on an internal topic; None unsets a key.
+
+    Raises:
+        InvalidConfig: names the key, and what it must be.
+    """
+    for key, value in changes.items():
+        required = _INTERNAL_REQUIREMENTS.get(key)
+        if required is not None and not required.allows(key, value):
+            bound = f"at least {required.safe_value}" if required.is_minimum else required.safe_value
+            raise InvalidConfig(
+                f"{key} of the internal topic {topic} must be {bound}: {required.reason}",
+                hint="segment.bytes, segment.ms and min.cleanable.dirty.ratio decide how soon it is compacted",
+                key=key,
+            )
+
+
+def safe_internal_settings(overrides: Mapping[str, str]) -> dict[str, str]:
+    """Safe values for those settings of an internal topic that endanger its state."""
+    return {
+        key: required.safe_value
+        for key, required in _INTERNAL_REQUIREMENTS.items()
+        if not required.allows(key, overrides.get(key))
+    }
 
 
 def defaults_for_new_topics(feature_level: int) -> dict[str, str]:
