@@ -79,7 +79,7 @@ def _seeds() -> Iterator[bytes]:
 
         async def come_in(mechanism: str = mechanism, talk: list[bytes] = talk) -> None:
             exchange = _authenticator().begin(mechanism, PEER)
-            client = scram.RememberingClient(NAME, PASSWORD, mechanism=mechanism, known={})
+            client = scram.RememberingClient(NAME, PASSWORD, mechanism=mechanism, nonce="fuzz", known={})
             talk.append(client.first())
             wanted = client.challenged((await exchange.answer(talk[0])).message)
             client.derive(wanted)

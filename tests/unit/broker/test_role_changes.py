@@ -349,3 +349,12 @@ async def test_who_has_no_credit_is_not_looked_at_again_and_again(host: Host) ->
     while sent.is_asked:
         received += sum(bool(batches) for _, batches in sent.next_message())
     assert received == 2 * PARTITIONS_PER_MESSAGE_MAX
+
+
+async def test_stored_retention_has_no_effect_on_an_internal_topic(host: Host) -> None:
+    for key in ("retention.ms", "retention.bytes"):  # before the log is opened, then while it is open
+        new = [] if host.count_hosted() else [*created("__timers", OLD, 1), *created("orders", NEW, 1)]
+        host.commit([*new, *(ConfigRecord(topic=name, key=key, value="1") for name in ("__timers", "orders"))])
+        await host.turns(host.count_hosted)
+        own, other = (host.manager.partition(name, 0).log.config for name in ("__timers", "orders"))
+        assert (own.retention_ms, own.retention_bytes, other.retention_ms) == (None, None, 1)
