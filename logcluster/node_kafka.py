@@ -31,7 +31,7 @@ from logcluster.api.kafka.share_groups import ShareGroupRequests
 from logcluster.api.kafka.topics import TopicRequests
 from logcluster.api.kafka.transaction_admin import TransactionAdminRequests
 from logcluster.api.kafka.transactional_offsets import TransactionalOffsetRequests
-from logcluster.api.kafka.transactions import TransactionRequests
+from logcluster.api.kafka.transactions import KafkaTransactionRequests
 from logcluster.api.quorum_description import describe_quorum, find_quorum
 from logcluster.api.replica_directory import HostedReplicas
 from logcluster.broker.metadata.controller_client import ControllerClient
@@ -46,7 +46,7 @@ from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.groups import GroupRequests
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
-from logcluster.broker.requests.producers import ProducerRequests
+from logcluster.broker.requests.producers import ProducerIdRequests, ProducerRequests
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.rights import RightsRequests
 from logcluster.broker.requests.share_groups import ShareGroupAdmin
@@ -201,21 +201,15 @@ def _transactions(
     node: KafkaNode, coordinators: NodeCoordinators, groups: GroupRequests, *, access: Access
 ) -> tuple[Served, ...]:
     """Everything that is asked about producer ids and transactions."""
-    host, loader = coordinators.transactions.host, node.loader
+    transactions, ids = coordinators.transactions.requests(access), ProducerIdRequests(node.producer_ids, access=access)
     return (
-        *TransactionRequests(
-            host,
-            ids=node.producer_ids,
-            image=lambda: loader.image,
-            new_instance_id=lambda: coordinators.random_id().hex(),
-            access=access,
+        *KafkaTransactionRequests(
+            transactions, ids=ids, new_instance_id=lambda: coordinators.random_id().hex()
         ).served(),
         *TransactionalOffsetRequests(
-            groups, allows_negative=lambda: loader.image.feature_level >= NEGATIVE_OFFSETS_LEVEL
+            groups, allows_negative=lambda: node.loader.image.feature_level >= NEGATIVE_OFFSETS_LEVEL
         ).served(),
-        *TransactionAdminRequests(
-            host, ProducerRequests(node.replicas, access=access), image=lambda: loader.image, access=access
-        ).served(),
+        *TransactionAdminRequests(transactions, ProducerRequests(node.replicas, access=access)).served(),
     )
 
 

@@ -18,6 +18,7 @@ from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.quotas import Quotas
+from logcluster.broker.requests.schedules import ScheduleRequests
 from logcluster.config import NodeConfig
 from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC, ScheduleCoordinator
 from logcluster.runtime.clock import Clock
@@ -92,5 +93,5 @@ class NodeSchedules:
 
     def add_services(self, server: Any, *, access: Access, quotas: Quotas) -> None:
         """Answer producers and tools on a server."""
-        servicer = ScheduleServicer(self.host, access=access, quotas=quotas)
+        servicer = ScheduleServicer(ScheduleRequests(self.host, access=access, quotas=quotas))
         schedules_pb2_grpc.add_ScheduleServiceServicer_to_server(servicer, server)

@@ -21,6 +21,7 @@ from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.markers import MarkerHandler
+from logcluster.broker.requests.transactions import PreparedRequests, TransactionRequests
 from logcluster.config import NodeConfig
 from logcluster.config_sections import TransactionsSection
 from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
@@ -122,13 +123,16 @@ class NodeTransactions:
         await self.runtime.close()
         await self._scope.close()
 
+    def requests(self, access: Access) -> TransactionRequests:
+        """The entry point for the transaction requests of any listener."""
+        return TransactionRequests(self.host, image=lambda: self._loader.image, access=access)
+
     def add_services(
         self, server: Any, *, offsets: OffsetHost, queues: QueueHost, access: Access, is_lane: bool
     ) -> None:
         """Answer producers and tools on a server; what brokers ask one another is only on the lane."""
-        servicer = TransactionServicer(
-            self.host, prepared=self.prepared, coordinator_id=self._broker_id, metadata=self._loader, access=access
-        )
+        prepared = PreparedRequests(self.prepared, access=access)
+        servicer = TransactionServicer(self.requests(access), prepared, coordinator_id=self._broker_id)
         transactions_pb2_grpc.add_TransactionServiceServicer_to_server(servicer, server)
         if is_lane:
             coordinator = TransactionCoordinatorServicer(self.host)

@@ -1,34 +1,32 @@
-"""The transaction services: producers and tools, and brokers that add what they hold. Decodes, calls the host, encodes.
+"""The transaction services: for producers and tools, and for brokers. Decodes, calls the requests, encodes.
 
 Errors of one transactional id travel in its part of the answer; the status speaks for the whole call.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from logcluster.api.deadlines import remaining_ms
-from logcluster.api.prepared_transactions import PreparedHost, PreparedTransactionMethods
+from logcluster.api.prepared_transactions import PreparedTransactionMethods
 from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
-from logcluster.broker.requests.access import Access, Operation
-from logcluster.broker.requests.audit import audited
+from logcluster.broker.requests.transactions import (
+    PreparedRequests,
+    TransactionHost,
+    TransactionRequests,
+    VisibleTransaction,
+    check_id_count,
+)
 from logcluster.core.coordinators.transactions.records import ProducerKey
 from logcluster.core.coordinators.transactions.requests import (
     InitTransactions,
-    TransactionDescription,
-    TransactionListing,
 )
-from logcluster.core.metadata.image import MetadataImage
-from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.limits import (
     TRANSACTION_PARTICIPANTS_MAX,
-    TRANSACTIONS_PER_REQUEST_MAX,
 )
-from logcluster.model.queues import QueuePartition
-from logcluster.model.transactions import Outcome, TransactionIdentity, name_of
+from logcluster.model.transactions import TransactionIdentity
 from logcluster.rpc.callers import caller_of
 from logcluster.wire.gen.logcluster.internal.v1 import (
     transactions_pb2 as internal_pb,
@@ -41,64 +39,7 @@ from logcluster.wire.transaction_records import queue_from_message
 
 Context = Any
 """`grpc.aio.ServicerContext`, or the lane's equivalent."""
-STATES: Final = ("empty", "ongoing", "committing", "aborting")
 TOPIC_ID_SIZE_BYTES: Final = 16
-
-
-class TransactionHost(Protocol):
-    """Transactional ids on this broker; see `broker.coordinators.transactions.host`."""
-
-    async def locate(self, transactional_ids: Sequence[str]) -> list[CoordinatorPlace | LogClusterError]:
-        """Who coordinates these ids, in their order."""
-        ...
-
-    async def init(self, request: InitTransactions, *, timeout_ms: int) -> ProducerKey:
-        """Let an instance begin or go on."""
-        ...
-
-    async def add(
-        self,
-        transaction: TransactionIdentity,
-        *,
-        partitions: Sequence[TopicIdPartition] = (),
-        groups: Sequence[str] = (),
-        queues: Sequence[QueuePartition] = (),
-        is_announced: bool = False,
-        timeout_ms: int,
-    ) -> int:
-        """Make partitions, groups and queues part of a transaction; returns its number."""
-        ...
-
-    async def end(
-        self,
-        transaction: TransactionIdentity,
-        outcome: Outcome,
-        *,
-        continues: bool = False,
-        keeps_epoch: bool = False,
-        timeout_ms: int,
-    ) -> ProducerKey:
-        """Commit or abort; perhaps the next one continues it, or has the same epoch."""
-        ...
-
-    async def list_transactions(self, states: Sequence[str] = ()) -> tuple[list[TransactionListing], list[int]]:
-        """Ids here in one of these states, and shards that cannot answer yet."""
-        ...
-
-    async def describe(self, transactional_id: str, *, timeout_ms: int) -> TransactionDescription:
-        """Show an id."""
-        ...
-
-    async def abort(self, transactional_id: str, producer_epoch: int | None, *, timeout_ms: int) -> None:
-        """Abort an open transaction."""
-        ...
-
-
-class Images(Protocol):
-    """Where the cluster's metadata is."""
-
-    @property
-    def image(self) -> MetadataImage: ...
 
 
 class TransactionServicer(PreparedTransactionMethods):
@@ -106,29 +47,12 @@ class TransactionServicer(PreparedTransactionMethods):
 
     Args:
         coordinator_id: this broker.
-        metadata: for the names of topics.
     """
 
-    def __init__(
-        self,
-        host: TransactionHost,
-        *,
-        prepared: PreparedHost,
-        coordinator_id: int,
-        metadata: Images,
-        access: Access | None = None,
-    ) -> None:
-        self._host = host
+    def __init__(self, requests: TransactionRequests, prepared: PreparedRequests, *, coordinator_id: int) -> None:
+        self._requests = requests
         self._prepared = prepared
         self._coordinator_id = coordinator_id
-        self._metadata = metadata
-        self._access = access or Access()
-
-    def _check(self, context: Context, operation: Operation, *transactional_ids: str) -> None:
-        """Refuse who may not do that with these ids; rights are those of the names that they belong to."""
-        caller = caller_of(context)
-        for transactional_id in transactional_ids:
-            self._access.check(caller, operation, name_of(transactional_id))
 
     # -- producers -------------------------------------------------------------------------------------------------
 
@@ -136,9 +60,7 @@ class TransactionServicer(PreparedTransactionMethods):
         self, request: pb.FindTransactionCoordinatorsRequest, context: Context
     ) -> pb.FindTransactionCoordinatorsResponse:
         """Say who coordinates ids. Cancellation: the internal topic may be made."""
-        _check_count(request.transactional_ids)
-        self._check(context, Operation.DESCRIBE_TRANSACTIONAL_ID, *request.transactional_ids)
-        places = await self._host.locate(list(request.transactional_ids))
+        places = await self._requests.locate(caller_of(context), list(request.transactional_ids))
         return pb.FindTransactionCoordinatorsResponse(
             coordinators=[_place(name, place) for name, place in zip(request.transactional_ids, places, strict=True)]
         )
@@ -147,9 +69,10 @@ class TransactionServicer(PreparedTransactionMethods):
         self, request: pb.InitTransactionsRequest, context: Context
     ) -> pb.InitTransactionsResponse:
         """Let an instance begin or go on. Cancellation: it may have begun."""
-        self._check(context, Operation.WRITE_TRANSACTIONAL_ID, request.transactional_id)
+        caller = caller_of(context)
         has_latest = request.HasField("producer_id") and request.HasField("producer_epoch")
-        producer = await self._host.init(
+        producer = await self._requests.init(
+            caller,
             InitTransactions(
                 transactional_id=request.transactional_id,
                 timeout_ms=request.timeout_ms,
@@ -162,8 +85,7 @@ class TransactionServicer(PreparedTransactionMethods):
         )
         records: pb.PreparedRecords | None = None
         if request.prepared:
-            content = await self._prepared.content(request.transactional_id, timeout_ms=remaining_ms(context))
-            records = pb.PreparedRecords.FromString(content)
+            records = await self._prepared.records(caller, request.transactional_id, timeout_ms=remaining_ms(context))
         return pb.InitTransactionsResponse(
             producer_id=producer.producer_id, producer_epoch=producer.producer_epoch, records=records
         )
@@ -172,13 +94,12 @@ class TransactionServicer(PreparedTransactionMethods):
         self, request: pb.EndTransactionRequest, context: Context
     ) -> pb.EndTransactionResponse:
         """Commit or abort. Cancellation: it may be done."""
-        transaction = _identity(request.transaction)
-        self._check(context, Operation.WRITE_TRANSACTIONAL_ID, transaction.transactional_id)
-        outcome = OUTCOME_FROM_MESSAGE.get(request.outcome)
-        if outcome is None:
-            raise InvalidRequest("a transaction is committed or aborted, and the request says neither")
-        following = await self._host.end(
-            transaction, outcome, continues=request.continues, timeout_ms=remaining_ms(context)
+        following = await self._requests.end(
+            caller_of(context),
+            _identity(request.transaction),
+            OUTCOME_FROM_MESSAGE.get(request.outcome),
+            continues=request.continues,
+            timeout_ms=remaining_ms(context),
         )
         return pb.EndTransactionResponse(producer_id=following.producer_id, producer_epoch=following.producer_epoch)
 
@@ -188,12 +109,7 @@ class TransactionServicer(PreparedTransactionMethods):
         self, request: pb.ListTransactionsRequest, context: Context
     ) -> pb.ListTransactionsResponse:
         """List the ids that this broker coordinates and the caller may see. Cancellation: atomic."""
-        caller = caller_of(context)
-        self._access.check(caller, Operation.CONNECT)
-        unknown = [state for state in request.states if state not in STATES]
-        if unknown:
-            raise InvalidRequest(f"there is no transaction state {unknown[0]!r}: {', '.join(STATES)}")
-        listings, loading = await self._host.list_transactions(list(request.states))
+        listings, loading = await self._requests.list_transactions(caller_of(context), list(request.states) or None)
         return pb.ListTransactionsResponse(
             transactions=[
                 pb.TransactionListing(
@@ -205,7 +121,6 @@ class TransactionServicer(PreparedTransactionMethods):
                     open_ms=listing.open_ms,
                 )
                 for listing in listings
-                if self._access.may(caller, Operation.DESCRIBE_TRANSACTIONAL_ID, name_of(listing.transactional_id))
             ],
             loading_partitions=loading,
         )
@@ -214,25 +129,20 @@ class TransactionServicer(PreparedTransactionMethods):
         self, request: pb.DescribeTransactionsRequest, context: Context
     ) -> pb.DescribeTransactionsResponse:
         """Show ids; errors are per id. Cancellation: atomic."""
-        _check_count(request.transactional_ids)
+        check_id_count(request.transactional_ids)
         answers: list[pb.TransactionDescription] = []
         for transactional_id in request.transactional_ids:
             try:
-                self._check(context, Operation.DESCRIBE_TRANSACTIONAL_ID, transactional_id)
-                description = await self._host.describe(transactional_id, timeout_ms=remaining_ms(context))
-                answers.append(self._description(description, caller_of(context)))
+                found = await self._requests.describe(
+                    caller_of(context), transactional_id, timeout_ms=remaining_ms(context)
+                )
+                answers.append(self._description(found))
             except LogClusterError as error:
                 answers.append(pb.TransactionDescription(transactional_id=transactional_id, error=error_detail(error)))
         return pb.DescribeTransactionsResponse(transactions=answers)
 
-    def _description(self, description: TransactionDescription, caller: Caller) -> pb.TransactionDescription:
-        """Without the partitions of topics that the caller may not see."""
-        topics, listing = self._metadata.image.topics, description.listing
-
-        def may_see(topic_id: TopicId) -> bool:
-            topic = topics.get(topic_id)
-            return topic is None or self._access.may(caller, Operation.DESCRIBE_TOPIC, topic.name)
-
+    def _description(self, found: VisibleTransaction) -> pb.TransactionDescription:
+        description, listing = found.description, found.description.listing
         return pb.TransactionDescription(
             transactional_id=listing.transactional_id,
             state=listing.state,
@@ -243,23 +153,21 @@ class TransactionServicer(PreparedTransactionMethods):
             timeout_ms=description.timeout_ms,
             partitions=[
                 pb.TransactionPartition(
-                    topic=topics[key.topic_id].name if key.topic_id in topics else "",
+                    topic=found.topic_names.get(key.topic_id, ""),
                     topic_id=key.topic_id,
                     partition=key.partition,
                 )
                 for key in description.partitions
-                if may_see(key.topic_id)
             ],
             groups=description.groups,
             queues=[
                 pb.TransactionQueue(
                     group=queue.group,
-                    topic=topics[queue.topic_id].name if queue.topic_id in topics else "",
+                    topic=found.topic_names.get(queue.topic_id, ""),
                     topic_id=queue.topic_id,
                     partition=queue.partition,
                 )
                 for queue in description.queues
-                if may_see(queue.topic_id)
             ],
             last_outcome=description.last_outcome,
             last_reason=description.last_reason,
@@ -270,11 +178,10 @@ class TransactionServicer(PreparedTransactionMethods):
         self, request: pb.AbortTransactionRequest, context: Context
     ) -> pb.AbortTransactionResponse:
         """Abort an open transaction from outside. Cancellation: it may be done."""
-        caller = caller_of(context)
-        self._access.check(caller, Operation.ALTER_CLUSTER)
         epoch = request.producer_epoch if request.HasField("producer_epoch") else None
-        with audited(caller, "abort_transaction", request.transactional_id):
-            await self._host.abort(request.transactional_id, epoch, timeout_ms=remaining_ms(context))
+        await self._requests.abort(
+            caller_of(context), request.transactional_id, epoch, timeout_ms=remaining_ms(context)
+        )
         return pb.AbortTransactionResponse()
 
 
@@ -311,12 +218,6 @@ class TransactionCoordinatorServicer(internal.TransactionCoordinatorServiceServi
 
 def _identity(message: pb.TransactionIdentity) -> TransactionIdentity:
     return TransactionIdentity(message.transactional_id, message.producer_id, message.producer_epoch)
-
-
-def _check_count(transactional_ids: Sequence[str]) -> None:
-    count = len(transactional_ids)
-    if count > TRANSACTIONS_PER_REQUEST_MAX:
-        raise InvalidRequest(f"{count} transactional ids in one request, at most {TRANSACTIONS_PER_REQUEST_MAX}")
 
 
 def _place(transactional_id: str, place: CoordinatorPlace | LogClusterError) -> pb.TransactionCoordinator:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -17,9 +18,11 @@ from logcluster.model.errors import (
 from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, ResourceType, User
 from logcluster.record.builder import build_batch
 from logcluster.sim.world import World, WorldOptions
+from logcluster.wire.gen.logcluster.v1 import rights_pb2
 
 ALICE, ROOT = user("alice"), user("root")
 GROUPS = "/logcluster.v1.GroupService"
+TRANSACTIONS = "/logcluster.v1.TransactionService"
 ADMIN = "/logcluster.v1.AdminService"
 GROUP, TOPIC = ResourceType.GROUP, ResourceType.TOPIC
 REFUSED = TopicAuthorizationFailed.code
@@ -146,6 +149,80 @@ def test_a_batch_of_a_transaction_takes_the_right_to_its_id() -> None:
         script,
         allow(AclOperation.WRITE, TOPIC, "orders"),
         allow(AclOperation.WRITE, ResourceType.TRANSACTIONAL_ID, "hers"),
+    )
+
+
+UUID = "01234567-89ab-cdef-0123-456789abcdef"
+
+
+def test_a_transactional_id_is_judged_whole_and_a_token_also_by_its_name() -> None:
+    expected = {
+        "job": True,
+        "job#1": False,
+        f"job#{UUID}": True,
+        f"job#{UUID.replace('0', 'f')}": False,  # denied by its whole name
+        "own#1": True,
+        "own": False,
+        f"own#1#{UUID}": True,
+        f"all#{UUID}": True,
+        f"all#but#{UUID}": False,  # its name is denied
+    }
+
+    async def script(broker: JudgedBroker) -> None:
+        for name, is_allowed in expected.items():
+            identity = {"transactional_id": name}
+            _, explained = await broker.call(
+                "/logcluster.v1.RightsService/CheckAcl",
+                ALICE,
+                operation=rights_pb2.ACL_OPERATION_WRITE,
+                resource_type=rights_pb2.ACL_RESOURCE_TYPE_TRANSACTIONAL_ID,
+                resource_name=name,
+            )
+            assert explained.allowed == is_allowed, name
+            for path, fields in {
+                f"{TRANSACTIONS}/FindTransactionCoordinators": {"transactional_ids": [name]},
+                f"{TRANSACTIONS}/InitTransactions": identity,
+                f"{TRANSACTIONS}/EndTransaction": {"transaction": identity},
+                f"{GROUPS}/CommitOffsets": {"group": "g", "transaction": identity},
+                "/logcluster.v1.QueueService/SettleRecords": {"group": "g", "transaction": identity},
+            }.items():
+                found, _ = await broker.call(path, ALICE, **fields)
+                assert (TransactionalIdAuthorizationFailed.code not in found) == is_allowed, (name, path)
+
+    def rule(name: str, **changes: Any) -> AclRecord:
+        return AclRecord(acl=allow(AclOperation.ALL, ResourceType.TRANSACTIONAL_ID, name).acl._replace(**changes))
+
+    play(
+        script,
+        allow(AclOperation.READ, GROUP, "g"),
+        rule("job"),
+        rule("own#1"),
+        rule("all#", pattern_type=PatternType.PREFIXED),
+        rule("all#but", permission=Permission.DENY),
+        rule(f"job#{UUID.replace('0', 'f')}", permission=Permission.DENY),
+    )
+
+
+def test_prepared_records_are_returned_only_to_callers_with_a_right_to_their_topics() -> None:
+    batch = build_batch([(1, b"key", b"value", ())])
+
+    async def script(broker: JudgedBroker) -> None:
+        await broker.call(f"{TRANSACTIONS}/FindTransactionCoordinators", ROOT, transactional_ids=["job"])
+        await asyncio.sleep(5)
+        for digit, partition, refusal in (("a", BOTH[0], set()), ("b", BOTH[1], {REFUSED})):
+            token = f"job#{UUID.replace('0', digit)}"
+            records = {"batches": [{**partition, "batch": batch}]}
+            assert not (await broker.call(f"{TRANSACTIONS}/PrepareTransaction", ROOT, token=token, records=records))[0]
+            describe = f"{TRANSACTIONS}/DescribePreparedTransaction"
+            assert not (await broker.call(describe, ALICE, token=token))[0]
+            assert (await broker.call(describe, ALICE, token=token, with_records=True))[0] == refusal
+            fields = {"transactional_id": token, "instance_id": "i", "prepared": True}
+            assert (await broker.call(f"{TRANSACTIONS}/InitTransactions", ALICE, **fields))[0] == refusal
+
+    play(
+        script,
+        allow(AclOperation.WRITE, TOPIC, "orders"),
+        allow(AclOperation.WRITE, ResourceType.TRANSACTIONAL_ID, "job"),
     )
 
 

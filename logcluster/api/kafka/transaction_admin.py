@@ -2,22 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.errors import coordinator_error_code, error_code
 from logcluster.api.kafka.requests import REQUEST_TIMEOUT_MS, Served
-from logcluster.api.transaction_service import TransactionHost
-from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.partitions import check_partition_count
 from logcluster.broker.requests.producers import ProducerRequests
-from logcluster.core.coordinators.transactions.requests import TransactionDescription, TransactionState
-from logcluster.core.metadata.image import MetadataImage
+from logcluster.broker.requests.transactions import TransactionRequests, VisibleTransaction, check_id_count
+from logcluster.core.coordinators.transactions.requests import TransactionState
 from logcluster.model.caller import Caller
-from logcluster.model.errors import CoordinatorLoadInProgress, InvalidRequest, LogClusterError
-from logcluster.model.limits import TRANSACTIONS_PER_REQUEST_MAX
-from logcluster.model.transactions import name_of
+from logcluster.model.errors import CoordinatorLoadInProgress, LogClusterError
 
 LIST_TRANSACTIONS: Final = MessageApi("ListTransactions", (0, 1))
 DESCRIBE_TRANSACTIONS: Final = MessageApi("DescribeTransactions", (0, 0))
@@ -43,18 +38,9 @@ class _Named(NamedTuple):
 class TransactionAdminRequests:
     """Answers for the transactional ids that this broker coordinates, and the partitions that it leads."""
 
-    def __init__(
-        self,
-        host: TransactionHost,
-        producers: ProducerRequests,
-        *,
-        image: Callable[[], MetadataImage],
-        access: Access,
-    ) -> None:
-        self._host = host
+    def __init__(self, transactions: TransactionRequests, producers: ProducerRequests) -> None:
+        self._transactions = transactions
         self._producers = producers
-        self._image = image
-        self._access = access
 
     def served(self) -> tuple[Served, ...]:
         """What is answered here."""
@@ -67,10 +53,9 @@ class TransactionAdminRequests:
     async def list_transactions(self, request: Any, caller: Caller) -> Any:
         """List transactional ids."""
         response = LIST_TRANSACTIONS.response
-        self._access.check(caller, Operation.CONNECT)
         wanted, producer_ids = set(request.state_filters), set(request.producer_id_filters)
         states = [state for state, name in STATES.items() if name in wanted]
-        listings, loading = ([], []) if wanted and not states else await self._host.list_transactions(states)
+        listings, loading = await self._transactions.list_transactions(caller, states if wanted else None)
         if loading:
             return response(error_code=CoordinatorLoadInProgress.code)
         return response(
@@ -82,8 +67,7 @@ class TransactionAdminRequests:
                     transaction_state=STATES[listing.state],
                 )
                 for listing in listings
-                if self._access.may(caller, Operation.DESCRIBE_TRANSACTIONAL_ID, name_of(listing.transactional_id))
-                and (not producer_ids or listing.producer.producer_id in producer_ids)
+                if (not producer_ids or listing.producer.producer_id in producer_ids)
                 and (request.duration_filter < 0 or (listing.started_ms and listing.open_ms > request.duration_filter))
             ],
         )
@@ -91,26 +75,25 @@ class TransactionAdminRequests:
     async def describe_transactions(self, request: Any, caller: Caller) -> Any:
         """Show transactional ids; errors are per id."""
         response = DESCRIBE_TRANSACTIONS.response
-        if len(request.transactional_ids) > TRANSACTIONS_PER_REQUEST_MAX:
-            raise InvalidRequest(f"a request names at most {TRANSACTIONS_PER_REQUEST_MAX} transactional ids")
+        check_id_count(request.transactional_ids)
         answers: list[Any] = []
         for name in request.transactional_ids:
             try:
-                self._access.check(caller, Operation.DESCRIBE_TRANSACTIONAL_ID, name_of(name))
-                answers.append(self._described(await self._host.describe(name, timeout_ms=REQUEST_TIMEOUT_MS)))
+                found = await self._transactions.describe(caller, name, timeout_ms=REQUEST_TIMEOUT_MS)
+                answers.append(self._described(found))
             except LogClusterError as error:
                 answers.append(
                     response.TransactionState(transactional_id=name, error_code=coordinator_error_code(error))
                 )
         return response(transaction_states=answers)
 
-    def _described(self, description: TransactionDescription) -> Any:
+    def _described(self, found: VisibleTransaction) -> Any:
         state = DESCRIBE_TRANSACTIONS.response.TransactionState
-        listing, topics = description.listing, self._image().topics
+        description, listing, topics = found.description, found.description.listing, found.topic_names
         partitions: dict[str, list[int]] = {}
         for topic_id, partition in description.partitions:
             if topic_id in topics:
-                partitions.setdefault(topics[topic_id].name, []).append(partition)
+                partitions.setdefault(topics[topic_id], []).append(partition)
         return state(
             transactional_id=listing.transactional_id,
             transaction_state=STATES[listing.state],

@@ -13,12 +13,10 @@ from typing import Any, Final, NamedTuple
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.errors import coordinator_error_code
 from logcluster.api.kafka.requests import REQUEST_TIMEOUT_MS, Served
-from logcluster.api.transaction_service import TransactionHost
-from logcluster.broker.metadata.producer_ids import ProducerIds
-from logcluster.broker.requests.access import Access, Operation
+from logcluster.broker.requests.producers import ProducerIdRequests
+from logcluster.broker.requests.transactions import TransactionRequests
 from logcluster.core.coordinators.transactions.records import ProducerKey
 from logcluster.core.coordinators.transactions.requests import InitTransactions
-from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
     InvalidProducerEpoch,
@@ -27,10 +25,9 @@ from logcluster.model.errors import (
     ProducerFenced,
     TransactionAborted,
     TransactionalIdNotFound,
-    UnknownTopicOrPartition,
 )
-from logcluster.model.ids import TopicIdPartition
-from logcluster.model.transactions import TransactionIdentity, name_of
+from logcluster.model.ids import TopicPartition
+from logcluster.model.transactions import TransactionIdentity
 
 INIT_PRODUCER_ID: Final = MessageApi("InitProducerId", (0, 5))
 ADD_PARTITIONS: Final = MessageApi("AddPartitionsToTxn", (0, 3))
@@ -60,29 +57,20 @@ _KNOWN: Final = {
 }
 
 
-class TransactionRequests:
+class KafkaTransactionRequests:
     """Answers producers; those with a transactional id only if this broker coordinates it.
 
     Args:
         ids: for producers without a transactional id.
-        image: for the ids of topics.
         new_instance_id: makes names for producers, which have none.
     """
 
     def __init__(
-        self,
-        host: TransactionHost,
-        *,
-        ids: ProducerIds,
-        image: Callable[[], MetadataImage],
-        new_instance_id: Callable[[], str],
-        access: Access,
+        self, transactions: TransactionRequests, *, ids: ProducerIdRequests, new_instance_id: Callable[[], str]
     ) -> None:
-        self._host = host
+        self._transactions = transactions
         self._ids = ids
-        self._image = image
         self._new_instance_id = new_instance_id
-        self._access = access
 
     def served(self) -> tuple[Served, ...]:
         """What is answered here."""
@@ -102,11 +90,9 @@ class TransactionRequests:
         """
         response = INIT_PRODUCER_ID.response
         if request.transactional_id is None:
-            self._access.check(caller, Operation.IDEMPOTENT_WRITE)
-            return response(producer_id=await self._ids.take(), producer_epoch=0)
+            return response(producer_id=await self._ids.take(caller), producer_epoch=0)
         try:
-            self._check(caller, request.transactional_id)
-            producer = await self._host.init(self._init(request), timeout_ms=REQUEST_TIMEOUT_MS)
+            producer = await self._transactions.init(caller, self._init(request), timeout_ms=REQUEST_TIMEOUT_MS)
         except LogClusterError as error:
             return response(error_code=_code(INIT_PRODUCER_ID, request.version, error))
         return response(producer_id=producer.producer_id, producer_epoch=producer.producer_epoch)
@@ -123,9 +109,6 @@ class TransactionRequests:
             latest=ProducerKey(request.producer_id, request.producer_epoch) if resumes else None,
         )
 
-    def _check(self, caller: Caller, transactional_id: str) -> None:
-        self._access.check(caller, Operation.WRITE_TRANSACTIONAL_ID, name_of(transactional_id))
-
     # -- participants ----------------------------------------------------------------------------------------------
 
     async def add_partitions(self, request: Any, caller: Caller) -> Any:
@@ -138,22 +121,16 @@ class TransactionRequests:
             request.v3_and_below_producer_id,
             request.v3_and_below_producer_epoch,
         )
+        named = [
+            TopicPartition(topic.name, index) for topic in request.v3_and_below_topics for index in topic.partitions
+        ]
         codes: dict[tuple[str, int], int] = {}
-        found: list[TopicIdPartition] = []
-        for topic in request.v3_and_below_topics:
-            for partition in topic.partitions:
-                try:
-                    self._check(caller, transaction.transactional_id)
-                    found.append(self._find(caller, topic.name, partition))
-                except LogClusterError as error:
-                    codes[topic.name, partition] = coordinator_error_code(error)
-        others = OPERATION_NOT_ATTEMPTED
-        if not codes:
-            others = 0
-            try:
-                await self._host.add(transaction, partitions=found, timeout_ms=ADD_TIMEOUT_MS)
-            except LogClusterError as error:
-                others = _code(ADD_PARTITIONS, request.version, error)
+        try:
+            refused = await self._transactions.add_partitions(caller, transaction, named, timeout_ms=ADD_TIMEOUT_MS)
+            codes = {key: coordinator_error_code(error) for key, error in refused.items()}
+            others = OPERATION_NOT_ATTEMPTED if refused else 0
+        except LogClusterError as error:
+            others = _code(ADD_PARTITIONS, request.version, error)
         return response(
             results_by_topic_v3_and_below=[
                 result(
@@ -167,26 +144,12 @@ class TransactionRequests:
             ]
         )
 
-    def _find(self, caller: Caller, name: str, partition: int) -> TopicIdPartition:
-        """The partition that is meant, if the caller may write there.
-
-        Raises:
-            UnknownTopicOrPartition: there is none.
-        """
-        self._access.check(caller, Operation.WRITE_TOPIC, name)
-        topic = self._image().topic_by_name(name)
-        if topic is None or partition not in topic.partitions:
-            raise UnknownTopicOrPartition(f"there is no partition {partition} of {name!r}")
-        return TopicIdPartition(topic.topic_id, partition)
-
     async def add_offsets(self, request: Any, caller: Caller) -> Any:
         """Make a group part of a transaction."""
         response = ADD_OFFSETS.response
         transaction = TransactionIdentity(request.transactional_id, request.producer_id, request.producer_epoch)
         try:
-            self._check(caller, transaction.transactional_id)
-            self._access.check(caller, Operation.READ_GROUP, request.group_id)
-            await self._host.add(transaction, groups=[request.group_id], timeout_ms=ADD_TIMEOUT_MS)
+            await self._transactions.add_group(caller, transaction, request.group_id, timeout_ms=ADD_TIMEOUT_MS)
         except LogClusterError as error:
             return response(error_code=_code(ADD_OFFSETS, request.version, error))
         return response(error_code=0)
@@ -199,8 +162,8 @@ class TransactionRequests:
         transaction = TransactionIdentity(request.transactional_id, request.producer_id, request.producer_epoch)
         keeps_epoch = request.version < WITH_NEXT_EPOCH
         try:
-            self._check(caller, transaction.transactional_id)
-            following = await self._host.end(
+            following = await self._transactions.end(
+                caller,
                 transaction,
                 "commit" if request.committed else "abort",
                 keeps_epoch=keeps_epoch,

@@ -41,7 +41,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, DEADLINE_MS_MAX, REQUEST_DEADLINE_MS_DEFAULT
 from logcluster.model.probes import probe
-from logcluster.model.transactions import AddToTransaction, name_of
+from logcluster.model.transactions import AddToTransaction
 from logcluster.record.batch import BatchHeader, validate_batch
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
@@ -281,7 +281,7 @@ class ProduceHandler:
     ) -> None:
         """As `take`; the first batch of a transaction waits for the coordinator, and later ones behind it."""
         check_transactional(header, call.transactional_id, acks_all=call.acks_all)
-        self._access.check(call.caller, Operation.WRITE_TRANSACTIONAL_ID, name_of(call.transactional_id))
+        self._access.check(call.caller, Operation.WRITE_TRANSACTIONAL_ID, call.transactional_id)
         outcome = self._check(batch, header, partition.replica, watch_keys(partition.replica), is_new=True)
         if isinstance(outcome, CheckedBatch) and not self._joiner.must_wait(partition, header, call.transactional_id):
             self._append_now(partition, outcome, call, part, leader_epoch)

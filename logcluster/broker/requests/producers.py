@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.partitions import NamesPartition, PartitionFinder, find_partition
 from logcluster.model.caller import Caller
+from logcluster.model.errors import UnsupportedVersion
 
 
 class ActiveProducer(NamedTuple):
@@ -54,3 +56,27 @@ class ProducerRequests:
                 )
             )
         return sorted(found)
+
+
+class ProducerIdRequests:
+    """Allocates ids to idempotent producers that have no transactional id."""
+
+    def __init__(self, ids: ProducerIds, *, access: Access) -> None:
+        self._ids = ids
+        self._access = access
+
+    async def take(self, caller: Caller, *, is_transactional: bool = False) -> int:
+        """A new producer id.
+
+        Raises:
+            UnsupportedVersion: the producer is transactional, and gets its id from its coordinator.
+            LogClusterError: as `Access.check` and `ProducerIds.take`.
+        Cancellation: an id may be used up.
+        """
+        self._access.check(caller, Operation.IDEMPOTENT_WRITE)
+        if is_transactional:
+            raise UnsupportedVersion(
+                "this call gives no producer id to transactional producers",
+                hint="call `TransactionService.InitTransactions`",
+            )
+        return await self._ids.take()

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.model.rights import ANY, EVERYBODY, ROLE, USER, Acl, AclOperation, PatternType, Permission, ResourceType
+from logcluster.model.transactions import is_token, name_of
 
 _IMPLIED_BY: Final[dict[AclOperation, frozenset[AclOperation]]] = {
     AclOperation.DESCRIBE: frozenset(
@@ -91,9 +92,17 @@ class Authorizer:
         return not users or (user is not None and user.is_super)
 
     def decide(self, question: Question) -> Decision:
-        """See the top of the file."""
+        """Judge the whole name. The rules for `NAME` also apply to the token of a prepared transaction, `NAME#UUID`."""
         if self.may_do_all(question.principal):
             return Decision(True, None)
+        decision = self._decide_by_rules(question)
+        if question.resource_type is ResourceType.TRANSACTIONAL_ID and is_token(question.resource_name):
+            of_name = self._decide_by_rules(question._replace(resource_name=name_of(question.resource_name)))
+            if decision.rule is None or (decision.is_allowed and of_name.rule is not None):
+                return of_name
+        return decision
+
+    def _decide_by_rules(self, question: Question) -> Decision:
         implied = _IMPLIED_BY.get(question.operation)
         allowing: Acl | None = None
         for rules in self._rules_for(question):

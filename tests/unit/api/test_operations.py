@@ -26,6 +26,8 @@ from logcluster.broker.requests.groups import GroupRequests
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.rights import RightsRequests
+from logcluster.broker.requests.schedules import ScheduleRequests
+from logcluster.broker.requests.transactions import PreparedRequests, TransactionRequests
 from logcluster.model.caller import Caller
 from logcluster.model.errors import ClusterAuthorizationFailed
 from logcluster.runtime.clock import SystemClock
@@ -127,9 +129,11 @@ def servicers(access: Access) -> dict[str, Any]:
         "RightsService": RightsServicer(admin, RightsRequests(beyond, access=access)),
         "GroupService": GroupServicer(GroupRequests(beyond, access=access), coordinator_id=1),
         "QueueService": QueueServicer(beyond, kept=beyond, turns=LoopTurns(), **common),
-        "ScheduleService": ScheduleServicer(beyond, access=access),
+        "ScheduleService": ScheduleServicer(ScheduleRequests(beyond, access=access, quotas=beyond)),
         "TransactionService": TransactionServicer(
-            beyond, prepared=beyond, coordinator_id=1, metadata=beyond, access=access
+            TransactionRequests(beyond, image=beyond, access=access),
+            PreparedRequests(beyond, access=access),
+            coordinator_id=1,
         ),
         "MetadataService": MetadataServicer(
             loader=beyond, client=beyond, describe_quorum=beyond, node_status=beyond, access=access

@@ -17,6 +17,7 @@ from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.admin_messages import CALLER_KEY
 from logcluster.broker.requests.audit import Refusals, audited, caller_from_text, caller_to_text
 from logcluster.broker.requests.groups import GroupRequests
+from logcluster.broker.requests.transactions import TransactionRequests
 from logcluster.core.controller.requests import (
     AlterGroupConfig,
     AlterTopicConfig,
@@ -297,7 +298,7 @@ async def test_what_operators_do_with_queues_and_transactions_is_told(told: Any)
         group="jobs", topic="orders", partition=1, offsets=[7, 5], decision=queues_pb2.QUEUE_DECISION_DROP
     )
     await queues.DecideRecords(decision, context)
-    transactions = TransactionServicer(host, prepared=host, coordinator_id=1, metadata=host)
+    transactions = TransactionServicer(TransactionRequests(host, image=host, access=Access()), host, coordinator_id=1)
     await transactions.AbortTransaction(transactions_pb2.AbortTransactionRequest(transactional_id="t"), context)
     (_, decided), (_, aborted) = told()
     assert (decided["action"], decided["targets"]) == ("decide_records", ["jobs"])

@@ -17,6 +17,7 @@ from logcluster.api.kafka.transaction_admin import (
 )
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.producers import ProducerRequests
+from logcluster.broker.requests.transactions import TransactionRequests
 from logcluster.core.coordinators.transactions.records import ProducerKey
 from logcluster.core.coordinators.transactions.requests import TransactionDescription, TransactionListing
 from logcluster.model.errors import CoordinatorLoadInProgress, TransactionalIdNotFound, UnknownTopicOrPartition
@@ -62,7 +63,8 @@ class Scene:
         image: Any = SimpleNamespace(topics={TOPIC_ID: SimpleNamespace(name="orders")})
         finder: Any = SimpleNamespace(partition=self.partition)
         self.served = TransactionAdminRequests(
-            self.host, ProducerRequests(finder, access=Access()), image=lambda: image, access=Access()
+            TransactionRequests(self.host, image=lambda: image, access=Access()),
+            ProducerRequests(finder, access=Access()),
         ).served()
 
     def partition(self, topic: str, index: int) -> Any:

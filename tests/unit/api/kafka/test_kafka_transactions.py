@@ -19,11 +19,13 @@ from logcluster.api.kafka.transactions import (
     INIT_PRODUCER_ID,
     INVALID_PRODUCER_ID_MAPPING,
     OPERATION_NOT_ATTEMPTED,
-    TransactionRequests,
+    KafkaTransactionRequests,
 )
 from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.groups import GroupRequests
+from logcluster.broker.requests.producers import ProducerIdRequests
+from logcluster.broker.requests.transactions import TransactionRequests
 from logcluster.core.coordinators.groups.requests import CommitOffsets, CommitResult
 from logcluster.core.coordinators.transactions.records import ProducerKey
 from logcluster.core.coordinators.transactions.requests import InitTransactions
@@ -91,7 +93,10 @@ class Host:
         self._note(transaction, participants)
         return 0
 
-    async def end(self, transaction: TransactionIdentity, outcome: str, *, timeout_ms: int, **kind: bool) -> Any:
+    async def end(
+        self, transaction: TransactionIdentity, outcome: str, *, timeout_ms: int, continues: bool, **kind: bool
+    ) -> Any:
+        assert not continues
         self._note(transaction, outcome, kind)
         return self.following
 
@@ -108,12 +113,10 @@ class Scene:
         self.controller = Controller()
         orders = SimpleNamespace(topic_id=ORDERS, partitions={0: None, 1: None})
         image: Any = SimpleNamespace(topic_by_name={"orders": orders}.get)
-        requests = TransactionRequests(
-            self.host,
-            ids=ProducerIds(self.controller),
-            image=lambda: image,
+        requests = KafkaTransactionRequests(
+            TransactionRequests(self.host, image=lambda: image, access=Access()),
+            ids=ProducerIdRequests(ProducerIds(self.controller), access=Access()),
             new_instance_id=lambda: "unique",
-            access=Access(),
         )
         self.served = (*requests.served(), *TransactionalOffsetRequests(GroupRequests(self.host)).served())
 

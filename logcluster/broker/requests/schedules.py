@@ -1,0 +1,133 @@
+"""Requests about scheduled records, with their ACLs, quotas and limits, for every listener."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence, Sized
+from typing import Protocol
+
+from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
+from logcluster.broker.coordinators.schedules.host import NamedPartition, NewSchedule, ScheduleListing
+from logcluster.broker.requests.access import Access, Operation
+from logcluster.broker.requests.quotas import Quotas
+from logcluster.core.coordinators.schedules.records import FIRST_KEY, ID_SIZE_BYTES, TIME_MS_MAX, schedule_key
+from logcluster.model.caller import Caller
+from logcluster.model.errors import InvalidRequest, LogClusterError, ScheduleNotFound
+from logcluster.model.limits import SCHEDULES_PER_REQUEST_MAX
+from logcluster.wire.gen.logcluster.v1 import record_pb2
+
+__all__ = ["NamedPartition", "ScheduleHost", "ScheduleRequests"]
+
+
+class ScheduleName(Protocol):
+    """Identifies a scheduled record within its partition."""
+
+    @property
+    def id(self) -> bytes: ...
+    @property
+    def deliver_at_ms(self) -> int: ...
+
+
+class RecordToSchedule(ScheduleName, Protocol):
+    """A record and its delivery time."""
+
+    @property
+    def record(self) -> record_pb2.Record: ...
+
+
+class ScheduleHost(Protocol):
+    """Scheduled records on this broker; see `broker.coordinators.schedules.host`."""
+
+    async def locate(self, partitions: Sequence[NamedPartition]) -> list[CoordinatorPlace | LogClusterError]:
+        """The coordinators of these partitions' schedules, in the same order."""
+        ...
+
+    async def schedule(self, named: NamedPartition, schedules: Sequence[NewSchedule], *, timeout_ms: int) -> None:
+        """Store records."""
+        ...
+
+    async def cancel(
+        self, named: NamedPartition, keys: Sequence[bytes], *, timeout_ms: int
+    ) -> list[ScheduleNotFound | None]:
+        """Cancel records."""
+        ...
+
+    async def list_schedules(
+        self, named: NamedPartition, after: bytes, *, count_max: int, timeout_ms: int
+    ) -> ScheduleListing:
+        """The pending records of a partition."""
+        ...
+
+
+class ScheduleRequests:
+    """Authorizes and runs schedule requests. Every method raises what `Access.check` and the host's method raise."""
+
+    def __init__(self, host: ScheduleHost, *, access: Access, quotas: Quotas) -> None:
+        self._host = host
+        self._access = access
+        self._quotas = quotas
+
+    async def locate(
+        self, caller: Caller, partitions: Sequence[NamedPartition]
+    ) -> list[CoordinatorPlace | LogClusterError]:
+        """The coordinators of these partitions' schedules. Cancellation: the internal topic may be created."""
+        _check_count(partitions)
+        for partition in partitions:
+            self._access.check(caller, Operation.DESCRIBE_TOPIC, partition.topic)
+        return await self._host.locate(partitions)
+
+    async def schedule(
+        self,
+        caller: Caller,
+        partition: NamedPartition,
+        records: Sequence[RecordToSchedule],
+        *,
+        size_bytes: int,
+        timeout_ms: int,
+        time_remaining_s: Callable[[], float | None],
+    ) -> None:
+        """Store records until they are due. Returns late if the caller is over its quota.
+
+        Args:
+            size_bytes: what counts against `producer_byte_rate`.
+            time_remaining_s: until the caller gives up; None: it has no deadline.
+        Cancellation: they may be stored.
+        """
+        self._access.check(caller, Operation.WRITE_TOPIC, partition.topic)
+        _check_count(records)
+        self._quotas.producing(caller)
+        schedules = [NewSchedule(_key(item), item.deliver_at_ms, item.record) for item in records]
+        await self._host.schedule(partition, schedules, timeout_ms=timeout_ms)
+        await self._quotas.hold(self._quotas.produced(caller, size_bytes), time_remaining_s())
+
+    async def cancel(
+        self, caller: Caller, partition: NamedPartition, schedules: Sequence[ScheduleName], *, timeout_ms: int
+    ) -> list[ScheduleNotFound | None]:
+        """Cancel records; errors are per record. Cancellation: they may be cancelled."""
+        self._access.check(caller, Operation.WRITE_TOPIC, partition.topic)
+        _check_count(schedules)
+        return await self._host.cancel(partition, [_key(item) for item in schedules], timeout_ms=timeout_ms)
+
+    async def list_schedules(
+        self, caller: Caller, partition: NamedPartition, after: ScheduleName | None, *, count_max: int, timeout_ms: int
+    ) -> ScheduleListing:
+        """One page of the pending records of a partition. Cancellation: atomic."""
+        self._access.check(caller, Operation.READ_TOPIC, partition.topic)
+        return await self._host.list_schedules(
+            partition,
+            FIRST_KEY if after is None else _key(after),
+            count_max=min(max(count_max, 1), SCHEDULES_PER_REQUEST_MAX),
+            timeout_ms=timeout_ms,
+        )
+
+
+def _key(name: ScheduleName) -> bytes:
+    if len(name.id) != ID_SIZE_BYTES:
+        raise InvalidRequest(f"the id of a schedule has {ID_SIZE_BYTES} bytes", size_bytes=len(name.id))
+    if not 0 <= name.deliver_at_ms <= TIME_MS_MAX:
+        raise InvalidRequest("a schedule needs a time since 1970", deliver_at_ms=name.deliver_at_ms)
+    return schedule_key(name.deliver_at_ms, name.id)
+
+
+def _check_count(items: Sized) -> None:
+    if len(items) > SCHEDULES_PER_REQUEST_MAX:
+        raise InvalidRequest(f"{len(items)} entries in one request, at most {SCHEDULES_PER_REQUEST_MAX}")
