@@ -18,12 +18,12 @@ from logcluster.broker.metadata.controller_client import Channels, ControllerCli
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.queues.all_queues import AllQueues
-from logcluster.broker.queues.answers import AnswerMaker
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.retention import RetentionGuard
 from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.queues import QueueRequests
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.typed_records import Unpacker
 from logcluster.config import NodeConfig
@@ -52,7 +52,6 @@ class NodeQueues:
         host: the queues of the partitions that this broker leads.
         kept: the state of queues that this broker keeps.
         states: the state of any queue, for who leads its partition.
-        answers: makes answers to workers.
         everywhere: the queues of all brokers.
     """
 
@@ -114,7 +113,6 @@ class NodeQueues:
             on_fault=on_fault,
         )
         self.everywhere = AllQueues(channels, image=lambda: loader.image)
-        self.answers = AnswerMaker(Unpacker(disk=disk, turns=turns))
         self._disk, self._turns, self._scope = disk, turns, TaskScope("queues", on_fault=on_fault)
         guard = RetentionGuard(
             self.host,
@@ -136,11 +134,16 @@ class NodeQueues:
         await self._scope.close()
         await self.runtime.close()
 
+    def requests(self, access: Access, quotas: Quotas) -> QueueRequests:
+        """The entry point for the queue requests of any listener."""
+        unpacker = Unpacker(disk=self._disk, turns=self._turns)
+        return QueueRequests(
+            self.host, kept=self.kept, locate_states=self.states.locate, unpacker=unpacker, access=access, quotas=quotas
+        )
+
     def add_services(self, server: Any, *, access: Access, quotas: Quotas, is_lane: bool) -> None:
         """Answer workers and tools on a server; what brokers ask one another is only on the lane."""
-        servicer = QueueServicer(
-            self.host, kept=self.kept, disk=self._disk, turns=self._turns, access=access, quotas=quotas
-        )
+        servicer = QueueServicer(self.requests(access, quotas), turns=self._turns)
         queues_pb2_grpc.add_QueueServiceServicer_to_server(servicer, server)
         if is_lane:
             internal.add_QueueStateServiceServicer_to_server(QueueStateServicer(self.kept), server)

@@ -1,4 +1,4 @@
-"""The queue service: sessions of workers, records for them, and how these ended. Decodes, calls the broker, encodes.
+"""The queue service: sessions of workers, records for them, and how these ended. Decodes, calls the requests, encodes.
 
 Errors of one partition travel in its part of the answer; the status speaks for the whole call.
 """
@@ -12,37 +12,24 @@ from typing import Any, Final
 
 from logcluster.api.deadlines import remaining_ms
 from logcluster.api.typed_records import add_records, typed_record
-from logcluster.broker.coordinators.queues.host import LocalQueueStates
-from logcluster.broker.queues.answers import AcquiredPart, AnswerMaker, Limits
-from logcluster.broker.queues.group_queues import Taken
-from logcluster.broker.queues.host import LocalQueues
-from logcluster.broker.queues.inspection import DescribedPartition, QueueInspector
-from logcluster.broker.queues.sessions import HeldRange, OpenSession
-from logcluster.broker.requests.access import Access, Operation
-from logcluster.broker.requests.audit import audited
+from logcluster.broker.queues.answers import AcquiredPart, Limits
+from logcluster.broker.queues.inspection import DescribedPartition
+from logcluster.broker.queues.sessions import HeldRange
 from logcluster.broker.requests.fetch import FetchPartition
-from logcluster.broker.requests.groups import may_see_group
-from logcluster.broker.requests.quotas import Quotas
-from logcluster.broker.requests.typed_records import Unpacker
+from logcluster.broker.requests.queues import QueueRequests, checked_ranges
 from logcluster.core.queues.deliveries import Refusal, Settlement
 from logcluster.core.queues.queue_partition import Decision
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRecordState, InvalidRequest, LogClusterError
-from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.ids import TopicId
 from logcluster.model.limits import (
     ANSWER_SIZE_BYTES_DEFAULT,
-    DEADLINE_MS_MAX,
     FETCH_SIZE_BYTES_MAX,
-    QUEUE_IN_FLIGHT_COUNT_MAX,
-    QUEUE_RECORDS_PER_ANSWER_MAX,
     QUEUE_TEXT_LENGTH_MAX,
-    QUEUE_TOPICS_MAX,
 )
 from logcluster.model.queues import QueueOrder, SettlementKind
-from logcluster.model.transactions import TransactionIdentity
 from logcluster.rpc.callers import caller_of
 from logcluster.rpc.interceptors import answered_directly_by
-from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.turns import LoopTurns
 from logcluster.wire.gen.logcluster.v1 import data_pb2, queues_pb2 as pb, queues_pb2_grpc
 from logcluster.wire.status import error_detail
@@ -51,10 +38,6 @@ from logcluster.wire.transaction_identity import transaction_from_message
 Context = Any
 """`grpc.aio.ServicerContext`, or the lane's equivalent, which also says how much its clients accept."""
 RECORDS_DEFAULT: Final = 500
-SESSION_ID_LENGTH_MAX: Final = 64
-PEEKED_DEFAULT: Final = 10
-PEEKED_MAX: Final = 1_000
-DECIDED_MAX: Final = 1_000
 ORDER_NUMBERS: Final[dict[QueueOrder, pb.QueueOrder.ValueType]] = {
     "none": pb.QUEUE_ORDER_NONE,
     "key": pb.QUEUE_ORDER_KEY,
@@ -76,35 +59,11 @@ _DECISIONS: Final[dict[int, Decision]] = {
 
 
 class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
-    """Serves workers, for the partitions that this broker leads.
+    """Serves workers, for the partitions that this broker leads."""
 
-    Args:
-        kept: the state of queues that this broker keeps, whoever leads.
-    """
-
-    def __init__(
-        self,
-        queues: LocalQueues,
-        *,
-        kept: LocalQueueStates,
-        disk: DiskExecutor,
-        turns: LoopTurns,
-        access: Access | None = None,
-        quotas: Quotas | None = None,
-    ) -> None:
-        self._queues, self._kept = queues, kept
-        unpacker = Unpacker(disk=disk, turns=turns)
-        self._answers = AnswerMaker(unpacker)
-        self._inspector = QueueInspector(queues, unpacker)
+    def __init__(self, requests: QueueRequests, *, turns: LoopTurns) -> None:
+        self._requests = requests
         self._turns = turns
-        self._access = access or Access()
-        self._quotas = quotas
-
-    def _check(self, caller: Caller, group: str, topics: Sequence[str]) -> None:
-        """Refuse who may not read these topics for this group."""
-        self._access.check(caller, Operation.READ_GROUP, group)
-        for topic in topics:
-            self._access.check(caller, Operation.READ_TOPIC, topic)
 
     # -- sessions --------------------------------------------------------------------------------------------------
 
@@ -112,9 +71,16 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
         self, request: pb.OpenQueueSessionRequest, context: Context
     ) -> AsyncIterator[pb.OpenQueueSessionResponse]:
         """Let a worker take part for as long as the stream lasts. Cancellation: the worker is lost."""
-        caller = caller_of(context)
-        self._check(caller, request.group, request.topics)
-        connection = self._queues.open_session(_open_session(request, self._queues.topic_id), caller)
+        worker = self._requests.worker(caller_of(context), request.group, request.session_id)
+        held = (
+            (
+                TopicId(item.topic_id) if item.topic_id else item.topic,
+                item.partition,
+                [HeldRange(part.first_offset, part.last_offset, part.delivery_count) for part in item.ranges],
+            )
+            for item in request.held
+        )
+        connection = worker.open_session(request.topics, _ORDERS.get(request.order), held)
         try:
             while (state := await connection.next_state()) is not None:
                 yield pb.OpenQueueSessionResponse(lock_duration_ms=state.lock_duration_ms, is_paused=state.is_paused)
@@ -127,54 +93,21 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
         self, request: pb.AcquireRecordsRequest, context: Context
     ) -> pb.AcquireRecordsResponse:
         """Give a worker records. Cancellation: it has none of them."""
-        caller = caller_of(context)
-        self._check(caller, request.group, ())
-        for topic in self._queues.session_topics(request.group, request.session_id):
-            self._access.check(caller, Operation.READ_TOPIC, topic)
-        if min(request.max_records, request.max_bytes, request.max_wait_ms) < 0:
-            raise InvalidRequest("there are no negative numbers of records, bytes and milliseconds")
+        worker = self._requests.worker(caller_of(context), request.group, request.session_id)
         default = getattr(context, "answer_size_bytes_default", ANSWER_SIZE_BYTES_DEFAULT)
         size_bytes = min(request.max_bytes or default, FETCH_SIZE_BYTES_MAX)
         as_records = request.format == data_pb2.FETCH_FORMAT_RECORDS
         if as_records:
             size_bytes = min(size_bytes, ANSWER_SIZE_BYTES_DEFAULT)
-        quotas = self._quotas if self._quotas is not None and self._quotas.is_on else None
-        wait_ms = min(request.max_wait_ms, DEADLINE_MS_MAX)
-        if quotas is not None:
-            throttle_ms = await quotas.fetching(caller_of(context))
-            if throttle_ms:
-                return pb.AcquireRecordsResponse()
-            if throttle_ms is not None:
-                wait_ms = 0
-            size_bytes = quotas.fetch_size_bytes(caller_of(context), size_bytes)
-        taken = await self._queues.acquire(
-            request.group,
-            request.session_id,
-            count_max=min(request.max_records or RECORDS_DEFAULT, QUEUE_RECORDS_PER_ANSWER_MAX),
-            size_bytes_max=size_bytes,
-            wait_ms=wait_ms,
-        )
-        taken = self._still_allowed(caller, request.session_id, taken)
         limits = Limits(size_bytes, max(size_bytes, default), as_records)
-        parts = await self._answers.make(request.session_id, taken, limits)
-        if quotas is not None:
-            quotas.fetched(caller_of(context), sum(part.size_bytes for part in parts))
+        parts, _ = await worker.acquire(
+            limits, count_max=request.max_records or RECORDS_DEFAULT, wait_ms=request.max_wait_ms
+        )
         try:
             return pb.AcquireRecordsResponse(partitions=[await self._encode(part) for part in parts])
         except asyncio.CancelledError:
-            for part in parts:
-                part.queue.give_back(request.session_id, part.acquired)
+            worker.give_back(parts)
             raise
-
-    def _still_allowed(self, caller: Caller, session_id: str, taken: list[Taken]) -> list[Taken]:
-        """What the caller may still read: while it waited, rights may have changed."""
-        allowed: list[Taken] = []
-        for item in taken:
-            if self._access.may(caller, Operation.READ_TOPIC, item.queue.topic):
-                allowed.append(item)
-            else:
-                item.queue.give_back(session_id, item.acquired)
-        return allowed
 
     async def _encode(self, part: AcquiredPart) -> pb.AcquiredRecords:
         queue = part.queue
@@ -215,11 +148,8 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
         self, request: pb.SettleRecordsRequest, caller: Caller, answer: Callable[[pb.SettleRecordsResponse], None]
     ) -> None:
         """As `SettleRecords`, for a carrier that needs no task per call."""
-        self._check(caller, request.group, [item.topic for item in request.partitions])
-        transaction: TransactionIdentity | None = None
-        if request.HasField("transaction"):
-            transaction = transaction_from_message(request.transaction)
-            self._access.check(caller, Operation.WRITE_TRANSACTIONAL_ID, transaction.transactional_id)
+        transaction = transaction_from_message(request.transaction) if request.HasField("transaction") else None
+        worker = self._requests.worker(caller, request.group, request.session_id, transaction)
         response = pb.SettleRecordsResponse()
         missing = len(request.partitions) + 1
 
@@ -238,16 +168,12 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
         for item in request.partitions:
             result = response.partitions.add()
             try:
-                settlements = _settlements(item)
-                if transaction is not None and any(settlement.kind != "accept" for settlement in settlements):
-                    raise InvalidRequest("in a transaction, records can only be accepted")
-                result.leader_epoch = self._queues.settle(
-                    request.group, request.session_id, item, settlements, partial(end_one, result), transaction
-                )
+                settlements = [_settlement(settlement) for settlement in item.settlements]
+                result.leader_epoch = worker.settle(item, settlements, partial(end_one, result))
             except LogClusterError as error:
                 end_one(result, [], error)
         if request.end_session:
-            self._queues.end_session(request.group, request.session_id)
+            worker.end_session()
         end_one(None, [], None)
 
     # -- people ----------------------------------------------------------------------------------------------------
@@ -256,19 +182,11 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
         self, request: pb.DescribeQueueRequest, context: Context
     ) -> pb.DescribeQueueResponse:
         """Show a queue; errors are per partition. Cancellation: atomic."""
-        caller = caller_of(context)
-        self._access.check(caller, Operation.DESCRIBE_GROUP, request.group)
-        for topic in request.topics:
-            self._access.check(caller, Operation.DESCRIBE_TOPIC, topic)
-        partitions, sessions = await self._inspector.describe(
-            request.group, list(dict.fromkeys(request.topics)), timeout_ms=remaining_ms(context)
+        found = await self._requests.describe(
+            caller_of(context), request.group, request.topics, timeout_ms=remaining_ms(context)
         )
         return pb.DescribeQueueResponse(
-            partitions=[
-                self._describe(item)
-                for item in partitions
-                if self._access.may(caller, Operation.DESCRIBE_TOPIC, item.topic)
-            ],
+            partitions=[self._describe(item) for item in found.partitions],
             sessions=[
                 pb.QueueSessionDescription(
                     session_id=session.session_id,
@@ -277,7 +195,7 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
                     in_flight_count=session.in_flight_count,
                     order=ORDER_NUMBERS[session.order],
                 )
-                for session in sessions
+                for session in found.sessions
             ],
         )
 
@@ -287,7 +205,7 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
             partition=item.partition,
             end_offset=item.end_offset,
             oldest_timestamp_ms=item.oldest_timestamp_ms,
-            leader_id=self._queues.broker_id,
+            leader_id=self._requests.broker_id,
         )
         if item.error is not None:
             described.error.CopyFrom(error_detail(item.error))
@@ -303,13 +221,14 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
 
     async def PeekQueue(self, request: pb.PeekQueueRequest, context: Context) -> pb.PeekQueueResponse:  # noqa: N802
         """Show records of a queue. Cancellation: atomic."""
-        self._check(caller_of(context), request.group, [request.topic] if request.topic else ())
-        if request.from_offset < 0 or request.max_records < 0:
-            raise InvalidRequest("there are no negative offsets and numbers of records")
         item = FetchPartition(request.topic, request.partition, 0)
-        count_max = min(request.max_records or PEEKED_DEFAULT, PEEKED_MAX)
-        records, next_offset = await self._inspector.peek(
-            request.group, item, request.from_offset, count_max, timeout_ms=remaining_ms(context)
+        records, next_offset = await self._requests.peek(
+            caller_of(context),
+            request.group,
+            item,
+            request.from_offset,
+            request.max_records,
+            timeout_ms=remaining_ms(context),
         )
         response = pb.PeekQueueResponse(next_offset=next_offset)
         for record, description in records:
@@ -328,26 +247,10 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
         self, request: pb.DecideRecordsRequest, context: Context
     ) -> pb.DecideRecordsResponse:
         """Let an operator say what becomes of records. Cancellation: it may be decided."""
-        self._access.check(caller_of(context), Operation.ALTER_GROUP, request.group)
-        self._access.check(caller_of(context), Operation.READ_TOPIC, request.topic)
-        decision = _DECISIONS.get(request.decision)
-        if decision is None:
-            raise InvalidRequest("a record is delivered again, goes to the dead letters, or is dropped")
-        offsets = sorted(set(request.offsets))
-        if not 0 < len(offsets) <= DECIDED_MAX or offsets[0] < 0:
-            raise InvalidRequest(f"one decides about 1 to {DECIDED_MAX} offsets at once, and none is negative")
-        item = FetchPartition(request.topic, request.partition, 0)
-        with audited(
-            caller_of(context),
-            "decide_records",
-            request.group,
-            partition=f"{request.topic}-{request.partition}",
-            offsets=offsets,
-            decision=decision,
-        ):
-            refused = await self._inspector.decide(
-                request.group, item, offsets, decision, timeout_ms=remaining_ms(context)
-            )
+        item, decision = FetchPartition(request.topic, request.partition, 0), _DECISIONS.get(request.decision)
+        refused = await self._requests.decide(
+            caller_of(context), request.group, item, request.offsets, decision, timeout_ms=remaining_ms(context)
+        )
         response = pb.DecideRecordsResponse()
         for first_offset, last_offset, reason in refused:
             detail = error_detail(InvalidRecordState(reason))
@@ -358,78 +261,26 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
 
     async def ListQueues(self, request: pb.ListQueuesRequest, context: Context) -> pb.ListQueuesResponse:  # noqa: N802
         """List the queues whose state this broker keeps and the caller may see. Cancellation: atomic."""
-        caller, access = caller_of(context), self._access
-        access.check(caller, Operation.CONNECT)
-        listings, loading = await self._kept.list_queues()
+        listings, loading, groups_with_workers = await self._requests.list_queues(caller_of(context))
         return pb.ListQueuesResponse(
             queues=[
                 pb.QueueListing(
                     group=listing.group, topic=listing.topic, topic_id=listing.topic_id, partitions=listing.partitions
                 )
                 for listing in listings
-                if may_see_group(access, caller, listing.group)
-                and access.may(caller, Operation.DESCRIBE_TOPIC, listing.topic)
             ],
             loading_partitions=loading,
-            groups_with_workers=[
-                group.group
-                for group in self._queues.all_awake()
-                if group.sessions.by_id and may_see_group(access, caller, group.group)
-            ],
+            groups_with_workers=groups_with_workers,
         )
 
     async def DeleteQueue(  # noqa: N802
         self, request: pb.DeleteQueueRequest, context: Context
     ) -> pb.DeleteQueueResponse:
         """Forget what this broker keeps of a queue. Cancellation: some may be forgotten."""
-        self._access.check(caller_of(context), Operation.DELETE_GROUP, request.group)
-        topic_ids = [self._queues.topic_id(topic) for topic in request.topics] if request.topics else None
-        with audited(caller_of(context), "delete_queue", request.group, topics=list(request.topics)):
-            count = await self._kept.delete(request.group, topic_ids, timeout_ms=remaining_ms(context))
+        count = await self._requests.delete(
+            caller_of(context), request.group, request.topics, timeout_ms=remaining_ms(context)
+        )
         return pb.DeleteQueueResponse(partition_count=count)
-
-
-def _open_session(request: pb.OpenQueueSessionRequest, topic_id_of: Callable[[str], TopicId]) -> OpenSession:
-    """Raises InvalidRequest."""
-    order = _ORDERS.get(request.order)
-    if order is None:
-        raise InvalidRequest("a worker says in which order it wants the records: QUEUE_ORDER_NONE or QUEUE_ORDER_KEY")
-    if not 0 < len(request.session_id) <= SESSION_ID_LENGTH_MAX:
-        raise InvalidRequest("a session is named by a UUID that the worker has chosen")
-    if not 0 < len(request.topics) <= QUEUE_TOPICS_MAX:
-        raise InvalidRequest(f"a worker names 1 to {QUEUE_TOPICS_MAX} topics, not {len(request.topics)}")
-    held: dict[TopicIdPartition, list[HeldRange]] = {}
-    for item in request.held:
-        ranges = [HeldRange(part.first_offset, part.last_offset, part.delivery_count) for part in item.ranges]
-        _check_ranges(ranges)
-        topic_id = TopicId(item.topic_id) if item.topic_id else topic_id_of(item.topic)
-        held[TopicIdPartition(topic_id, item.partition)] = ranges
-    return OpenSession(
-        group=request.group,
-        topics=tuple(dict.fromkeys(request.topics)),
-        session_id=request.session_id,
-        order=order,
-        held=held,
-    )
-
-
-def _check_ranges(ranges: Sequence[HeldRange]) -> None:
-    """Raises InvalidRequest: they are none, or would take for ever."""
-    count = 0
-    for item in ranges:
-        if not 0 <= item.first_offset <= item.last_offset:
-            raise InvalidRequest(f"there are no records from offset {item.first_offset} to {item.last_offset}")
-        count += item.last_offset - item.first_offset + 1
-        if count > QUEUE_IN_FLIGHT_COUNT_MAX:
-            raise InvalidRequest(f"a session holds at most {QUEUE_IN_FLIGHT_COUNT_MAX} records of a partition")
-
-
-def _settlements(item: pb.PartitionSettlements) -> list[Settlement]:
-    """Raises InvalidRequest."""
-    settlements = [_settlement(settlement) for settlement in item.settlements]
-    if sum([len(settlement.offsets) for settlement in settlements]) > QUEUE_IN_FLIGHT_COUNT_MAX:
-        raise InvalidRequest(f"a session holds at most {QUEUE_IN_FLIGHT_COUNT_MAX} records of a partition")
-    return settlements
 
 
 def _settlement(item: pb.Settlement) -> Settlement:
@@ -445,7 +296,7 @@ def _settlement(item: pb.Settlement) -> Settlement:
         if offsets[0] < 0 or offsets != sorted(set(offsets)):
             raise InvalidRequest("the offsets of a settlement are in order, and each is there once")
     else:
-        _check_ranges([HeldRange(item.first_offset, item.last_offset, 0)])
+        checked_ranges([HeldRange(item.first_offset, item.last_offset, 0)])
         offsets = range(item.first_offset, item.last_offset + 1)
     return Settlement(
         offsets,

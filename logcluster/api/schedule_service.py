@@ -67,6 +67,7 @@ class ScheduleServicer(schedules_pb2_grpc.ScheduleServiceServicer):
             _partition(request.partition),
             request.after if request.HasField("after") else None,
             count_max=request.max_records,
+            with_records=request.with_records,
             timeout_ms=remaining_ms(context),
         )
         return pb.ListSchedulesResponse(

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import base64
 import binascii
-from collections.abc import Sequence
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from logcluster.api.kafka.brokers import NO_BROKER_ID, KafkaBroker, KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi
@@ -13,8 +12,9 @@ from logcluster.api.kafka.codec.primitives import UUID_SIZE_BYTES
 from logcluster.api.kafka.errors import coordinator_error_code
 from logcluster.api.kafka.requests import Served
 from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
-from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.groups import GroupRequests, check_count
+from logcluster.broker.requests.queues import QueueRequests
+from logcluster.broker.requests.transactions import TransactionRequests
 from logcluster.model.caller import Caller
 from logcluster.model.errors import CoordinatorNotAvailable, InvalidRequest, LogClusterError
 from logcluster.model.ids import TopicId
@@ -29,39 +29,16 @@ GROUP, TRANSACTION, SHARE = range(3)
 Place = CoordinatorPlace | LogClusterError
 
 
-class Locator(Protocol):
-    """Coordinators of one kind."""
-
-    async def locate(self, names: Sequence[str], /) -> list[Place]:
-        """Who coordinates these, in their order."""
-        ...
-
-
-class QueueLocator(Protocol):
-    """Those that keep the state of queues."""
-
-    async def locate(self, queues: Sequence[QueuePartition], /) -> list[Place]:
-        """Who keeps these, in their order."""
-        ...
-
-
 class CoordinatorRequests:
     """Answers from this broker's own image of the cluster; internal topics are made when they are first needed."""
 
     def __init__(
-        self,
-        brokers: KafkaBrokers,
-        *,
-        groups: GroupRequests,
-        transactions: Locator,
-        queues: QueueLocator,
-        access: Access,
+        self, brokers: KafkaBrokers, *, groups: GroupRequests, transactions: TransactionRequests, queues: QueueRequests
     ) -> None:
         self._brokers = brokers
         self._groups = groups
         self._transactions = transactions
         self._queues = queues
-        self._access = access
 
     def served(self) -> tuple[Served, ...]:
         """What is answered here."""
@@ -94,13 +71,10 @@ class CoordinatorRequests:
         if key_type == GROUP:
             return await self._groups.locate(caller, keys)
         if key_type == TRANSACTION:
-            return await self._access.ask_for_allowed(
-                caller, Operation.DESCRIBE_TRANSACTIONAL_ID, keys, self._transactions.locate
-            )
+            return await self._transactions.locate(caller, keys)
         if key_type == SHARE:
             # Only brokers ask so, in Kafka too: consumers of share groups go to the coordinator of the group.
-            self._access.check(caller, Operation.ACT_AS_NODE)
-            return await self._queues.locate([_queue(key) for key in keys])
+            return await self._queues.locate_states(caller, map(_queue, keys))
         raise InvalidRequest(f"there are no coordinators of type {key_type}")
 
     def _broker(self, place: Place) -> KafkaBroker | LogClusterError:

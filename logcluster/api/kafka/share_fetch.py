@@ -16,12 +16,10 @@ from logcluster.api.kafka.errors import error_code
 from logcluster.api.kafka.requests import Request, Served
 from logcluster.api.kafka.share_records import acknowledged, acquired_ranges, settlements
 from logcluster.api.kafka.share_sessions import FINAL_EPOCH, OPENING_EPOCH, ShareSession, ShareSessions
-from logcluster.broker.queues.answers import AcquiredPart, AnswerMaker, Limits
-from logcluster.broker.queues.host import LocalQueues
-from logcluster.broker.requests.access import Access, Operation
+from logcluster.broker.queues.answers import AcquiredPart, Limits
 from logcluster.broker.requests.fetch import FetchPartition
+from logcluster.broker.requests.queues import Acquisition, QueueRequests, QueueWorker
 from logcluster.core.queues.deliveries import Refusal
-from logcluster.model.caller import Caller
 from logcluster.model.errors import (
     InvalidQueueSessionEpoch,
     InvalidRecordState,
@@ -29,10 +27,11 @@ from logcluster.model.errors import (
     LogClusterError,
     QueueSessionNotFound,
     StaleEpochError,
+    TopicAuthorizationFailed,
     UnknownTopicId,
 )
 from logcluster.model.ids import TopicId, TopicIdPartition
-from logcluster.model.limits import DEADLINE_MS_MAX, FETCH_SIZE_BYTES_MAX, QUEUE_RECORDS_PER_ANSWER_MAX
+from logcluster.model.limits import FETCH_SIZE_BYTES_MAX
 
 SHARE_FETCH: Final = MessageApi("ShareFetch", (1, 2))
 SHARE_ACKNOWLEDGE: Final = MessageApi("ShareAcknowledge", (1, 2))
@@ -46,12 +45,10 @@ Errors = Mapping[TopicIdPartition, LogClusterError]
 class ShareFetchRequests:
     """Answers members of share groups for the partitions that this broker leads."""
 
-    def __init__(self, queues: LocalQueues, answers: AnswerMaker, brokers: KafkaBrokers, *, access: Access) -> None:
+    def __init__(self, queues: QueueRequests, brokers: KafkaBrokers) -> None:
         self._queues = queues
-        self._answers = answers
         self._brokers = brokers
-        self._access = access
-        self._sessions = ShareSessions(queues)
+        self._sessions = ShareSessions()
 
     def served(self) -> tuple[Served, ...]:
         """What is answered here."""
@@ -59,7 +56,8 @@ class ShareFetchRequests:
 
     async def fetch(self, message: Any, request: Request) -> Any:
         """Take what the member says of its records, and give it more. Cancellation: it has none of the new ones."""
-        group, member_id, epoch = self._member(message, request)
+        worker, epoch = self._member(message, request)
+        group, member_id = worker.group, worker.session_id
         batches = acknowledged(message)
         if message.is_renew_ack and (
             message.max_wait_ms or message.min_bytes or message.max_bytes or message.max_records
@@ -72,28 +70,31 @@ class ShareFetchRequests:
         else:
             session = self._sessions.next(group, member_id, epoch)
         if epoch == FINAL_EPOCH:
-            return self._fetched(message, (), await self._end(session, message, batches), {}, batches)
-        self._change(session, message, request)
-        settled = self._settle(session, message, batches)
-        refused = self._refused(session, request.caller)
-        parts = await self._acquire(session, message, refused)
+            return self._fetched(worker, message, (), await self._end(session, worker, message, batches), {}, batches)
+        self._change(session, worker, message)
+        settled = self._settle(worker, message, batches)
+        refused = self._refused(session, worker)
+        parts, throttle_ms = await self._acquire(session, worker, message, refused)
         try:
-            return self._fetched(message, parts, await settled, refused, batches)
+            errors = await settled
         except asyncio.CancelledError:
-            for part in parts:
-                part.queue.give_back(member_id, part.acquired)
+            worker.give_back(parts)
             raise
+        if request.presence is not None and throttle_ms:
+            request.presence.slow(throttle_ms)
+        return self._fetched(worker, message, parts, errors, refused, batches)
 
     async def acknowledge(self, message: Any, request: Request) -> Any:
         """Take what the member says of its records. Cancellation: it may be kept."""
-        group, member_id, epoch = self._member(message, request)
+        worker, epoch = self._member(message, request)
+        group, member_id = worker.group, worker.session_id
         if epoch == OPENING_EPOCH:
             raise InvalidQueueSessionEpoch("a session begins with ShareFetch", session_id=member_id)
         session, batches = self._sessions.next(group, member_id, epoch), acknowledged(message)
         if epoch == FINAL_EPOCH:
-            errors = await self._end(session, message, batches)
+            errors = await self._end(session, worker, message, batches)
         else:
-            errors = await self._settle(session, message, batches)
+            errors = await self._settle(worker, message, batches)
         kind = SHARE_ACKNOWLEDGE.response.ShareAcknowledgeTopicResponse
         parts = {
             key: kind.PartitionData(
@@ -103,22 +104,21 @@ class ShareFetchRequests:
             )
             for key in batches
         }
-        return self._answer(SHARE_ACKNOWLEDGE, kind, group, parts, errors)
+        return self._answer(SHARE_ACKNOWLEDGE, kind, worker, parts, errors)
 
     # -- the session -----------------------------------------------------------------------------------------------
 
-    def _member(self, message: Any, request: Request) -> tuple[str, str, int]:
-        """Group, member and epoch.
+    def _member(self, message: Any, request: Request) -> tuple[QueueWorker, int]:
+        """The member, admitted to its group, and its session epoch.
 
         Raises:
-            InvalidRequest: nobody asks.
+            LogClusterError: the request names no member, or as `QueueRequests.worker`.
         """
         if not message.group_id or not message.member_id or message.share_session_epoch < FINAL_EPOCH:
             raise InvalidRequest("a share consumer has a group, a member id, and an epoch from -1 on")
-        self._access.check(request.caller, Operation.READ_GROUP, message.group_id)
-        return message.group_id, message.member_id, message.share_session_epoch
+        return self._queues.worker(request.caller, message.group_id, message.member_id), message.share_session_epoch
 
-    def _change(self, session: ShareSession, message: Any, request: Request) -> None:
+    def _change(self, session: ShareSession, worker: QueueWorker, message: Any) -> None:
         """Take other partitions into the session. Raises: as `ShareSessions.take_part`."""
         for topic in message.topics:
             topic_id = TopicId(from_uuid(topic.topic_id))
@@ -131,12 +131,11 @@ class ShareFetchRequests:
         known = self._brokers.image.topics
         topic_ids = dict.fromkeys(key.topic_id for key in session.partitions)
         names = (known[topic_id].name for topic_id in topic_ids if topic_id in known)
-        topics = frozenset(name for name in names if self._access.may(request.caller, Operation.READ_TOPIC, name))
-        self._sessions.take_part(session, topics, request.caller)
+        self._sessions.take_part(session, worker.readable(names), worker)
 
-    async def _end(self, session: ShareSession, message: Any, batches: Batches) -> Errors:
-        settled = self._settle(session, message, batches)
-        self._sessions.end(session)
+    async def _end(self, session: ShareSession, worker: QueueWorker, message: Any, batches: Batches) -> Errors:
+        settled = self._settle(worker, message, batches)
+        self._sessions.end(session, worker)
         return await settled
 
     # -- records ---------------------------------------------------------------------------------------------------
@@ -148,45 +147,39 @@ class ShareFetchRequests:
             raise UnknownTopicId("no topic has this id")
         return FetchPartition(topic.name, key.partition, 0, topic_id=key.topic_id)
 
-    def _refused(self, session: ShareSession, caller: Caller) -> Errors:
+    def _refused(self, session: ShareSession, worker: QueueWorker) -> Errors:
         """The session's partitions that the member may not read, or this broker does not lead, and why."""
         refused: dict[TopicIdPartition, LogClusterError] = {}
         for key in session.partitions:
             try:
-                named = self._named(key)
-                self._access.check(caller, Operation.READ_TOPIC, named.topic)
-                self._queues.leadership(named)
+                worker.check_partition(self._named(key))
             except LogClusterError as error:
                 refused[key] = error
         return refused
 
-    async def _acquire(self, session: ShareSession, message: Any, refused: Errors) -> list[AcquiredPart]:
-        """Records for the member. Raises: as `LocalQueues.acquire` and `AnswerMaker.make`. Cancellation: atomic."""
+    async def _acquire(self, session: ShareSession, worker: QueueWorker, message: Any, refused: Errors) -> Acquisition:
+        """Records for the member. Raises: as `QueueWorker.acquire`. Cancellation: atomic."""
         if message.max_records <= 0 or session.connection is None or len(refused) == len(session.partitions):
-            return []
-        size_bytes = min(max(message.max_bytes, 1), FETCH_SIZE_BYTES_MAX)
+            return Acquisition([])
+        # As with Fetch, a first record comes whole, however large it is.
+        limits = Limits(min(max(message.max_bytes, 1), FETCH_SIZE_BYTES_MAX), FETCH_SIZE_BYTES_MAX, as_records=False)
+        wait_ms = max(message.max_wait_ms, 0)
         try:
-            taken = await self._queues.acquire(
-                session.group,
-                session.member_id,
-                count_max=min(message.max_records, QUEUE_RECORDS_PER_ANSWER_MAX),
-                size_bytes_max=size_bytes,
-                wait_ms=min(max(message.max_wait_ms, 0), REFUSED_WAIT_MS_MAX if refused else DEADLINE_MS_MAX),
+            return await worker.acquire(
+                limits,
+                count_max=message.max_records,
+                wait_ms=min(wait_ms, REFUSED_WAIT_MS_MAX) if refused else wait_ms,
                 only=session.partitions.keys() - refused.keys(),
             )
         except QueueSessionNotFound:
             self._sessions.lose(session)
             raise
-        # As with Fetch, a first record comes whole, however large it is.
-        limits = Limits(size_bytes, FETCH_SIZE_BYTES_MAX, as_records=False)
-        return await self._answers.make(session.member_id, taken, limits)
 
-    def _settle(self, session: ShareSession, message: Any, batches: Batches) -> asyncio.Future[Errors]:
+    def _settle(self, worker: QueueWorker, message: Any, batches: Batches) -> asyncio.Future[Errors]:
         """Say at once how deliveries ended; the future has the errors when the rest is kept."""
         settled: asyncio.Future[Errors] = asyncio.get_running_loop().create_future()
         errors: dict[TopicIdPartition, LogClusterError] = {}
         missing = len(batches) + 1
-        group, member_id = session.group, session.member_id
 
         def end_one(key: TopicIdPartition | None, refused: list[Refusal], error: LogClusterError | None) -> None:
             nonlocal missing
@@ -199,9 +192,9 @@ class ShareFetchRequests:
         for key, said in batches.items():
             try:
                 item = self._named(key)
-                deliveries = partial(self._queues.deliveries, group, member_id, item)
+                deliveries = partial(worker.deliveries, item)
                 parsed = settlements(said, deliveries, may_renew=message.is_renew_ack)
-                self._queues.settle(group, member_id, item, parsed, partial(end_one, key))
+                worker.settle(item, parsed, partial(end_one, key))
             except LogClusterError as error:
                 end_one(key, [], error)
         end_one(None, [], None)
@@ -211,6 +204,7 @@ class ShareFetchRequests:
 
     def _fetched(
         self,
+        worker: QueueWorker,
         message: Any,
         parts: Sequence[AcquiredPart],
         errors: Errors,
@@ -233,10 +227,10 @@ class ShareFetchRequests:
                 **_told(refused.get(key)),
                 **_told(errors.get(key), "acknowledge_"),
             )
-        return self._answer(SHARE_FETCH, kind, message.group_id, told, all_errors)
+        return self._answer(SHARE_FETCH, kind, worker, told, all_errors)
 
     def _answer(
-        self, api: MessageApi, kind: Any, group: str, parts: Mapping[TopicIdPartition, Any], errors: Errors
+        self, api: MessageApi, kind: Any, worker: QueueWorker, parts: Mapping[TopicIdPartition, Any], errors: Errors
     ) -> Any:
         topics: dict[TopicId, list[Any]] = {}
         for key, part in parts.items():
@@ -244,7 +238,7 @@ class ShareFetchRequests:
         leader_ids = dict.fromkeys(leader["leader_id"] for key in errors if (leader := self._leader(key, errors)))
         brokers = [broker for leader_id in leader_ids if (broker := self._brokers.find(leader_id)) is not None]
         return api.response(
-            acquisition_lock_timeout_ms=self._queues.policy_of(group).lock_duration_ms,
+            acquisition_lock_timeout_ms=worker.lock_duration_ms,
             responses=[kind(topic_id=to_uuid(topic_id), partitions=told) for topic_id, told in topics.items()],
             node_endpoints=[
                 api.response.NodeEndpoint(node_id=one.broker_id, host=one.host, port=one.port, rack=one.rack)
@@ -263,4 +257,8 @@ class ShareFetchRequests:
 
 def _told(error: LogClusterError | None, prefix: str = "") -> dict[str, Any]:
     """The fields for an error, if there is one."""
-    return {} if error is None else {f"{prefix}error_code": error_code(error), f"{prefix}error_message": error.message}
+    if error is None:
+        return {}
+    # The member named the topic by its id, so a refusal must not reveal the name.
+    message = "the member may not read this topic" if isinstance(error, TopicAuthorizationFailed) else error.message
+    return {f"{prefix}error_code": error_code(error), f"{prefix}error_message": message}

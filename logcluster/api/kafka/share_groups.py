@@ -4,19 +4,17 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from logcluster.api.kafka.authorized_operations import NOT_ASKED, on_group
+from logcluster.api.kafka.authorized_operations import NOT_ASKED
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi, to_uuid
 from logcluster.api.kafka.errors import coordinator_error_code, error_code
 from logcluster.api.kafka.requests import REQUEST_TIMEOUT_MS, Served
-from logcluster.broker.coordinators.groups.share_members import LocalShareMembers
-from logcluster.broker.queues.all_queues import GroupFacts
-from logcluster.broker.requests.access import Access, Operation
+from logcluster.broker.queues.all_queues import QueuedPartition
 from logcluster.broker.requests.groups import check_count
 from logcluster.broker.requests.share_groups import ShareGroupAdmin
 from logcluster.core.coordinators.groups.share_groups import ShareHeartbeat, ShareMember
 from logcluster.model.caller import Caller
-from logcluster.model.errors import LogClusterError
+from logcluster.model.errors import LogClusterError, TopicAuthorizationFailed
 from logcluster.model.ids import TopicPartition
 from logcluster.model.limits import GROUPS_PER_REQUEST_MAX
 
@@ -31,13 +29,9 @@ ASSIGNOR: Final = "all"
 class ShareGroupRequests:
     """Answers for the groups that this broker coordinates."""
 
-    def __init__(
-        self, members: LocalShareMembers, admin: ShareGroupAdmin, brokers: KafkaBrokers, *, access: Access
-    ) -> None:
-        self._members = members
+    def __init__(self, admin: ShareGroupAdmin, brokers: KafkaBrokers) -> None:
         self._admin = admin
         self._brokers = brokers
-        self._access = access
 
     def served(self) -> tuple[Served, ...]:
         """What is answered here."""
@@ -49,10 +43,8 @@ class ShareGroupRequests:
 
     async def heartbeat(self, message: Any, caller: Caller) -> Any:
         """Let a consumer be a member."""
-        self._access.check(caller, Operation.READ_GROUP, message.group_id)
-        for topic in message.subscribed_topic_names or ():
-            self._access.check(caller, Operation.DESCRIBE_TOPIC, topic)
-        result = self._members.heartbeat(
+        result = self._admin.heartbeat(
+            caller,
             ShareHeartbeat(
                 group=message.group_id,
                 member_id=message.member_id,
@@ -61,13 +53,13 @@ class ShareGroupRequests:
                 rack_id=message.rack_id or "",
                 client_id=caller.client_id,
                 client_host=caller.address,
-            )
+            ),
         )
         assignment = SHARE_GROUP_HEARTBEAT.response.Assignment
         return SHARE_GROUP_HEARTBEAT.response(
             member_id=message.member_id,
             member_epoch=result.member_epoch,
-            heartbeat_interval_ms=self._members.heartbeat_interval_ms,
+            heartbeat_interval_ms=self._admin.heartbeat_interval_ms,
             assignment=None
             if result.assignment is None
             else assignment(
@@ -87,7 +79,7 @@ class ShareGroupRequests:
         if message.include_authorized_operations:
             for group in groups:
                 group.authorized_operations = (
-                    NOT_ASKED if group.error_code else on_group(self._access, caller, group.group_id)
+                    NOT_ASKED if group.error_code else self._admin.allowed_operations(caller, group.group_id)
                 )
         return SHARE_GROUP_DESCRIBE.response(groups=groups)
 
@@ -126,18 +118,18 @@ class ShareGroupRequests:
 
     async def _describe_offsets(self, asked: Any, caller: Caller) -> Any:
         kind = DESCRIBE_SHARE_GROUP_OFFSETS.response.DescribeShareGroupOffsetsResponseGroup
+        wanted = None
+        if asked.topics is not None:
+            wanted = [TopicPartition(topic.topic_name, index) for topic in asked.topics for index in topic.partitions]
         try:
-            facts = await self._admin.progress(caller, asked.group_id, timeout_ms=REQUEST_TIMEOUT_MS)
+            progress = await self._admin.progress(caller, asked.group_id, wanted, timeout_ms=REQUEST_TIMEOUT_MS)
         except LogClusterError as error:
             return kind(group_id=asked.group_id, error_code=coordinator_error_code(error), error_message=error.message)
-        if asked.topics is None:
-            wanted = sorted(facts.partitions)
-        else:
-            wanted = [TopicPartition(topic.topic_name, index) for topic in asked.topics for index in topic.partitions]
         topics: dict[str, list[Any]] = {}
-        for name in wanted:
-            topics.setdefault(name.topic, []).append(self._progress(kind, name, facts))
-        topic_ids = self._brokers.image.topic_ids
+        for name, found in progress.items():
+            topics.setdefault(name.topic, []).append(self._progress(kind, name, found))
+        refused = {name.topic for name, found in progress.items() if isinstance(found, TopicAuthorizationFailed)}
+        topic_ids = {topic: self._brokers.image.topic_ids.get(topic) for topic in topics.keys() - refused}
         return kind(
             group_id=asked.group_id,
             topics=[
@@ -148,9 +140,8 @@ class ShareGroupRequests:
             ],
         )
 
-    def _progress(self, kind: Any, name: TopicPartition, facts: GroupFacts) -> Any:
+    def _progress(self, kind: Any, name: TopicPartition, found: QueuedPartition | LogClusterError | None) -> Any:
         part = kind.DescribeShareGroupOffsetsResponseTopic.DescribeShareGroupOffsetsResponsePartition
-        found = facts.partitions.get(name)
         if isinstance(found, LogClusterError):
             return part(partition_index=name.partition, error_code=error_code(found), error_message=found.message)
         if found is None:

@@ -10,9 +10,8 @@ from functools import partial
 from typing import Final
 
 from logcluster.api.kafka.requests import Presence
-from logcluster.broker.queues.host import LocalQueues
-from logcluster.broker.queues.sessions import Connection, HeldRange, OpenSession
-from logcluster.model.caller import Caller
+from logcluster.broker.queues.sessions import Connection
+from logcluster.broker.requests.queues import QueueWorker
 from logcluster.model.errors import InvalidQueueSessionEpoch, LogClusterError, Overloaded, QueueSessionNotFound
 from logcluster.model.ids import TopicIdPartition
 
@@ -50,8 +49,7 @@ class ShareSession:
 class ShareSessions:
     """Those of one broker."""
 
-    def __init__(self, queues: LocalQueues) -> None:
-        self._queues = queues
+    def __init__(self) -> None:
         self._sessions: dict[Key, ShareSession] = {}
         self._present: dict[Presence, dict[Key, ShareSession]] = {}
         """Sessions by the client's connection."""
@@ -91,37 +89,27 @@ class ShareSessions:
         session.epoch = OPENING_EPOCH + 1 if epoch == EPOCH_MAX else epoch + 1
         return session
 
-    def take_part(self, session: ShareSession, topics: Collection[str], caller: Caller) -> None:
+    def take_part(self, session: ShareSession, topics: Collection[str], worker: QueueWorker) -> None:
         """Have the member take part in the queues of these topics.
 
         Raises:
-            LogClusterError: as `LocalQueues.open_session`; the session is over.
+            LogClusterError: as `QueueWorker.open_session`; the session is over.
         """
         if not topics or topics == session.topics:
             return
         # What it had before this session it does not know any more.
-        held: dict[TopicIdPartition, tuple[HeldRange, ...]] = {}
-        if session.connection is None:
-            held = dict.fromkeys(session.partitions, ())
-        awake = self._queues.awake(session.group)
-        opening = OpenSession(
-            group=session.group,
-            topics=tuple(sorted(topics)),
-            session_id=session.member_id,
-            order=(None if awake is None else awake.sessions.order) or "none",
-            held=held,
-        )
+        held = [(*key, ()) for key in session.partitions] if session.connection is None else []
         try:
-            session.connection = self._queues.open_session(opening, caller)
+            session.connection = worker.open_session(sorted(topics), worker.group_order, held)
         except LogClusterError:
             self.lose(session)
             raise
         session.topics = topics
 
-    def end(self, session: ShareSession) -> None:
+    def end(self, session: ShareSession, worker: QueueWorker) -> None:
         """The member leaves in peace: what it still has goes back."""
         self._forget(session)
-        self._queues.end_session(session.group, session.member_id)
+        worker.end_session()
 
     def lose(self, session: ShareSession) -> None:
         """It is over; the member may come back with another one."""

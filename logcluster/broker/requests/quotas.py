@@ -127,6 +127,23 @@ class Quotas:
         await self._clock.sleep_ms(min(wait_ms, FETCH_HOLD_MS_MAX))
         return meter.wait_ms(self._clock.monotonic_ms())
 
+    def browsing(self, caller: Caller) -> None:
+        """The caller asks for records with a request that cannot be throttled by an empty response.
+
+        Raises:
+            Overloaded: it is over its quota; `retry_after_ms` says when to retry.
+        """
+        if not self.is_on:
+            return
+        now_ms = self._clock.monotonic_ms()
+        meter = self._meters.of(caller, now_ms).fetched
+        if meter is not None and (wait_ms := meter.wait_ms(now_ms)):
+            raise Overloaded(
+                f"{caller.principal} reads more than `{CONSUMER_BYTE_RATE}` allows: {meter.rate:g} bytes each second",
+                hint=f"try again in {wait_ms} ms",
+                retry_after_ms=wait_ms,
+            )
+
     def fetch_size_bytes(self, caller: Caller, size_bytes_max: int) -> int:
         """What to give in one answer to a caller that takes so much: records are to come steadily."""
         meter = self._meters.of(caller, self._clock.monotonic_ms()).fetched

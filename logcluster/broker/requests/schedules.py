@@ -108,16 +108,28 @@ class ScheduleRequests:
         return await self._host.cancel(partition, [_key(item) for item in schedules], timeout_ms=timeout_ms)
 
     async def list_schedules(
-        self, caller: Caller, partition: NamedPartition, after: ScheduleName | None, *, count_max: int, timeout_ms: int
+        self,
+        caller: Caller,
+        partition: NamedPartition,
+        after: ScheduleName | None,
+        *,
+        count_max: int,
+        with_records: bool,
+        timeout_ms: int,
     ) -> ScheduleListing:
-        """One page of the pending records of a partition. Cancellation: atomic."""
+        """A page of pending records; `with_records`, they count against `consumer_byte_rate`. Cancellation: atomic."""
         self._access.check(caller, Operation.READ_TOPIC, partition.topic)
-        return await self._host.list_schedules(
+        if with_records:
+            self._quotas.browsing(caller)
+        listing = await self._host.list_schedules(
             partition,
             FIRST_KEY if after is None else _key(after),
             count_max=min(max(count_max, 1), SCHEDULES_PER_REQUEST_MAX),
             timeout_ms=timeout_ms,
         )
+        if with_records:
+            self._quotas.fetched(caller, sum(len(content) for _, content in listing.records))
+        return listing
 
 
 def _key(name: ScheduleName) -> bytes:

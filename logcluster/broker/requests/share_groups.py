@@ -1,17 +1,20 @@
-"""What tools ask of share groups: those are queues, and members that a coordinator keeps. See ADR 0019."""
+"""What members and tools ask of share groups: those are queues, and members that a coordinator keeps. See ADR 0019."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from logcluster.broker.coordinators.groups.share_members import LocalShareMembers
-from logcluster.broker.queues.all_queues import AllQueues, GroupFacts, Worker
+from logcluster.broker.queues.all_queues import AllQueues, GroupFacts, QueuedPartition, Worker
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
 from logcluster.broker.requests.groups import may_see_group
-from logcluster.core.coordinators.groups.share_groups import ShareMember
+from logcluster.core.coordinators.groups.share_groups import ShareHeartbeat, ShareHeartbeatResult, ShareMember
 from logcluster.model.caller import Caller
-from logcluster.model.errors import GroupIdNotFound
+from logcluster.model.errors import GroupIdNotFound, LogClusterError, TopicAuthorizationFailed
+from logcluster.model.ids import TopicPartition
+from logcluster.model.rights import AclOperation, ResourceType
 
 
 class ShareGroupDescription(NamedTuple):
@@ -34,6 +37,22 @@ class ShareGroupAdmin:
         self._queues = queues
         self._access = access
 
+    @property
+    def heartbeat_interval_ms(self) -> int:
+        """How often members must send a heartbeat."""
+        return self._members.heartbeat_interval_ms
+
+    def heartbeat(self, caller: Caller, request: ShareHeartbeat) -> ShareHeartbeatResult:
+        """Join, stay or leave. Raises: as `LocalShareMembers.heartbeat`."""
+        self._access.check(caller, Operation.READ_GROUP, request.group)
+        for topic in request.topics or ():
+            self._access.check(caller, Operation.DESCRIBE_TOPIC, topic)
+        return self._members.heartbeat(request)
+
+    def allowed_operations(self, caller: Caller, group: str) -> frozenset[AclOperation]:
+        """What the caller may do with a group."""
+        return self._access.allowed_operations(caller, ResourceType.GROUP, group)
+
     async def list_groups(self, caller: Caller, *, timeout_ms: int) -> dict[str, bool]:
         """Groups that the caller may see, by name, and whether anybody takes records for them.
 
@@ -52,19 +71,40 @@ class ShareGroupAdmin:
 
         Raises:
             GroupIdNotFound: there is no such group.
+            TopicAuthorizationFailed: a member has a topic that the caller may not describe, as in Kafka.
             LogClusterError: as `LocalShareMembers.members`, and as the methods of `AllQueues`.
         Cancellation: atomic.
         """
         self._access.check(caller, Operation.DESCRIBE_GROUP, group)
         members = self._members.members(group)
+        topics = {topic for member in members for topic in member.topics}
+        if not all(self._access.may(caller, Operation.DESCRIBE_TOPIC, topic) for topic in topics):
+            raise hidden_topics_error(caller, group)
         facts = await self._facts(group, timeout_ms=timeout_ms, is_known=bool(members))
         known = {member.member_id for member in members}
         return ShareGroupDescription(members, [one for one in facts.workers if one.session_id not in known])
 
-    async def progress(self, caller: Caller, group: str, *, timeout_ms: int) -> GroupFacts:
-        """Show how far the group is. Raises and cancellation: as `describe`."""
+    async def progress(
+        self, caller: Caller, group: str, partitions: Sequence[TopicPartition] | None, *, timeout_ms: int
+    ) -> dict[TopicPartition, QueuedPartition | LogClusterError | None]:
+        """The group's progress in these partitions (None: it has none), or in all that the caller may describe.
+
+        Raises and cancellation: as `describe`; a topic that was named and may not be described has its own error.
+        """
         self._access.check(caller, Operation.DESCRIBE_GROUP, group)
-        return await self._facts(group, timeout_ms=timeout_ms, is_known=bool(self._members.members(group)))
+        found = (
+            await self._facts(group, timeout_ms=timeout_ms, is_known=bool(self._members.members(group)))
+        ).partitions
+        if partitions is None:
+            partitions = [key for key in sorted(found) if self._access.may(caller, Operation.DESCRIBE_TOPIC, key.topic)]
+        progress: dict[TopicPartition, QueuedPartition | LogClusterError | None] = {}
+        for key in partitions:
+            try:
+                self._access.check(caller, Operation.DESCRIBE_TOPIC, key.topic)
+                progress[key] = found.get(key)
+            except LogClusterError as error:
+                progress[key] = error
+        return progress
 
     async def _facts(self, group: str, *, timeout_ms: int, is_known: bool) -> GroupFacts:
         found = (await self._queues.list_groups(timeout_ms=timeout_ms)).get(group)
@@ -84,3 +124,12 @@ class ShareGroupAdmin:
         with audited(caller, "delete_group", group):
             if not await self._queues.delete(group, timeout_ms=timeout_ms):
                 raise GroupIdNotFound(f"there is no group {group!r}", group=group)
+
+
+def hidden_topics_error(caller: Caller, group: str) -> TopicAuthorizationFailed:
+    """The refusal of a description that would be incomplete; it does not name the topics."""
+    return TopicAuthorizationFailed(
+        f"group {group!r} uses topics that {caller.principal} may not describe",
+        principal=caller.principal,
+        operation="DESCRIBE",
+    )

@@ -25,6 +25,7 @@ from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.groups import GroupRequests
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.broker.requests.queues import QueueRequests
 from logcluster.broker.requests.rights import RightsRequests
 from logcluster.broker.requests.schedules import ScheduleRequests
 from logcluster.broker.requests.transactions import PreparedRequests, TransactionRequests
@@ -128,7 +129,10 @@ def servicers(access: Access) -> dict[str, Any]:
         "AdminService": AdminServicer(admin, broker_id=1, replicas=beyond, access=access),
         "RightsService": RightsServicer(admin, RightsRequests(beyond, access=access)),
         "GroupService": GroupServicer(GroupRequests(beyond, access=access), coordinator_id=1),
-        "QueueService": QueueServicer(beyond, kept=beyond, turns=LoopTurns(), **common),
+        "QueueService": QueueServicer(
+            QueueRequests(beyond, kept=beyond, locate_states=beyond, unpacker=beyond, access=access, quotas=beyond),
+            turns=LoopTurns(),
+        ),
         "ScheduleService": ScheduleServicer(ScheduleRequests(beyond, access=access, quotas=beyond)),
         "TransactionService": TransactionServicer(
             TransactionRequests(beyond, image=beyond, access=access),

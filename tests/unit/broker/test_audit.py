@@ -17,6 +17,7 @@ from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.admin_messages import CALLER_KEY
 from logcluster.broker.requests.audit import Refusals, audited, caller_from_text, caller_to_text
 from logcluster.broker.requests.groups import GroupRequests
+from logcluster.broker.requests.queues import QueueRequests
 from logcluster.broker.requests.transactions import TransactionRequests
 from logcluster.core.controller.requests import (
     AlterGroupConfig,
@@ -63,7 +64,6 @@ from logcluster.model.rights import (
     ScramVerifier,
     User,
 )
-from logcluster.runtime.disk import InlineDisk
 from logcluster.runtime.turns import LoopTurns
 from logcluster.wire.gen.logcluster.v1 import queues_pb2, transactions_pb2
 
@@ -292,8 +292,9 @@ async def test_changes_of_groups_are_told_and_ordinary_commits_are_not(told: Any
 async def test_what_operators_do_with_queues_and_transactions_is_told(told: Any) -> None:
     host: Any = Obliging([])
     context: Any = SimpleNamespace(caller=ALICE, time_remaining=lambda: 5.0)
-    queues = QueueServicer(host, kept=host, turns=LoopTurns(), disk=InlineDisk())
-    queues._inspector = host
+    requests = QueueRequests(host, kept=host, locate_states=host, unpacker=host, access=Access(), quotas=host)
+    requests._inspector = host
+    queues = QueueServicer(requests, turns=LoopTurns())
     decision = queues_pb2.DecideRecordsRequest(
         group="jobs", topic="orders", partition=1, offsets=[7, 5], decision=queues_pb2.QUEUE_DECISION_DROP
     )

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from coordinator_bench import TOPIC_ID, in_virtual_time
 from queue_broker import QueueBroker, values_of_batches
+from queue_requests import queue_requests
 
 from logcluster.api.queue_service import QueueServicer
 from logcluster.model.caller import NOBODY
@@ -28,8 +29,7 @@ ACCEPT = {"delivery_count": 1, "kind": pb.SETTLEMENT_KIND_ACCEPT}
 
 
 def servicer(bench: QueueBroker) -> QueueServicer:
-    kept: Any = None
-    return QueueServicer(bench.queues, kept=kept, disk=bench.disk, turns=bench.turns)
+    return QueueServicer(queue_requests(bench), turns=bench.turns)
 
 
 async def opened(service: QueueServicer, **changes: Any) -> Any:

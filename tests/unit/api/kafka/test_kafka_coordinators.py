@@ -15,6 +15,8 @@ from logcluster.api.kafka.coordinators import FIND_COORDINATOR, GROUP, SHARE, TR
 from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.groups import GroupRequests
+from logcluster.broker.requests.queues import QueueRequests
+from logcluster.broker.requests.transactions import TransactionRequests
 from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.model.caller import Caller
@@ -88,12 +90,20 @@ class World:
         self.groups, self.transactions, self.queues = Coordinators(), Coordinators(), Coordinators()
         image = replace(EMPTY, brokers={1: broker(1, kafka_port=9092), 2: broker(2, kafka_port=0)})
         host: Any = self.groups
+        transactions: Any = self.transactions
+        unused: Any = None
         self.served = CoordinatorRequests(
             KafkaBrokers(lambda: image, broker_id=1),
             groups=GroupRequests(host, access=NoSecrets()),
-            transactions=self.transactions,
-            queues=self.queues,
-            access=NoSecrets(),
+            transactions=TransactionRequests(transactions, image=unused, access=NoSecrets()),
+            queues=QueueRequests(
+                unused,
+                kept=unused,
+                locate_states=self.queues.locate,
+                unpacker=unused,
+                access=NoSecrets(),
+                quotas=unused,
+            ),
         ).served()
 
     async def one(self, version: int, **fields: Any) -> Any:

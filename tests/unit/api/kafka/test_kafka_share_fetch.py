@@ -8,13 +8,11 @@ import pytest
 from coordinator_bench import TOPIC_ID, in_virtual_time
 from kafka_messages import Connection, ask
 from queue_broker import QueueBroker, values_of_batches
+from queue_requests import queue_requests
 
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import to_uuid
 from logcluster.api.kafka.share_fetch import SHARE_ACKNOWLEDGE, SHARE_FETCH, ShareFetchRequests
-from logcluster.broker.queues.answers import AnswerMaker
-from logcluster.broker.requests.access import Access
-from logcluster.broker.requests.typed_records import Unpacker
 from logcluster.model.errors import (
     InvalidQueueSessionEpoch,
     InvalidRecordState,
@@ -87,9 +85,8 @@ class ShareBroker(QueueBroker):
     """A broker with queues that speaks to Kafka's clients."""
 
     async def __aenter__(self) -> Self:
-        answers = AnswerMaker(Unpacker(disk=self.disk, turns=self.turns))
         brokers = KafkaBrokers(lambda: self.image, broker_id=1)
-        self.served = ShareFetchRequests(self.queues, answers, brokers, access=Access()).served()
+        self.served = ShareFetchRequests(queue_requests(self), brokers).served()
         return await super().__aenter__()
 
 

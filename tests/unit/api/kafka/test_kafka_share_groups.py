@@ -80,10 +80,8 @@ class World:
         )
         queues: Any = self
         self.served = ShareGroupRequests(
-            self.members,
             ShareGroupAdmin(self.members, queues, access=Access()),
             KafkaBrokers(lambda: image, broker_id=1),
-            access=Access(),
         ).served()
 
     async def list_groups(self, *, timeout_ms: int) -> dict[str, GroupTopics]:

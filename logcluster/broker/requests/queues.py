@@ -1,0 +1,375 @@
+"""Requests about queues, with their ACLs, quotas, limits and audit, for every listener.
+
+Workers ask through a `QueueWorker`, whether they use the native protocol or are Kafka's share consumers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Container, Iterable, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
+from logcluster.broker.coordinators.queues.host import LocalQueueStates, QueueListing
+from logcluster.broker.queues.answers import AcquiredPart, AnswerMaker, Limits
+from logcluster.broker.queues.group_queues import Taken
+from logcluster.broker.queues.host import LocalQueues
+from logcluster.broker.queues.inspection import DescribedPartition, DescribedSession, PeekedRecord, QueueInspector
+from logcluster.broker.queues.partition_queue import Notify
+from logcluster.broker.queues.sessions import Connection, HeldRange, OpenSession
+from logcluster.broker.requests.access import Access, Operation
+from logcluster.broker.requests.audit import audited
+from logcluster.broker.requests.groups import may_see_group
+from logcluster.broker.requests.partitions import NamesPartition
+from logcluster.broker.requests.quotas import Quotas
+from logcluster.broker.requests.typed_records import Unpacker
+from logcluster.core.queues.deliveries import Refusal, Settlement
+from logcluster.core.queues.queue_partition import Decision
+from logcluster.model.caller import Caller
+from logcluster.model.errors import InvalidRequest, LogClusterError
+from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.limits import (
+    DEADLINE_MS_MAX,
+    QUEUE_IN_FLIGHT_COUNT_MAX,
+    QUEUE_RECORDS_PER_ANSWER_MAX,
+    QUEUE_TOPICS_MAX,
+)
+from logcluster.model.queues import QueueOrder, QueuePartition
+from logcluster.model.transactions import TransactionIdentity
+
+SESSION_ID_LENGTH_MAX: Final = 64
+PEEKED_DEFAULT: Final = 10
+PEEKED_MAX: Final = 1_000
+DECIDED_MAX: Final = 1_000
+
+LocateStates = Callable[[Sequence[QueuePartition]], Awaitable[list[CoordinatorPlace | LogClusterError]]]
+
+
+class Acquisition(NamedTuple):
+    """Records for a worker, and for how long its quota asks it to wait before the next request."""
+
+    parts: list[AcquiredPart]
+    throttle_ms: int = 0
+
+
+class VisibleQueue(NamedTuple):
+    """A group's queues on this broker as one caller may see them.
+
+    Attributes:
+        hidden_count: partitions that were left out because the caller may not describe their topics.
+    """
+
+    partitions: list[DescribedPartition]
+    sessions: list[DescribedSession]
+    hidden_count: int
+
+
+class QueueList(NamedTuple):
+    """The queues whose state this broker stores, the shards still loading, and the groups with workers here."""
+
+    queues: list[QueueListing]
+    loading: list[int]
+    groups_with_workers: list[str]
+
+
+class QueueRequests:
+    """Authorizes and runs queue requests. Every method raises what `Access.check` and the host's method raise.
+
+    Args:
+        queues: those of the partitions that this broker leads.
+        kept: the queue state that this broker stores, whichever broker leads.
+        locate_states: finds the brokers that store the state of queues.
+    """
+
+    def __init__(
+        self,
+        queues: LocalQueues,
+        *,
+        kept: LocalQueueStates,
+        locate_states: LocateStates,
+        unpacker: Unpacker,
+        access: Access,
+        quotas: Quotas,
+    ) -> None:
+        self._queues = queues
+        self._kept = kept
+        self._locate_states = locate_states
+        self._answers = AnswerMaker(unpacker)
+        self._inspector = QueueInspector(queues, unpacker)
+        self._access = access
+        self._quotas = quotas
+
+    @property
+    def broker_id(self) -> int:
+        """This broker."""
+        return self._queues.broker_id
+
+    def worker(
+        self, caller: Caller, group: str, session_id: str, transaction: TransactionIdentity | None = None
+    ) -> QueueWorker:
+        """Admit one request of a worker; it accepts records in `transaction`, if there is one."""
+        self._access.check(caller, Operation.READ_GROUP, group)
+        if transaction is not None:
+            self._access.check(caller, Operation.WRITE_TRANSACTIONAL_ID, transaction.transactional_id)
+        return QueueWorker(
+            self._queues, self._answers, self._access, self._quotas, _Asker(caller, group, session_id, transaction)
+        )
+
+    async def describe(self, caller: Caller, group: str, topics: Sequence[str], *, timeout_ms: int) -> VisibleQueue:
+        """Describe the queues of these topics, or of all. Cancellation: atomic."""
+        self._access.check(caller, Operation.DESCRIBE_GROUP, group)
+        for topic in topics:
+            self._access.check(caller, Operation.DESCRIBE_TOPIC, topic)
+        found, sessions = await self._inspector.describe(group, list(dict.fromkeys(topics)), timeout_ms=timeout_ms)
+        shown = [item for item in found if self._access.may(caller, Operation.DESCRIBE_TOPIC, item.topic)]
+        return VisibleQueue(shown, sessions, len(found) - len(shown))
+
+    async def peek(
+        self, caller: Caller, group: str, item: NamesPartition, from_offset: int, count_max: int, *, timeout_ms: int
+    ) -> tuple[list[PeekedRecord], int]:
+        """Unfinished records and the next offset; they count against `consumer_byte_rate`. Cancellation: atomic."""
+        self._access.check(caller, Operation.READ_GROUP, group)
+        self._access.check(caller, Operation.READ_TOPIC, item.topic)
+        if from_offset < 0 or count_max < 0:
+            raise InvalidRequest("there are no negative offsets and numbers of records")
+        count_max = min(count_max or PEEKED_DEFAULT, PEEKED_MAX)
+        self._quotas.browsing(caller)
+        records, next_offset = await self._inspector.peek(group, item, from_offset, count_max, timeout_ms=timeout_ms)
+        self._quotas.fetched(caller, sum(len(one.key or b"") + len(one.value or b"") for one, _ in records))
+        return records, next_offset
+
+    async def decide(
+        self,
+        caller: Caller,
+        group: str,
+        item: NamesPartition,
+        offsets: Iterable[int],
+        decision: Decision | None,
+        *,
+        timeout_ms: int,
+    ) -> list[Refusal]:
+        """Retry, dead-letter or drop records on an operator's request. Cancellation: it may be decided."""
+        self._access.check(caller, Operation.ALTER_GROUP, group)
+        self._access.check(caller, Operation.READ_TOPIC, item.topic)
+        if decision is None:
+            raise InvalidRequest("a record is delivered again, goes to the dead letters, or is dropped")
+        ordered = sorted(set(offsets))
+        if not 0 < len(ordered) <= DECIDED_MAX or ordered[0] < 0:
+            raise InvalidRequest(f"one decides about 1 to {DECIDED_MAX} offsets at once, and none is negative")
+        partition = f"{item.topic}-{item.partition}"
+        with audited(caller, "decide_records", group, partition=partition, offsets=ordered, decision=decision):
+            return await self._inspector.decide(group, item, ordered, decision, timeout_ms=timeout_ms)
+
+    async def list_queues(self, caller: Caller) -> QueueList:
+        """The queues and groups that the caller may describe. Cancellation: atomic."""
+        access = self._access
+        access.check(caller, Operation.CONNECT)
+        listings, loading = await self._kept.list_queues()
+        return QueueList(
+            [
+                listing
+                for listing in listings
+                if may_see_group(access, caller, listing.group)
+                and access.may(caller, Operation.DESCRIBE_TOPIC, listing.topic)
+            ],
+            loading,
+            [
+                group.group
+                for group in self._queues.all_awake()
+                if group.sessions.by_id and may_see_group(access, caller, group.group)
+            ],
+        )
+
+    async def delete(self, caller: Caller, group: str, topics: Sequence[str], *, timeout_ms: int) -> int:
+        """Delete the stored state for these topics, or for all; returns the number of partitions.
+
+        Cancellation: some may be deleted.
+        """
+        self._access.check(caller, Operation.DELETE_GROUP, group)
+        for topic in topics:  # the response tells whether a topic exists
+            self._access.check(caller, Operation.DESCRIBE_TOPIC, topic)
+        topic_ids = [self._queues.topic_id(topic) for topic in topics] if topics else None
+        with audited(caller, "delete_queue", group, topics=list(topics)):
+            return await self._kept.delete(group, topic_ids, timeout_ms=timeout_ms)
+
+    async def locate_states(
+        self, caller: Caller, queues: Iterable[QueuePartition]
+    ) -> list[CoordinatorPlace | LogClusterError]:
+        """The brokers that store these queues' state; for nodes only. Cancellation: the topic may be created."""
+        self._access.check(caller, Operation.ACT_AS_NODE)
+        return await self._locate_states(list(queues))
+
+
+class _Asker(NamedTuple):
+    caller: Caller
+    group: str
+    session_id: str
+    transaction: TransactionIdentity | None
+
+
+class QueueWorker:
+    """One request of a worker that may read its group; each method checks the topics that it touches."""
+
+    __slots__ = ("_access", "_answers", "_queues", "_quotas", "_transaction", "caller", "group", "session_id")
+
+    def __init__(
+        self, queues: LocalQueues, answers: AnswerMaker, access: Access, quotas: Quotas, asker: _Asker
+    ) -> None:
+        self._queues = queues
+        self._answers = answers
+        self._access = access
+        self._quotas = quotas
+        self.caller, self.group, self.session_id, self._transaction = asker
+
+    @property
+    def lock_duration_ms(self) -> int:
+        """For how long the group's records are locked."""
+        return self._queues.policy_of(self.group).lock_duration_ms
+
+    @property
+    def group_order(self) -> QueueOrder:
+        """The order that the group's workers use, for a worker whose protocol cannot ask for one."""
+        awake = self._queues.awake(self.group)
+        return (None if awake is None else awake.sessions.order) or "none"
+
+    def readable(self, topics: Iterable[str]) -> frozenset[str]:
+        """Those of the topics that the worker may read."""
+        return frozenset(topic for topic in topics if self._access.may(self.caller, Operation.READ_TOPIC, topic))
+
+    def check_partition(self, item: NamesPartition) -> None:
+        """Raises LogClusterError: the worker may not read the partition, or this broker does not lead it."""
+        self._access.check(self.caller, Operation.READ_TOPIC, item.topic)
+        self._queues.leadership(item)
+
+    def open_session(
+        self,
+        topics: Collection[str],
+        order: QueueOrder | None,
+        held: Iterable[tuple[str | TopicId, int, Sequence[HeldRange]]],
+    ) -> Connection:
+        """Start the worker's session, or resume it.
+
+        Args:
+            held: topic name or id, partition, and the records of it that the worker still has.
+
+        Raises:
+            LogClusterError: as `Access.check` and `LocalQueues.open_session`; or a limit is exceeded.
+        """
+        for topic in topics:
+            self._access.check(self.caller, Operation.READ_TOPIC, topic)
+        if order is None:
+            raise InvalidRequest(
+                "a worker says in which order it wants the records: QUEUE_ORDER_NONE or QUEUE_ORDER_KEY"
+            )
+        if not 0 < len(self.session_id) <= SESSION_ID_LENGTH_MAX:
+            raise InvalidRequest(f"a session id must have 1 to {SESSION_ID_LENGTH_MAX} characters; use a UUID")
+        if not 0 < len(topics) <= QUEUE_TOPICS_MAX:
+            raise InvalidRequest(f"a worker names 1 to {QUEUE_TOPICS_MAX} topics, not {len(topics)}")
+        ranges_of: Mapping[TopicIdPartition, Sequence[HeldRange]] = {
+            TopicIdPartition(self._topic_id(topic), index): checked_ranges(ranges) for topic, index, ranges in held
+        }
+        opening = OpenSession(
+            group=self.group,
+            topics=tuple(dict.fromkeys(topics)),
+            session_id=self.session_id,
+            order=order,
+            held=ranges_of,
+        )
+        return self._queues.open_session(opening, self.caller)
+
+    def _topic_id(self, topic: str | TopicId) -> TopicId:
+        if not isinstance(topic, str):
+            return topic
+        self._access.check(self.caller, Operation.READ_TOPIC, topic)
+        return self._queues.topic_id(topic)
+
+    async def acquire(
+        self, limits: Limits, *, count_max: int, wait_ms: int, only: Container[TopicIdPartition] | None = None
+    ) -> Acquisition:
+        """Take records, or wait for some. A worker that is over `consumer_byte_rate` gets none.
+
+        Args:
+            only: partitions that passed `check_partition`; None: all of the session, whose topics must be readable.
+
+        Raises:
+            LogClusterError: as `Access.check`, `LocalQueues.acquire` and `AnswerMaker.make`.
+        Cancellation: atomic.
+        """
+        caller, quotas = self.caller, self._quotas
+        if only is None:
+            for topic in self._queues.session_topics(self.group, self.session_id):
+                self._access.check(caller, Operation.READ_TOPIC, topic)
+        if min(count_max, limits.size_bytes, wait_ms) < 0:
+            raise InvalidRequest("there are no negative numbers of records, bytes and milliseconds")
+        if quotas.is_on:
+            throttle_ms = await quotas.fetching(caller)
+            if throttle_ms:
+                return Acquisition([], throttle_ms)
+            if throttle_ms is not None:
+                wait_ms = 0
+            limits = limits._replace(size_bytes=quotas.fetch_size_bytes(caller, limits.size_bytes))
+        taken = await self._queues.acquire(
+            self.group,
+            self.session_id,
+            count_max=min(count_max, QUEUE_RECORDS_PER_ANSWER_MAX),
+            size_bytes_max=limits.size_bytes,
+            wait_ms=min(wait_ms, DEADLINE_MS_MAX),
+            only=only,
+        )
+        parts = await self._answers.make(self.session_id, self._still_allowed(taken), limits)
+        if not quotas.is_on:
+            return Acquisition(parts)
+        return Acquisition(parts, quotas.fetched(caller, sum(part.size_bytes for part in parts)))
+
+    def _still_allowed(self, taken: list[Taken]) -> list[Taken]:
+        """Give back what the worker lost the right to while it waited."""
+        may, caller = self._access.may, self.caller
+        allowed: list[Taken] = []
+        for item in taken:
+            if may(caller, Operation.READ_TOPIC, item.queue.topic) and may(caller, Operation.READ_GROUP, self.group):
+                allowed.append(item)
+            else:
+                item.queue.give_back(self.session_id, item.acquired)
+        return allowed
+
+    def give_back(self, parts: Iterable[AcquiredPart]) -> None:
+        """Return records whose response will not be sent."""
+        for part in parts:
+            part.queue.give_back(self.session_id, part.acquired)
+
+    def deliveries(self, item: NamesPartition, offsets: Sequence[int]) -> dict[int, list[int]]:
+        """The offsets by their delivery count. Raises: as `Access.check` and `LocalQueues.deliveries`."""
+        self._access.check(self.caller, Operation.READ_TOPIC, item.topic)
+        return self._queues.deliveries(self.group, self.session_id, item, offsets)
+
+    def settle(self, item: NamesPartition, settlements: Sequence[Settlement], notify: Notify) -> int:
+        """Record how deliveries of one partition ended; returns the leader epoch.
+
+        Raises:
+            LogClusterError: as `Access.check` and `LocalQueues.settle`; or the settlements are invalid.
+        """
+        self._access.check(self.caller, Operation.READ_TOPIC, item.topic)
+        if sum([len(settlement.offsets) for settlement in settlements]) > QUEUE_IN_FLIGHT_COUNT_MAX:
+            raise _too_many_held()
+        if self._transaction is not None and any(settlement.kind != "accept" for settlement in settlements):
+            raise InvalidRequest("in a transaction, records can only be accepted")
+        return self._queues.settle(self.group, self.session_id, item, settlements, notify, self._transaction)
+
+    def end_session(self) -> None:
+        """End the session; the records that it still has are returned."""
+        self._queues.end_session(self.group, self.session_id)
+
+
+def checked_ranges(ranges: Sequence[HeldRange]) -> Sequence[HeldRange]:
+    """Raises InvalidRequest: a range is empty, or they have more records than a session can hold."""
+    count = 0
+    for item in ranges:
+        if not 0 <= item.first_offset <= item.last_offset:
+            raise InvalidRequest(f"there are no records from offset {item.first_offset} to {item.last_offset}")
+        count += item.last_offset - item.first_offset + 1
+        if count > QUEUE_IN_FLIGHT_COUNT_MAX:
+            raise _too_many_held()
+    return ranges
+
+
+def _too_many_held() -> InvalidRequest:
+    return InvalidRequest(f"a session holds at most {QUEUE_IN_FLIGHT_COUNT_MAX} records of a partition")
