@@ -19,11 +19,11 @@ from logcluster.api.kafka.fetch import FetchRequests
 from logcluster.api.kafka.group_admin import GroupAdminRequests
 from logcluster.api.kafka.group_offsets import GroupOffsetRequests
 from logcluster.api.kafka.listener import KafkaListener
-from logcluster.api.kafka.metadata import MetadataRequests
+from logcluster.api.kafka.metadata import KafkaMetadataRequests
 from logcluster.api.kafka.partitions import PartitionRequests
 from logcluster.api.kafka.positions import PositionRequests
 from logcluster.api.kafka.produce import ProduceRequests
-from logcluster.api.kafka.quorum import QuorumRequests
+from logcluster.api.kafka.quorum import KafkaQuorumRequests
 from logcluster.api.kafka.requests import Served
 from logcluster.api.kafka.scram_users import ScramUserRequests
 from logcluster.api.kafka.share_fetch import ShareFetchRequests
@@ -44,6 +44,7 @@ from logcluster.broker.requests.admin import AdminRequests
 from logcluster.broker.requests.automatic_topics import AutomaticTopics
 from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.groups import GroupRequests
+from logcluster.broker.requests.metadata import MetadataRequests, QuorumRequests, ReplicaRequests
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.producers import ProducerIdRequests, ProducerRequests
@@ -108,6 +109,9 @@ def build_kafka_listener(
     config, loader, changes = node.config, node.loader, changes.repeating()
     brokers = KafkaBrokers(lambda: loader.image, broker_id=config.node.id)
     groups = GroupRequests(coordinators.groups.host, access=access, forwarder=coordinators.groups.forwarder)
+    queues = coordinators.queues.requests(access, node.quotas)
+    metadata = MetadataRequests(access=access)
+    quorum = QuorumRequests(partial(find_quorum, lambda: describe_quorum(node.raft), node.client), access=access)
     fetch = FetchRequests(node.fetch, brokers, clock=clock, quotas=node.quotas)
     loader.subscribe(fetch)
     scope = TaskScope("kafka")
@@ -122,25 +126,18 @@ def build_kafka_listener(
         *ProduceRequests(produce, brokers, turns=turns).served(),
         *fetch.served(),
         *PositionRequests(offsets).served(),
-        *MetadataRequests(brokers, automatic=automatic, access=access, clock=clock, turns=turns).served(),
+        *KafkaMetadataRequests(brokers, automatic=automatic, metadata=metadata, clock=clock, turns=turns).served(),
         *TopicRequests(changes, brokers, partitions=config.kafka.num_partitions).served(),
-        *PartitionRequests(changes, brokers, access=access).served(),
-        *ClusterRequests(brokers, node.hosted, access=access).served(),
-        *QuorumRequests(
-            partial(find_quorum, lambda: describe_quorum(node.raft), node.client, is_forwarded=False),
-            clock=clock,
-            access=access,
-        ).served(),
-        *ConfigRequests(changes, brokers, broker_settings=partial(broker_settings, config), access=access).served(),
+        *PartitionRequests(changes, brokers, metadata).served(),
+        *ClusterRequests(brokers, ReplicaRequests(node.hosted, access=access), metadata).served(),
+        *KafkaQuorumRequests(quorum, clock=clock).served(),
+        *ConfigRequests(changes, brokers, broker_settings=partial(broker_settings, config), metadata=metadata).served(),
         *_rights(changes, RightsRequests(lambda: loader.image, access=access)),
         *CoordinatorRequests(
-            brokers,
-            groups=groups,
-            transactions=coordinators.transactions.host,
-            queues=coordinators.queues.states,
-            access=access,
+            brokers, groups=groups, transactions=coordinators.transactions.requests(access), queues=queues
         ).served(),
         *_groups(config.groups, coordinators, groups, brokers, access=access),
+        *ShareFetchRequests(queues, brokers).served(),
         *_transactions(node, coordinators, groups, access=access),
     )
     return KafkaListener(
@@ -192,8 +189,7 @@ def _groups(
             session_timeout_ms=_session_timeout_ms(section),
             access=access,
         ).served(),
-        *ShareGroupRequests(coordinators.groups.share_members, shares, brokers, access=access).served(),
-        *ShareFetchRequests(coordinators.queues.host, coordinators.queues.answers, brokers, access=access).served(),
+        *ShareGroupRequests(shares, brokers).served(),
     )
 
 

@@ -11,13 +11,14 @@ from logcluster.api.controller_service import ControllerServicer
 from logcluster.api.metadata_service import MetadataServicer
 from logcluster.api.node_service import ControllerView, NodeServicer
 from logcluster.api.node_status import NodeStatus
-from logcluster.api.quorum_description import describe_quorum, voters_of
+from logcluster.api.quorum_description import describe_quorum, find_quorum, voters_of
 from logcluster.api.raft_service import RaftService
 from logcluster.api.replication_service import ReplicationServicer, add_replication_service
 from logcluster.api.rights_service import RightsServicer
 from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.admin import AdminRequests
+from logcluster.broker.requests.metadata import MetadataRequests, QuorumRequests, ReplicaRequests
 from logcluster.broker.requests.rights import RightsRequests
 from logcluster.node_quorum import QuorumNode
 from logcluster.runtime.turns import LoopTurns
@@ -43,14 +44,14 @@ def add_admin_services(
 ) -> None:
     """Let clients ask about the cluster and change it, by all carriers."""
     metadata = MetadataServicer(
+        MetadataRequests(access=access),
+        QuorumRequests(partial(find_quorum, lambda: describe_quorum(node.raft), node.client), access=access),
         loader=node.loader,
         client=node.client,
-        describe_quorum=lambda: describe_quorum(node.raft),
         node_status=node.status.response,
         turns=turns,
-        access=access,
     )
-    admin = AdminServicer(changes, broker_id=node.config.node.id, replicas=node.hosted, access=access)
+    admin = AdminServicer(changes, broker_id=node.config.node.id, replicas=ReplicaRequests(node.hosted, access=access))
     rights = RightsServicer(changes, RightsRequests(lambda: node.loader.image, access=access))
     for server in servers:
         metadata_pb2_grpc.add_MetadataServiceServicer_to_server(metadata, server)

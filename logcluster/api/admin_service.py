@@ -5,15 +5,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import Any, Protocol
+from collections.abc import Iterable
+from typing import Any
 
 import grpc
 
 from logcluster.api.metadata_service import is_forwarded, origin_of
-from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.admin import AdminRequests, ConfigValue
 from logcluster.broker.requests.admin_messages import read_request, write_result
+from logcluster.broker.requests.metadata import ReplicaRequests
 from logcluster.model.errors import LogClusterError
 from logcluster.rpc.callers import caller_of
 from logcluster.wire.gen.logcluster.v1 import admin_pb2 as pb, admin_pb2_grpc
@@ -22,32 +22,17 @@ from logcluster.wire.status import error_detail
 Context = grpc.aio.ServicerContext[Any, Any]
 
 
-class ReplicaDirectory(Protocol):
-    """What this file asks of the replicas that this broker hosts."""
-
-    async def describe_replicas(self, topics: Sequence[str]) -> list[pb.ReplicaStatus]:
-        """Sizes and offsets of hosted replicas, of all topics when none is named."""
-        ...
-
-    def stray_directories(self) -> list[str]:
-        """Topic ids found on disk that the metadata does not know."""
-        ...
-
-
 class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
-    """See the top of the file.
+    """Serves changes of the cluster, settings, and descriptions of replicas.
 
     Args:
         replicas: what this broker hosts.
     """
 
-    def __init__(
-        self, requests: AdminRequests, *, broker_id: int, replicas: ReplicaDirectory, access: Access | None = None
-    ) -> None:
+    def __init__(self, requests: AdminRequests, *, broker_id: int, replicas: ReplicaRequests) -> None:
         self._requests = requests
         self._broker_id = broker_id
         self._replicas = replicas
-        self._access = access or Access()
 
     async def _change(self, request: Any, context: Any) -> Any:
         change = read_request(request)
@@ -84,19 +69,8 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
     async def DescribeReplicas(  # noqa: N802
         self, request: pb.DescribeReplicasRequest, context: Context
     ) -> pb.DescribeReplicasResponse:
-        caller, access = caller_of(context), self._access
-        access.check(caller, Operation.CONNECT)
-        replicas = await self._replicas.describe_replicas(list(request.topics))
-        sees_all = access.sees_all(caller) or access.may(caller, Operation.DESCRIBE_CLUSTER)
-        return pb.DescribeReplicasResponse(
-            broker_id=self._broker_id,
-            replicas=[
-                replica
-                for replica in replicas
-                if sees_all or access.may(caller, Operation.DESCRIBE_TOPIC, replica.topic)
-            ],
-            stray_directories=self._replicas.stray_directories() if sees_all else (),
-        )
+        replicas, strays = await self._replicas.describe(caller_of(context), list(request.topics))
+        return pb.DescribeReplicasResponse(broker_id=self._broker_id, replicas=replicas, stray_directories=strays)
 
     async def DeleteRecords(  # noqa: N802
         self, request: pb.DeleteRecordsRequest, context: Context

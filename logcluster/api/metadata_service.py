@@ -8,17 +8,16 @@ from typing import Any, Final
 import grpc
 
 from logcluster.api.encoded_topics import EncodedTopics
-from logcluster.api.quorum_description import find_quorum
 from logcluster.broker.metadata.controller_client import ControllerClient
 from logcluster.broker.metadata.loader import MetadataLoader
-from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.admin_messages import CALLER_KEY, FORWARDED_KEY
 from logcluster.broker.requests.audit import caller_from_text
+from logcluster.broker.requests.metadata import MetadataRequests, QuorumRequests
 from logcluster.broker.requests.partitions import in_turns
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration
 from logcluster.model.caller import Caller
-from logcluster.model.errors import InvalidRequest, LogClusterError, NotReady, UnknownTopicOrPartition
+from logcluster.model.errors import InvalidRequest, LogClusterError, NotReady
 from logcluster.model.internal_topics import is_internal
 from logcluster.rpc.callers import caller_of
 from logcluster.runtime.turns import LoopTurns
@@ -31,40 +30,37 @@ LOST_LEADERS_MAX: Final = 1_000
 
 
 class MetadataServicer(metadata_pb2_grpc.MetadataServiceServicer):
-    """See the top of the file.
+    """Serves metadata, the quorum and the node status.
 
     Args:
-        describe_quorum: the quorum as this node sees it while it is the active controller, else None.
         node_status: what this node says about itself.
         turns: shared by all long work on this event loop.
     """
 
     def __init__(
         self,
+        requests: MetadataRequests,
+        quorum: QuorumRequests,
         *,
         loader: MetadataLoader,
         client: ControllerClient,
-        describe_quorum: Callable[[], pb.DescribeQuorumResponse | None],
         node_status: Callable[[], pb.GetNodeStatusResponse],
         turns: LoopTurns | None = None,
-        access: Access | None = None,
     ) -> None:
         self._loader = loader
         self._turns = turns or LoopTurns()
         self._encoded = EncodedTopics(self._turns)
         self._client = client
-        self._describe_quorum = describe_quorum
+        self._quorum = quorum
         self._node_status = node_status
-        self._access = access or Access()
+        self._requests = requests
 
     async def GetMetadata(  # noqa: N802
         self, request: pb.GetMetadataRequest, context: Context
     ) -> pb.GetMetadataResponse:
         caller = caller_of(context)
-        self._access.check(caller, Operation.CONNECT)
-        lost_leaders = [
-            lost for lost in request.lost_leaders if self._access.may(caller, Operation.DESCRIBE_TOPIC, lost.topic)
-        ]
+        self._requests.connect(caller)
+        lost_leaders = [lost for lost in request.lost_leaders if self._requests.may_describe(caller, lost.topic)]
         if lost_leaders:
             await self._wait_for_leaders(lost_leaders)
         image = self._loader.image
@@ -120,21 +116,16 @@ class MetadataServicer(metadata_pb2_grpc.MetadataServiceServicer):
             names = dict.fromkeys(
                 name for name in sorted(image.topic_ids) if request.include_internal or not is_internal(name)
             )
-            if not self._access.sees_all(caller):
+            if not self._requests.sees_all(caller):
                 seen = [
-                    name
-                    async for name in in_turns(names, self._turns)
-                    if self._access.may(caller, Operation.DESCRIBE_TOPIC, name)
+                    name async for name in in_turns(names, self._turns) if self._requests.may_describe(caller, name)
                 ]
                 names = dict.fromkeys(seen)
         names.update(dict.fromkeys(request.topics))
         online = frozenset(broker_id for broker_id, broker in image.brokers.items() if not broker.is_fenced)
         for name in names:
             try:
-                self._access.check(caller, Operation.DESCRIBE_TOPIC, name)
-                topic = image.topic_by_name(name)
-                if topic is None:
-                    raise UnknownTopicOrPartition(f"there is no topic {name!r}", topic=name)
+                topic = self._requests.topic(caller, image, name)
             except LogClusterError as error:
                 response.topics.add(name=name, internal=is_internal(name), error=error_detail(error))
             else:
@@ -143,17 +134,12 @@ class MetadataServicer(metadata_pb2_grpc.MetadataServiceServicer):
     async def DescribeQuorum(  # noqa: N802
         self, request: pb.DescribeQuorumRequest, context: Context
     ) -> pb.DescribeQuorumResponse:
-        caller, was_passed_on = caller_of(context), is_forwarded(context)
-        self._access.check(caller, Operation.SEE_STATUS)
-        if was_passed_on:
-            self._access.check(caller, Operation.ACT_AS_NODE)
-        return await find_quorum(self._describe_quorum, self._client, is_forwarded=was_passed_on)
+        return await self._quorum.describe(caller_of(context), is_forwarded=is_forwarded(context))
 
     async def GetNodeStatus(  # noqa: N802
         self, request: pb.GetNodeStatusRequest, context: Context
     ) -> pb.GetNodeStatusResponse:
-        self._access.check(caller_of(context), Operation.SEE_STATUS)
-        return self._node_status()
+        return self._requests.node_status(caller_of(context), self._node_status)
 
 
 def origin_of(context: Context) -> Caller | None:

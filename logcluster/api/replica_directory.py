@@ -3,23 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
 
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica_manager import ReplicaManager
+from logcluster.broker.requests.metadata import LogDirectory
 from logcluster.model.ids import TopicIdPartition
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.turns import in_turns
 from logcluster.wire.gen.logcluster.v1 import admin_pb2 as pb
-
-
-class LogDirectory(NamedTuple):
-    """The directory of all logs, and the disk that it is on."""
-
-    path: str
-    disk_bytes: int
-    free_bytes: int
-    is_failed: bool
 
 
 class HostedReplicas:

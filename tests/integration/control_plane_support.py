@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AsyncExitStack
+from functools import partial
 from random import Random
 
 from logcluster.api.admin_service import AdminServicer
 from logcluster.api.controller_service import ControllerServicer
 from logcluster.api.metadata_service import MetadataServicer
 from logcluster.api.node_service import ControllerView, NodeServicer
+from logcluster.api.quorum_description import find_quorum
 from logcluster.api.raft_service import RaftService
 from logcluster.broker.controller.driver import ControllerDriver
 from logcluster.broker.controller.probing import LaneProber
@@ -18,7 +20,9 @@ from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.session import BrokerIdentity, BrokerLifecycle
 from logcluster.broker.raft.driver import RaftDriver
 from logcluster.broker.raft.peer import StubRaftPeer
+from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.admin import AdminRequests
+from logcluster.broker.requests.metadata import LogDirectory, MetadataRequests, QuorumRequests, ReplicaRequests
 from logcluster.core.controller.controller import ControllerConfig
 from logcluster.core.raft.config import RaftConfig
 from logcluster.core.raft.messages import Voter
@@ -42,6 +46,9 @@ class NoReplicas:
 
     async def describe_replicas(self, topics):
         return []
+
+    def log_directory(self) -> LogDirectory:
+        return LogDirectory("", 0, 0, is_failed=False)
 
     def stray_directories(self):
         return []
@@ -145,15 +152,16 @@ class ControlPlaneNode:
                     replicas=NoReplicas(),
                 ),
                 broker_id=self.node_id,
-                replicas=NoReplicas(),
+                replicas=ReplicaRequests(NoReplicas(), access=Access()),
             ),
             self.server,
         )
         metadata_pb2_grpc.add_MetadataServiceServicer_to_server(
             MetadataServicer(
+                MetadataRequests(access=Access()),
+                QuorumRequests(partial(find_quorum, self._describe_quorum, self.client), access=Access()),
                 loader=self.loader,
                 client=self.client,
-                describe_quorum=self._describe_quorum,
                 node_status=lambda: metadata_pb2.GetNodeStatusResponse(node_id=self.node_id),
             ),
             self.server,

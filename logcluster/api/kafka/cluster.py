@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from itertools import groupby
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
-from logcluster.api.kafka.authorized_operations import on_cluster
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.errors import NONE
 from logcluster.api.kafka.requests import Request, Served
-from logcluster.api.replica_directory import LogDirectory
-from logcluster.broker.requests.access import Access, Operation
+from logcluster.broker.requests.metadata import MetadataRequests, ReplicaRequests
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest, StorageFailure
 from logcluster.wire.gen.logcluster.v1 import admin_pb2 as pb
@@ -25,20 +22,13 @@ REPLICA_COST: Final = 40
 """Of telling one replica, in the unit of `LoopTurns`."""
 
 
-class Replicas(Protocol):
-    """What this broker hosts; `replica_directory.HostedReplicas` is one."""
-
-    async def describe_replicas(self, topics: Sequence[str]) -> list[pb.ReplicaStatus]: ...
-    def log_directory(self) -> LogDirectory: ...
-
-
 class ClusterRequests:
-    """See the top of the file."""
+    """Serves DescribeCluster and DescribeLogDirs."""
 
-    def __init__(self, brokers: KafkaBrokers, replicas: Replicas, *, access: Access) -> None:
+    def __init__(self, brokers: KafkaBrokers, replicas: ReplicaRequests, metadata: MetadataRequests) -> None:
         self._brokers = brokers
         self._replicas = replicas
-        self._access = access
+        self._metadata = metadata
 
     def served(self) -> tuple[Served, ...]:
         """What is answered here."""
@@ -49,7 +39,7 @@ class ClusterRequests:
 
     async def describe_cluster(self, request: Any, caller: Caller) -> Any:
         """Where the brokers are; from version 2 on also those that are away, if they are asked for."""
-        self._access.check(caller, Operation.CONNECT)
+        self._metadata.connect(caller)
         if request.endpoint_type != BROKERS:
             raise InvalidRequest("only brokers have endpoints for these clients")
         fenced = self._brokers.fenced() if request.include_fenced_brokers else []
@@ -58,7 +48,7 @@ class ClusterRequests:
             cluster_id=self._brokers.image.cluster_id,
             controller_id=self._brokers.controller_id,
             endpoint_type=request.endpoint_type,
-            authorized_operations=on_cluster(self._access, caller)
+            authorized_operations=self._metadata.cluster_operations(caller)
             if request.include_cluster_authorized_operations
             else None,
             brokers=[
@@ -69,11 +59,8 @@ class ClusterRequests:
 
     async def describe_log_directories(self, message: Any, request: Request) -> Any:
         """What this broker hosts, and how large it is."""
-        self._access.check(request.caller, Operation.DESCRIBE_CLUSTER)
         wanted = None if message.topics is None else {one.topic: frozenset(one.partitions) for one in message.topics}
-        hosted: list[pb.ReplicaStatus] = []
-        if wanted is None or wanted:
-            hosted = await self._replicas.describe_replicas(list(wanted or ()))
+        directory, hosted = await self._replicas.log_directory(request.caller, None if wanted is None else list(wanted))
         result = DESCRIBE_LOG_DIRS.response.DescribeLogDirsResult
         topics: list[Any] = []
         for name, replicas in groupby(hosted, key=lambda replica: replica.topic):
@@ -83,7 +70,6 @@ class ClusterRequests:
                     await request.turns.begin(REPLICA_COST)
                     told.append(_replica(replica))
             topics.append(result.DescribeLogDirsTopic(name=name, partitions=told))
-        directory = self._replicas.log_directory()
         return DESCRIBE_LOG_DIRS.response(
             results=[
                 result(

@@ -14,8 +14,8 @@ from logcluster.api.kafka.config_changes import Change, Edit, changes_of, replac
 from logcluster.api.kafka.config_entries import OF_GROUPS, OF_TOPICS, ConfigEntry, ConfigSource
 from logcluster.api.kafka.errors import error_fields
 from logcluster.api.kafka.requests import Request, Served
-from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.admin import AdminRequests
+from logcluster.broker.requests.metadata import MetadataRequests
 from logcluster.core.controller.requests import AlterGroupConfig, AlterTopicConfig
 from logcluster.core.metadata.topic_config import defaults_for_new_topics
 from logcluster.model.caller import Caller
@@ -40,7 +40,7 @@ class Resource(IntEnum):
 
 
 class ConfigRequests:
-    """See the top of the file.
+    """Serves the requests that describe and change settings.
 
     Args:
         changes: takes changes to the active controller.
@@ -53,12 +53,12 @@ class ConfigRequests:
         brokers: KafkaBrokers,
         *,
         broker_settings: Callable[[], list[ConfigEntry]],
-        access: Access,
+        metadata: MetadataRequests,
     ) -> None:
         self._changes = changes
         self._brokers = brokers
         self._broker_settings = broker_settings
-        self._access = access
+        self._metadata = metadata
 
     def served(self) -> tuple[Served, ...]:
         """What is answered here."""
@@ -106,8 +106,9 @@ class ConfigRequests:
             case Resource.GROUP:
                 return OF_GROUPS.entries(self._changes.group_config(caller, name))
             case Resource.BROKER:
-                self._access.check(caller, Operation.DESCRIBE_CLUSTER_CONFIG)
-                return self._broker_settings() if self._is_this_broker(name) else []
+                return self._metadata.broker_config(
+                    caller, lambda: self._broker_settings() if self._is_this_broker(name) else []
+                )
             case _:
                 raise InvalidRequest(f"there are no settings of kind {kind} here")
 
@@ -123,12 +124,11 @@ class ConfigRequests:
 
     async def list_resources(self, request: Any, caller: Caller) -> Any:
         """What has settings: topics, brokers, and groups that have some of their own."""
-        self._access.check(caller, Operation.DESCRIBE_CLUSTER_CONFIG)
-        image = self._brokers.image
+        topics, groups = self._metadata.configured_names(caller, self._brokers.image)
         names: dict[int, Iterable[str]] = {
-            Resource.TOPIC: image.topic_ids,
+            Resource.TOPIC: topics,
             Resource.BROKER: (str(broker.broker_id) for broker in self._brokers.all()),
-            Resource.GROUP: image.group_configs,
+            Resource.GROUP: groups,
         }
         resource = LIST_CONFIG_RESOURCES.response.ConfigResource
         return LIST_CONFIG_RESOURCES.response(
@@ -205,7 +205,7 @@ class ConfigRequests:
                 changes = changes_of(edits(asked, overrides), OF_GROUPS, overrides, {})
                 return AlterGroupConfig(group=name, validate_only=validate_only, **changes._asdict())
             case Resource.BROKER:
-                self._access.check(caller, Operation.ALTER_CLUSTER_CONFIG)
+                self._metadata.check_alter_broker_config(caller)
                 self._is_this_broker(name)
                 if any(edit.change != Change.DELETE for edit in edits(asked, {})):
                     raise InvalidConfig("settings of a broker are changed in its node.toml, and read when it starts")

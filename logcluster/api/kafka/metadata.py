@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
 from logcluster.api.encoded_partitions import EncodedPartitions
-from logcluster.api.kafka.authorized_operations import NOT_ASKED, bits, on_cluster, on_topic
+from logcluster.api.kafka.authorized_operations import NOT_ASKED, bits
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.metadata import (
     LAYOUTS,
@@ -25,14 +24,13 @@ from logcluster.api.kafka.codec.metadata import (
 from logcluster.api.kafka.codec.steps import finish
 from logcluster.api.kafka.errors import NONE, error_code
 from logcluster.api.kafka.requests import Answer, Request, Served
-from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.automatic_topics import AutomaticTopics
+from logcluster.broker.requests.metadata import MetadataRequests
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.model.caller import Caller
-from logcluster.model.errors import LogClusterError, NotReady, UnknownTopicId, UnknownTopicOrPartition
+from logcluster.model.errors import LogClusterError, NotReady, UnknownTopicOrPartition
 from logcluster.model.ids import TopicId
 from logcluster.model.internal_topics import is_internal
-from logcluster.model.names import check_topic_name
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.turns import LoopTurns
 
@@ -43,7 +41,7 @@ PATIENCE_MS: Final = 3_000
 LOOK_INTERVAL_MS: Final = 20
 
 
-class MetadataRequests:
+class KafkaMetadataRequests:
     """Answers from this broker's own image of the cluster.
 
     Args:
@@ -56,14 +54,14 @@ class MetadataRequests:
         brokers: KafkaBrokers,
         *,
         automatic: AutomaticTopics,
-        access: Access,
+        metadata: MetadataRequests,
         clock: Clock,
         turns: LoopTurns | None = None,
     ) -> None:
         self._brokers = brokers
         self._clock = clock
         self._automatic = automatic
-        self._access = access
+        self._metadata = metadata
         self._turns = turns or LoopTurns()
         self._was_in = False
         """Whether the cluster has taken this broker in since it started."""
@@ -94,7 +92,7 @@ class MetadataRequests:
         image, brokers, controller_id = self._brokers.image, self._brokers.all(), self._brokers.controller_id
         online = frozenset(broker_id for broker_id, broker in image.brokers.items() if not broker.is_fenced)
         topics: list[bytes] = []
-        for one in self._all(caller, image) if asked.topics is None else asked.topics:
+        for one in map(AskedTopic, self._metadata.topic_names(caller, image)) if asked.topics is None else asked.topics:
             await self._turns.begin(TOPIC_COST)
             answer = await self._answer(one, asked, image, online, request)
             topics.append(write_topic(answer, version))
@@ -104,7 +102,7 @@ class MetadataRequests:
             brokers=[one for one in brokers if is_let_in or one.broker_id == controller_id],
             cluster_id=image.cluster_id,
             controller_id=controller_id,
-            operations=bits(on_cluster(self._access, caller)) if asked.wants_cluster_operations else NOT_ASKED,
+            operations=bits(self._metadata.cluster_operations(caller)) if asked.wants_cluster_operations else NOT_ASKED,
         )
 
     async def _enter(self, caller: Caller) -> bool:
@@ -120,7 +118,7 @@ class MetadataRequests:
         while True:
             is_late = self._clock.monotonic_ms() >= deadline_ms
             try:
-                is_let_in = self._access.may(caller, Operation.CONNECT)
+                is_let_in = self._metadata.may_connect(caller)
                 if not self._brokers.image.offset:
                     # An empty answer would read as "every topic was deleted".
                     raise NotReady("this node has no metadata yet")
@@ -132,12 +130,6 @@ class MetadataRequests:
                 if is_late:
                     raise
             await self._clock.sleep_ms(LOOK_INTERVAL_MS)
-
-    def _all(self, caller: Caller, image: MetadataImage) -> Iterator[AskedTopic]:
-        """Every topic that the caller may see, by name."""
-        for name in sorted(image.topic_ids):
-            if self._access.may(caller, Operation.DESCRIBE_TOPIC, name):
-                yield AskedTopic(name)
 
     async def _answer(
         self,
@@ -161,7 +153,7 @@ class MetadataRequests:
             topic_id=topic.topic_id,
             error_code=NONE,
             is_internal=is_internal(topic.name),
-            operations=bits(on_topic(self._access, request.caller, topic.name))
+            operations=bits(self._metadata.topic_operations(request.caller, topic.name))
             if wanted.wants_topic_operations
             else NOT_ASKED,
             partition_count=len(topic.partitions),
@@ -175,16 +167,10 @@ class MetadataRequests:
             InvalidTopic, UnknownTopicOrPartition, UnknownTopicId: there is none, or none yet.
         """
         if asked.name is None:
-            topic = image.topics.get(TopicId(asked.topic_id))
-            if topic is None:
-                raise UnknownTopicId("no topic has this id")
-            self._access.check(caller, Operation.DESCRIBE_TOPIC, topic.name)
-            return topic
-        self._access.check(caller, Operation.DESCRIBE_TOPIC, asked.name)
-        topic = image.topic_by_name(asked.name)
-        if topic is None:
-            check_topic_name(asked.name)
+            return self._metadata.topic_by_id(caller, image, TopicId(asked.topic_id))
+        try:
+            return self._metadata.topic(caller, image, asked.name, validates_name=True)
+        except UnknownTopicOrPartition:
             if wanted.may_create:
                 self._automatic.want(caller, asked.name)
-            raise UnknownTopicOrPartition(f"there is no topic {asked.name!r}", topic=asked.name)
-        return topic
+            raise

@@ -5,20 +5,19 @@ from __future__ import annotations
 from itertools import groupby
 from typing import Any, Final, cast
 
-from logcluster.api.kafka.authorized_operations import bits, on_topic
+from logcluster.api.kafka.authorized_operations import bits
 from logcluster.api.kafka.brokers import NO_BROKER_ID, KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi, to_uuid
 from logcluster.api.kafka.errors import NONE, error_code, error_fields
 from logcluster.api.kafka.requests import Request, Served
-from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.admin import AdminRequests
+from logcluster.broker.requests.metadata import MetadataRequests
 from logcluster.core.controller.requests import ElectLeaders, ElectResult
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.caller import Caller
-from logcluster.model.errors import InvalidRequest, LeaderNotAvailable, LogClusterError, UnknownTopicOrPartition
+from logcluster.model.errors import InvalidRequest, LeaderNotAvailable, LogClusterError
 from logcluster.model.internal_topics import is_internal
-from logcluster.model.names import check_topic_name
 
 DESCRIBE_TOPIC_PARTITIONS: Final = MessageApi("DescribeTopicPartitions", (0, 0))
 LIST_PARTITION_REASSIGNMENTS: Final = MessageApi("ListPartitionReassignments", (0, 0))
@@ -31,16 +30,16 @@ PREFERRED, UNCLEAN = range(2)
 
 
 class PartitionRequests:
-    """See the top of the file.
+    """Serves DescribeTopicPartitions, ListPartitionReassignments and ElectLeaders.
 
     Args:
         changes: takes elections to the active controller.
     """
 
-    def __init__(self, changes: AdminRequests, brokers: KafkaBrokers, *, access: Access) -> None:
+    def __init__(self, changes: AdminRequests, brokers: KafkaBrokers, metadata: MetadataRequests) -> None:
         self._changes = changes
         self._brokers = brokers
-        self._access = access
+        self._metadata = metadata
 
     def served(self) -> tuple[Served, ...]:
         """What is answered here."""
@@ -53,7 +52,7 @@ class PartitionRequests:
     async def describe(self, message: Any, request: Request) -> Any:
         """Partitions of the topics that are named, or of all, in order of names; a cursor says where to go on."""
         image = self._brokers.image
-        names = sorted({topic.name for topic in message.topics} or self._visible(request.caller, image))
+        names = sorted({topic.name for topic in message.topics} or self._metadata.topic_names(request.caller, image))
         name_first, index_first = "", 0
         if message.cursor is not None:
             name_first, index_first = message.cursor.topic_name, max(0, message.cursor.partition_index)
@@ -68,7 +67,7 @@ class PartitionRequests:
                 cursor = response.Cursor(topic_name=name, partition_index=0)
                 break
             try:
-                topic = self._find(request.caller, image, name)
+                topic = self._metadata.topic(request.caller, image, name, validates_name=True)
             except LogClusterError as error:
                 topics.append(_missing(name, error))
                 continue
@@ -77,7 +76,7 @@ class PartitionRequests:
             for index in indexes[:left]:
                 await request.turns.begin(PARTITION_COST)
                 partitions.append(_partition(topic.partitions[index], image))
-            operations = bits(on_topic(self._access, request.caller, topic.name))
+            operations = bits(self._metadata.topic_operations(request.caller, topic.name))
             topics.append(_topic(topic, partitions, operations))
             if len(indexes) > left:
                 cursor = response.Cursor(topic_name=name, partition_index=indexes[left])
@@ -85,22 +84,10 @@ class PartitionRequests:
             left -= len(partitions)
         return response(topics=topics, next_cursor=cursor)
 
-    def _visible(self, caller: Caller, image: MetadataImage) -> set[str]:
-        """Topics that the caller may see."""
-        return {name for name in image.topic_ids if self._access.may(caller, Operation.DESCRIBE_TOPIC, name)}
-
-    def _find(self, caller: Caller, image: MetadataImage, name: str) -> TopicImage:
-        self._access.check(caller, Operation.DESCRIBE_TOPIC, name)
-        check_topic_name(name)
-        topic = image.topic_by_name(name)
-        if topic is None:
-            raise UnknownTopicOrPartition(f"there is no topic {name!r}", topic=name)
-        return topic
-
     async def list_reassignments(self, _request: Any, caller: Caller) -> Any:
         """No partition is ever on its way to other brokers."""
-        self._access.check(caller, Operation.DESCRIBE_CLUSTER)
-        return LIST_PARTITION_REASSIGNMENTS.response(error_code=NONE, error_message=None, topics=[])
+        topics = list(self._metadata.reassignments(caller))
+        return LIST_PARTITION_REASSIGNMENTS.response(error_code=NONE, error_message=None, topics=topics)
 
     async def elect_leaders(self, request: Any, caller: Caller) -> Any:
         """Have preferred replicas lead, or any replica where nobody does."""

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from logcluster.api.kafka.codec.messages import MessageApi, to_uuid
 from logcluster.api.kafka.errors import error_fields
 from logcluster.api.kafka.requests import Served
-from logcluster.broker.requests.access import Access, Operation
+from logcluster.broker.requests.metadata import QuorumRequests
 from logcluster.model.caller import Caller
 from logcluster.model.errors import UnknownTopicOrPartition
 from logcluster.runtime.clock import Clock
@@ -21,19 +20,12 @@ _Topic: Final = DESCRIBE_QUORUM.response.TopicData
 _Partition: Final = _Topic.PartitionData
 
 
-class QuorumRequests:
-    """See the top of the file.
+class KafkaQuorumRequests:
+    """Serves DescribeQuorum."""
 
-    Args:
-        describe: asks the active controller; raises LogClusterError.
-    """
-
-    def __init__(
-        self, describe: Callable[[], Awaitable[pb.DescribeQuorumResponse]], *, clock: Clock, access: Access
-    ) -> None:
-        self._describe = describe
+    def __init__(self, quorum: QuorumRequests, *, clock: Clock) -> None:
+        self._quorum = quorum
         self._clock = clock
-        self._access = access
 
     def served(self) -> tuple[Served, ...]:
         """What is answered here."""
@@ -41,8 +33,7 @@ class QuorumRequests:
 
     async def describe_quorum(self, request: Any, caller: Caller) -> Any:
         """Who votes, and how far each is."""
-        self._access.check(caller, Operation.DESCRIBE_CLUSTER)
-        quorum = await self._describe()
+        quorum = await self._quorum.describe(caller)
         return DESCRIBE_QUORUM.response(
             error_message=None,
             topics=[

@@ -11,6 +11,8 @@ import pytest
 from logcluster.api.encoded_topics import CHUNK_COST
 from logcluster.api.metadata_service import MetadataServicer
 from logcluster.broker.metadata.loader import MetadataLoader
+from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.metadata import MetadataRequests
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage
 from logcluster.core.metadata.records import (
     BrokerChangeRecord,
@@ -31,10 +33,11 @@ CONTEXT = cast("Any", SimpleNamespace(caller=NOBODY))
 
 def servicer(image: Any, turns: LoopTurns | None = None) -> MetadataServicer:
     return MetadataServicer(
+        MetadataRequests(access=Access()),
+        cast("Any", None),
         turns=turns,
         loader=cast("Any", SimpleNamespace(image=image, full_brokers=frozenset({2}))),
         client=cast("Any", SimpleNamespace(controller_id=1)),
-        describe_quorum=lambda: None,
         node_status=metadata_pb2.GetNodeStatusResponse,
     )
 

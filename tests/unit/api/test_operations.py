@@ -23,6 +23,7 @@ from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.groups import GroupRequests
+from logcluster.broker.requests.metadata import MetadataRequests, QuorumRequests, ReplicaRequests
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.queues import QueueRequests
@@ -126,7 +127,7 @@ def servicers(access: Access) -> dict[str, Any]:
             turns=LoopTurns(),
             access=access,
         ),
-        "AdminService": AdminServicer(admin, broker_id=1, replicas=beyond, access=access),
+        "AdminService": AdminServicer(admin, broker_id=1, replicas=ReplicaRequests(beyond, access=access)),
         "RightsService": RightsServicer(admin, RightsRequests(beyond, access=access)),
         "GroupService": GroupServicer(GroupRequests(beyond, access=access), coordinator_id=1),
         "QueueService": QueueServicer(
@@ -140,7 +141,11 @@ def servicers(access: Access) -> dict[str, Any]:
             coordinator_id=1,
         ),
         "MetadataService": MetadataServicer(
-            loader=beyond, client=beyond, describe_quorum=beyond, node_status=beyond, access=access
+            MetadataRequests(access=access),
+            QuorumRequests(beyond, access=access),
+            loader=beyond,
+            client=beyond,
+            node_status=beyond,
         ),
     }
 

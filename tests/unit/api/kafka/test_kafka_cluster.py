@@ -9,11 +9,10 @@ import pytest
 from kafka.protocol.admin import DescribeLogDirsRequest
 from kafka_messages import CALLER, ask
 
-from logcluster.api.kafka.authorized_operations import on_cluster
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.cluster import DESCRIBE_CLUSTER, DESCRIBE_LOG_DIRS, ClusterRequests
-from logcluster.api.replica_directory import LogDirectory
 from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.metadata import LogDirectory, MetadataRequests, ReplicaRequests
 from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.records import RegisterBrokerRecord
 from logcluster.wire.gen.logcluster.v1 import admin_pb2 as pb
@@ -54,12 +53,19 @@ class Replicas:
             if not topics or name in topics
         ]
 
+    def stray_directories(self) -> list[str]:
+        return []
+
     def log_directory(self) -> LogDirectory:
         return self.directory
 
 
 REPLICAS = Replicas()
-SERVED = ClusterRequests(KafkaBrokers(lambda: IMAGE, broker_id=1), REPLICAS, access=Access()).served()
+SERVED = ClusterRequests(
+    KafkaBrokers(lambda: IMAGE, broker_id=1),
+    ReplicaRequests(REPLICAS, access=Access()),
+    MetadataRequests(access=Access()),
+).served()
 
 
 @pytest.mark.parametrize("version", range(3))
@@ -70,7 +76,9 @@ async def test_brokers_that_clients_can_reach_are_told(version: int) -> None:
         (1, "broker-1", 9091),
         (2, "broker-2", 9092),
     ]
-    assert answer.authorized_operations == (on_cluster(Access(), CALLER) if version == 1 else None)
+    assert answer.authorized_operations == (
+        MetadataRequests(access=Access()).cluster_operations(CALLER) if version == 1 else None
+    )
 
 
 async def test_brokers_that_are_away_are_told_to_who_asks() -> None:

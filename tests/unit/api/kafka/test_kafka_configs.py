@@ -23,6 +23,7 @@ from logcluster.api.kafka.configs import (
     Resource,
 )
 from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.metadata import MetadataRequests
 from logcluster.config import load
 from logcluster.core.controller.requests import CreateTopics, NewTopic
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
@@ -52,7 +53,7 @@ class Configured:
             self.cluster.requests,
             self.cluster.brokers,
             broker_settings=lambda: broker_settings(CONFIG),
-            access=Access(),
+            metadata=MetadataRequests(access=Access()),
         ).served()
 
     @property

@@ -12,15 +12,16 @@ from kafka.protocol.metadata import MetadataRequest, MetadataResponse
 from kafka_cluster import Cluster
 from kafka_messages import CALLER, ask
 
-from logcluster.api.kafka.authorized_operations import bits, on_cluster, on_topic
+from logcluster.api.kafka.authorized_operations import bits
 from logcluster.api.kafka.brokers import NO_BROKER_ID, KafkaBrokers
 from logcluster.api.kafka.codec.frames import FrameError
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.codec.metadata import METADATA
-from logcluster.api.kafka.metadata import CHUNK_COST, PATIENCE_MS, TOPIC_COST, MetadataRequests
+from logcluster.api.kafka.metadata import CHUNK_COST, PATIENCE_MS, TOPIC_COST, KafkaMetadataRequests
 from logcluster.api.kafka.requests import Request
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.automatic_topics import PAUSE_MS, WAITING_MAX, AutomaticTopics
+from logcluster.broker.requests.metadata import MetadataRequests
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.records import MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord
 from logcluster.model.errors import InvalidReplicationFactor, NotReady
@@ -95,8 +96,8 @@ class Broker:
         automatic = AutomaticTopics(self.cluster.requests, is_on=is_automatic, clock=self.clock, scope=self.scope)
         given = image or (lambda: self.cluster.image)
         brokers = KafkaBrokers(given if callable(given) else lambda: given, broker_id=1)
-        self.served = MetadataRequests(
-            brokers, automatic=automatic, access=Access(), clock=self.clock, turns=turns
+        self.served = KafkaMetadataRequests(
+            brokers, automatic=automatic, metadata=MetadataRequests(access=Access()), clock=self.clock, turns=turns
         ).served()
 
     async def ask(self, version: int = 12, *names: str, **fields: Any) -> Any:
@@ -175,10 +176,12 @@ async def test_who_asks_is_told_what_it_may_do() -> None:
         include_topic_authorized_operations=True,
     )
     operations = {one.name: one.authorized_operations for one in answer.topics}
-    assert operations == {name: on_topic(Access(), CALLER, name) for name in ("orders", "__timers")}
+    assert operations == {
+        name: MetadataRequests(access=Access()).topic_operations(CALLER, name) for name in ("orders", "__timers")
+    }
     assert bits(operations["orders"]) == 3576, "as Kafka has it without rights"
     assert operations["__timers"] < operations["orders"]
-    assert answer.authorized_operations == on_cluster(Access(), CALLER)
+    assert answer.authorized_operations == MetadataRequests(access=Access()).cluster_operations(CALLER)
 
 
 async def test_a_broker_without_metadata_refuses_rather_than_to_name_no_topics() -> None:

@@ -19,6 +19,7 @@ from logcluster.api.kafka.partitions import (
 )
 from logcluster.api.kafka.requests import Served
 from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.metadata import MetadataRequests
 from logcluster.core.controller.requests import CreateTopics, NewTopic
 from logcluster.model.errors import Overloaded
 
@@ -33,7 +34,7 @@ def cluster() -> Cluster:
 
 
 def served(cluster: Cluster) -> tuple[Served, ...]:
-    return PartitionRequests(cluster.requests, cluster.brokers, access=Access()).served()
+    return PartitionRequests(cluster.requests, cluster.brokers, MetadataRequests(access=Access())).served()
 
 
 async def describe(cluster: Cluster, *names: str, **fields: Any) -> Any:

@@ -9,8 +9,9 @@ import pytest
 from kafka.protocol.admin import DescribeQuorumRequest
 from kafka_messages import ask
 
-from logcluster.api.kafka.quorum import DESCRIBE_QUORUM, METADATA_TOPIC, QuorumRequests
+from logcluster.api.kafka.quorum import DESCRIBE_QUORUM, METADATA_TOPIC, KafkaQuorumRequests
 from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.metadata import QuorumRequests
 from logcluster.model.errors import BrokerNotAvailable
 from logcluster.runtime.clock import Clock
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2 as pb
@@ -29,13 +30,14 @@ QUORUM = pb.DescribeQuorumResponse(
 
 
 def served(error: Exception | None = None) -> Any:
-    async def describe() -> pb.DescribeQuorumResponse:
+    async def describe(*, is_forwarded: bool) -> pb.DescribeQuorumResponse:
+        assert not is_forwarded
         if error is not None:
             raise error
         return QUORUM
 
     clock = cast(Clock, SimpleNamespace(now_ms=lambda: 1_000))
-    return QuorumRequests(describe, clock=clock, access=Access()).served()
+    return KafkaQuorumRequests(QuorumRequests(describe, access=Access()), clock=clock).served()
 
 
 def topics(*names: str) -> list[Any]:
