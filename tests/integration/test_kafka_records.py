@@ -92,7 +92,8 @@ async def test_each_partition_has_its_own_error() -> None:
     cases: list[tuple[bytes | None, int]] = [
         (sound, 0),
         (bytes(damaged), errors.CorruptMessage.code),
-        (sound[:-5], errors.CorruptMessage.code),
+        (sound[:-5], errors.InvalidRecord.code),
+        (seal(read_header(sound), sound[HEADER_SIZE_BYTES:] + b"\0"), errors.InvalidRecord.code),
         (sound + sound, errors.InvalidRecord.code),
         (with_magic(0), errors.InvalidRecord.code),
         (with_magic(1), errors.InvalidRecord.code),
@@ -332,3 +333,15 @@ async def test_partitions_without_end_are_refused_and_others_are_served_meanwhil
         order.append("other")
         await ending
         assert order == ["other", "greedy"]
+
+
+@pytest.mark.parametrize("limit", ["max_bytes", "partition_max_bytes"])
+async def test_a_size_limit_of_zero_returns_only_the_first_batch(limit: str) -> None:
+    async with KafkaWorld() as cluster:
+        client = await cluster.connect()
+        for value in (b"a", b"b"):
+            await client.produce((0, batch(value)))
+        request = client.positions((0, 0), version=12)
+        setattr(request if limit == "max_bytes" else request.topics[0].partitions[0], limit, 0)
+        (part,) = parts_of(await client.ask(FETCH_MESSAGES, request, 12))
+        assert len(part.records) == len(batch(b"a"))

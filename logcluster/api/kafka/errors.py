@@ -78,6 +78,8 @@ def produce_error_code(error: LogClusterError) -> int:
         return errors.NotLeaderOrFollower.code  # the leader changed before the batch was committed: send it again
     if isinstance(error, errors.ProducerFenced | errors.TransactionAborted):
         return errors.InvalidProducerEpoch.code
+    if isinstance(error, errors.CorruptMessage) and "crc" not in error.facts:
+        return errors.InvalidRecord.code  # clients retry CORRUPT_MESSAGE, which helps only after a checksum failure
     return error_code(error)
 
 

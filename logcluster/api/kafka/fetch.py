@@ -81,7 +81,7 @@ class FetchRequests:
         writer = _Writer(asked)
         items = [writer.wanted(item) for item in asked.partitions if item.topic]
         unknown = [writer.unknown(item) for item in asked.partitions if not item.topic]
-        size_bytes_max = max(asked.size_bytes_max, 0)
+        size_bytes_max = max(asked.size_bytes_max, 1)  # 0 would mean the default
         if self._quotas is not None and self._quotas.is_on:
             # Many small answers come more steadily than a large one with a long pause behind it.
             size_bytes_max = self._quotas.fetch_size_bytes(request.caller, size_bytes_max)
@@ -135,7 +135,7 @@ class _Writer:
             item.topic_id,
             None if item.leader_epoch < 0 else item.leader_epoch,
             None if item.last_epoch < 0 else item.last_epoch,
-            max(item.size_bytes_max, 0),
+            max(item.size_bytes_max, 1),
             self._is_committed_only,
         )
 

@@ -9,7 +9,7 @@ from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.errors import error_code
 from logcluster.api.kafka.requests import Request, Served
 from logcluster.broker.requests.offsets import OffsetRequests, Position
-from logcluster.model.errors import InvalidRequest, LogClusterError
+from logcluster.model.errors import LogClusterError, UnsupportedVersion
 from logcluster.runtime.turns import LoopTurns
 
 LIST_OFFSETS: Final = MessageApi("ListOffsets", (1, 11))
@@ -95,7 +95,7 @@ class PositionRequests:
                 asked.leader_epoch,
                 leader_epoch=_epoch(asked.current_leader_epoch),
             )
-            epoch, offset = (UNKNOWN, UNKNOWN) if end is None else end
+            epoch, offset = (UNKNOWN, UNKNOWN) if end is None or asked.leader_epoch < 0 else end
             return part(partition=asked.partition, leader_epoch=epoch, end_offset=offset)
 
         def refuse(asked: Any, error: LogClusterError) -> Any:
@@ -134,13 +134,13 @@ def _wanted(timestamp: int) -> Position | int:
     """What a request means by a time.
 
     Raises:
-        InvalidRequest: nothing that is here.
+        UnsupportedVersion: the position is unknown, and may belong to a later version.
     """
     if timestamp >= 0:
         return timestamp
     position = _POSITIONS.get(timestamp)
     if position is None:
-        raise InvalidRequest(f"no position is called {timestamp}")
+        raise UnsupportedVersion(f"no position is called {timestamp}")
     return position
 
 

@@ -108,8 +108,12 @@ class TopicRequests:
         topic_ids: dict[str, TopicId] = {}
         answers: list[Any] = []
         by_name = [DELETE_TOPICS.request.DeleteTopicState(name=name) for name in message.topic_names]
-        for topic in (*by_name, *message.topics):
+        topics = [*by_name, *message.topics]
+        counts = Counter((topic.name, topic.topic_id) for topic in topics)
+        for key, topic in {(topic.name, topic.topic_id): topic for topic in topics}.items():
             try:
+                if counts[key] > 1:
+                    raise InvalidRequest("the topic appears more than once in the request")
                 name, topic_id = self._find(topic)
                 self._changes.check(request.caller, DeleteTopics(names=(name,)))
             except LogClusterError as error:

@@ -58,7 +58,7 @@ async def test_every_version_finds_ends_and_times(version: int) -> None:
 
 async def test_the_newest_record_is_found_and_nothing_in_other_storage() -> None:
     asked = [(0, -3), (0, -4), (0, -5), (0, -6), (0, -7)]
-    found = [(0, 0, 2, 77), (0, 0, 0, -1), (0, 0, -1, -1), (0, 0, -1, -1), (0, 42, -1, -1)]
+    found = [(0, 0, 2, 77), (0, 0, 0, -1), (0, 0, -1, -1), (0, 0, -1, -1), (0, 35, -1, -1)]
     assert await positions(11, *asked) == found
 
 
@@ -74,7 +74,7 @@ async def test_the_end_of_an_epoch_is_told(version: int) -> None:
     topic = OffsetForLeaderEpochRequest.OffsetForLeaderTopic
     partitions = [
         topic.OffsetForLeaderPartition(partition=index, current_leader_epoch=current, leader_epoch=epoch)
-        for index, current, epoch in ((0, -1, 4), (1, 4, 2), (2, 1, 4))
+        for index, current, epoch in ((0, -1, 4), (1, 4, 2), (2, 1, 4), (0, -1, -1))
     ]
     served = PositionRequests(cast(OffsetRequests, Offsets())).served()
     answer = await ask(OFFSET_FOR_LEADER_EPOCH, served, version, topics=[topic("t", partitions)])
@@ -83,4 +83,5 @@ async def test_the_end_of_an_epoch_is_told(version: int) -> None:
         (0, 0, 4, 3),
         (1, 0, -1, -1),
         (2, 74, -1, -1),
+        (0, 0, -1, -1),
     ]

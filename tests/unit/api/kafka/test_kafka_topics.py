@@ -282,3 +282,10 @@ async def test_records_are_deleted_only_if_the_cleanup_policy_allows(cluster: Cl
     answer = await ask(DELETE_RECORDS, served, 2, topics=[wanted("a", [wanted.DeleteRecordsPartition(0, 3)])])
     assert answer.topics[0].partitions[0].error_code == code
     assert len(cluster.deleted) == (code == 0)
+
+
+async def test_a_topic_named_twice_is_not_deleted(cluster: Cluster) -> None:
+    await create(cluster, topic("a"), topic("b"))
+    answers = await delete(cluster, 5, topic_names=["a", "b", "a"])
+    assert [(one.name, one.error_code) for one in answers] == [("a", 42), ("b", 0)]
+    assert list(cluster.image.topic_ids) == ["a"]
