@@ -20,6 +20,7 @@ Say = Callable[[str], None]
 _UTF16: Final = {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
 _MARK_BYTES_MAX: Final = len(codecs.BOM_UTF8)
 _SAMPLE_BYTES: Final = 512
+_FIRST_LINE_BYTES_MAX: Final = 65_536
 _LATIN: Final = rb"[\t\n\r\x20-\x7e\xa0-\xff]"
 _UNMARKED_UTF16: Final = {
     "UTF-16LE": re.compile(rb"(?:%s\0){4,}" % _LATIN),
@@ -44,7 +45,7 @@ async def as_utf8(chunks: AsyncIterator[bytes], say: Say) -> AsyncIterator[bytes
     """The same text without a byte order mark, and from UTF-16 in UTF-8; other bytes unchanged.
 
     Raises:
-        InputRefused: it says that it is UTF-16 and is not, or is UTF-16 and does not say so.
+        InputRefused: it begins with a byte order mark and a line of UTF-16, and continues with something else.
     """
     first = b""
     async for chunk in chunks:
@@ -53,14 +54,18 @@ async def as_utf8(chunks: AsyncIterator[bytes], say: Say) -> AsyncIterator[bytes
             break
     encoding = _UTF16.get(first[:2])
     if encoding is not None:
-        say("the input is UTF-16: it is sent as UTF-8; --raw sends its bytes as they are")
-        async for text in _decoded(first[2:], chunks, encoding):
-            yield text
-        return
-    if first.startswith(codecs.BOM_UTF8):
+        first, is_text = await _first_line(first, chunks, encoding)
+        if is_text:
+            say("the input is UTF-16: it is sent as UTF-8; --raw sends its bytes as they are")
+            async for text in _decoded(first[2:], chunks, encoding):
+                yield text
+            return
+        say("the input begins with a UTF-16 byte order mark but is not UTF-16 text: its bytes are sent unchanged")
+    elif first.startswith(codecs.BOM_UTF8):
         say("the input begins with a byte order mark, which is left out; --raw keeps it in the first record")
         first = first[len(codecs.BOM_UTF8) :]
-    _refuse_unmarked_utf16(first)
+    else:
+        _warn_of_unmarked_utf16(first, say)
     if first:
         yield first
     async for chunk in chunks:
@@ -68,17 +73,45 @@ async def as_utf8(chunks: AsyncIterator[bytes], say: Say) -> AsyncIterator[bytes
 
 
 def _may_begin_a_mark(first: bytes) -> bool:
-    """Whether so few bytes have come that a mark may still follow; else nobody is kept waiting."""
+    """Whether so few bytes have come that a mark may still follow; otherwise there is no reason to wait."""
     return len(first) < _MARK_BYTES_MAX and any(mark.startswith(first) for mark in (codecs.BOM_UTF8, *_UTF16))
 
 
-def _refuse_unmarked_utf16(first: bytes) -> None:
+async def _first_line(first: bytes, chunks: AsyncIterator[bytes], encoding: str) -> tuple[bytes, bool]:
+    """Read until it is clear whether the input is UTF-16 text; returns the bytes read, and the decision.
+
+    Most byte strings decode as UTF-16, so the line ends decide: text has UTF-16 line feeds, other data single bytes.
+    """
+    while True:
+        text = codecs.getincrementaldecoder(encoding)("replace").decode(first[:_FIRST_LINE_BYTES_MAX])
+        line, line_feed, _ = text.partition("\n")
+        if "\ufffd" in line and not _decodes(first[: len(line.encode(encoding))], encoding):
+            return first, False
+        if line_feed:
+            return first, True
+        if len(first) >= _FIRST_LINE_BYTES_MAX:
+            return first, b"\n" not in first[:_FIRST_LINE_BYTES_MAX]
+        chunk = await anext(chunks, None)
+        if chunk is None:
+            return first, _decodes(first, encoding) and not first.endswith(b"\n")
+        first += chunk
+
+
+def _decodes(data: bytes, encoding: str) -> bool:
+    try:
+        data.decode(encoding)
+    except UnicodeDecodeError:
+        return False
+    return True
+
+
+def _warn_of_unmarked_utf16(first: bytes, say: Say) -> None:
     sample = first[:_SAMPLE_BYTES]
     for name, pattern in _UNMARKED_UTF16.items():
         if pattern.fullmatch(sample[: len(sample) // 2 * 2]):
-            raise InputRefused(
-                f"the input looks like {name} without a byte order mark: every other byte is 0",
-                hint=f"convert it with `iconv -f {name} -t UTF-8`, or send the bytes as they are with --raw",
+            say(
+                f"the input looks like {name} without a byte order mark, and its bytes are sent unchanged; "
+                f"if it is text, convert it with `iconv -f {name} -t UTF-8`"
             )
 
 

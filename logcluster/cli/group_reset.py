@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import typer
 
+from logcluster.cli.output import note
 from logcluster.cli.places import Place, PlaceKind, place
 from logcluster.model.errors import OffsetOutOfRange
 
@@ -52,18 +53,21 @@ def plain_offset(text: str) -> Place | None:
 
 
 def check_reset_offset(wanted: Place, changes: Sequence[OffsetChange]) -> None:
-    """Refuse an offset that no partition has reached: the nearest one would be the end of all of them.
+    """Warn about an offset that no partition has reached: the group then skips to the end of all of them.
 
     Raises:
-        OffsetOutOfRange: it is one.
+        OffsetOutOfRange: it also looks like a time without its @.
     """
-    if changes and all(change.is_clamped and change.after < wanted.value for change in changes):
-        furthest = max(changes, key=lambda change: change.after)
-        raise OffsetOutOfRange(
-            f"offset {wanted.typed} is beyond the end of every partition "
-            f"(the furthest is {furthest.topic}-{furthest.partition} with {furthest.after}); nothing was changed",
-            hint=wanted.hint,
-        )
+    if not changes or not all(change.is_clamped and change.after < wanted.value for change in changes):
+        return
+    furthest = max(changes, key=lambda change: change.after)
+    problem = (
+        f"offset {wanted.typed} is beyond the end of every partition "
+        f"(the furthest is {furthest.topic}-{furthest.partition} with {furthest.after})"
+    )
+    if wanted.looks_like_a_time:
+        raise OffsetOutOfRange(f"{problem}; nothing was changed", hint=wanted.hint)
+    note(f"warning: {problem}; the end of each partition is used instead")
 
 
 def reset_topics(texts: list[str] | None) -> dict[str, list[int] | None] | None:

@@ -472,7 +472,7 @@ def test_place_of_a_reset(text: str, kind: type, expected: object) -> None:
 
 
 @pytest.mark.parametrize("flag", ["--yes", "--dry-run"])
-def test_offset_beyond_the_end_of_every_partition_is_refused(groups: FakeGroups, flag: str) -> None:
+def test_offset_beyond_the_end_that_looks_like_a_time_is_refused(groups: FakeGroups, flag: str) -> None:
     groups.answers["reset"] = [[change(0, 40, 100, is_clamped=True), change(1, None, 7, is_clamped=True)]]
 
     shown = run("reset", "billing", "--to", "1700000000", flag)
@@ -481,6 +481,17 @@ def test_offset_beyond_the_end_of_every_partition_is_refused(groups: FakeGroups,
     assert [options["dry_run"] for _, _, options in groups.calls] == [True], "nothing was changed"
     assert "offset 1700000000 is beyond the end of every partition (the furthest is orders-0 with 100)" in shown.stderr
     assert "did you mean `@1700000000` (2023-11-14T22:13:20Z)?" in shown.stderr
+
+
+def test_offset_a_little_beyond_the_end_sets_the_end_with_a_warning(groups: FakeGroups) -> None:
+    changes = [change(0, 40, 100, is_clamped=True), change(1, None, 7, is_clamped=True)]
+    groups.answers["reset"] = [changes, changes]
+
+    shown = run("reset", "billing", "--to", "105", "--yes")
+
+    assert shown.exit_code == 0
+    assert [options["dry_run"] for _, _, options in groups.calls] == [True, False]
+    assert "warning: offset 105 is beyond the end of every partition" in shown.stderr
 
 
 @pytest.mark.parametrize(

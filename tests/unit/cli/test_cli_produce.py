@@ -106,14 +106,42 @@ def test_raw_input_is_sent_byte_by_byte_and_without_a_word(cluster: FakeCluster,
 
 
 @pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
-def test_utf_16_without_a_mark_is_refused_with_what_to_do(cluster: FakeCluster, tmp_path: Path, encoding: str) -> None:
+def test_utf_16_without_a_mark_is_sent_with_a_warning(cluster: FakeCluster, tmp_path: Path, encoding: str) -> None:
     shown = run(data=TEXT.encode(encoding), folder=tmp_path)
 
-    assert shown.exit_code == 1
-    assert values(cluster) == []
+    assert shown.exit_code == 0
+    assert values(cluster) == TEXT.encode(encoding).removesuffix(b"\n").split(b"\n")
     name = encoding.upper().removesuffix("-LE").removesuffix("-BE") + encoding[-2:].upper()
     assert f"looks like {name} without a byte order mark" in shown.stderr
     assert f"iconv -f {name} -t UTF-8" in shown.stderr
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"\xff\xfeab\n",
+        b"\xff\xfeabc\n",
+        b"\xfe\xffabc\ndef\n",
+        b"\xff\xfeodd",
+        b"\xff\xfe\x00\xdc\n\x00\n",
+        b"\xff\xfe" + (b"x" * 999 + b"\n") * 70,
+    ],
+    ids=["odd-length", "decodes", "big-endian", "no-line-feed", "lone-surrogate", "long"],
+)
+def test_bytes_that_only_begin_like_utf_16_are_sent_with_a_warning(
+    cluster: FakeCluster, tmp_path: Path, data: bytes
+) -> None:
+    shown = run(data=data, folder=tmp_path)
+
+    assert shown.exit_code == 0
+    assert values(cluster) == data.removesuffix(b"\n").split(b"\n")
+    assert "is not UTF-16 text: its bytes are sent unchanged" in shown.stderr
+
+
+@pytest.mark.parametrize("text", ["one line", "\u4e0a\u6d77", "\u4e0a\ufffd\U0001f600\n"])
+def test_one_line_of_utf_16_is_converted(cluster: FakeCluster, tmp_path: Path, text: str) -> None:
+    assert run(data=text.encode("utf-16"), folder=tmp_path).exit_code == 0
+    assert values(cluster) == [text.strip().encode()]
 
 
 def test_utf_16_that_another_program_has_appended_to_is_refused(cluster: FakeCluster, tmp_path: Path) -> None:
