@@ -15,12 +15,14 @@ from logcluster.cli.command import CommandFailed, ExitCode, Settings
 from logcluster.cli.connection import open_client
 from logcluster.cli.failures import is_closed_pipe
 from logcluster.cli.formats import Formatter
+from logcluster.cli.output import note
 from logcluster.cli.places import Place, PlaceKind
 from logcluster.model.errors import OffsetOutOfRange
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client
     from logcluster.client.consumer import Consumer
+    from logcluster.client.offsets import Isolation
     from logcluster.client.records import Point, Points
 
 BATCH_RECORDS_MAX: Final = 10_000
@@ -40,6 +42,7 @@ class ConsumeOptions:
     format_record: Formatter
     group: str | None = None
     with_expired: bool = False
+    isolation: Isolation = "read_uncommitted"
 
 
 class _Range(NamedTuple):
@@ -60,12 +63,36 @@ async def consume(settings: Settings, options: ConsumeOptions) -> None:
     """
     async with open_client(settings) as client:
         await client.admin.describe_topic(options.topic)
+        await _check_start(client, options)
         try:
             await _print_records(settings, client, options, await _range(client, options))
         except OffsetOutOfRange as error:
             if options.start.looks_like_a_time:
                 raise OffsetOutOfRange(error.message, hint=options.start.hint, **error.facts) from error
             raise
+
+
+async def _check_start(client: Client, options: ConsumeOptions) -> None:
+    """Report a start beyond the end, which the broker cannot do when `--until` leaves nothing to fetch.
+
+    Raises:
+        OffsetOutOfRange: it looks like a time without its @.
+    """
+    start = options.start
+    if start.kind is not PlaceKind.OFFSET or options.until is None:
+        return
+    end = max((await _ends(client, options, "read_uncommitted")).values(), default=start.value)
+    if start.value > end:
+        problem = f"offset {start.typed} is beyond the end of {options.topic} ({end})"
+        if start.looks_like_a_time:
+            raise OffsetOutOfRange(problem, hint=start.hint)
+        note(f"warning: {problem}")
+
+
+async def _ends(client: Client, options: ConsumeOptions, isolation: Isolation) -> dict[int, int]:
+    """The end offset of each selected partition."""
+    ends = enumerate(await client.admin.list_offsets(options.topic, "latest", isolation=isolation))
+    return {partition: end for partition, end in ends if options.partitions is None or partition in options.partitions}
 
 
 async def _print_records(settings: Settings, client: Client, options: ConsumeOptions, found: _Range) -> None:
@@ -77,6 +104,7 @@ async def _print_records(settings: Settings, client: Client, options: ConsumeOpt
         partitions=options.partitions,
         max_records=options.count_max,
         with_expired=options.with_expired,
+        isolation=options.isolation,
         **group,
     ) as consumer:
         if found.first_offsets is not None:
@@ -122,9 +150,7 @@ async def _range(client: Client, options: ConsumeOptions) -> _Range:
     is_start_last, is_until_last = start.kind is PlaceKind.LAST, until is not None and until.kind is PlaceKind.LAST
     if not (is_start_last or is_until_last or is_until_doubtful):
         return _Range(_point(start), None if until is None else _point(until))
-    ends = dict(enumerate(await client.admin.list_offsets(topic, "latest")))
-    if options.partitions is not None:
-        ends = {partition: end for partition, end in ends.items() if partition in options.partitions}
+    ends = await _ends(client, options, options.isolation)
     if until is not None and is_until_doubtful and all(end < until.value for end in ends.values()):
         raise OffsetOutOfRange(
             f"offset {until.typed} is far beyond the end of {topic} ({max(ends.values(), default=0)})", hint=until.hint

@@ -36,6 +36,13 @@ class InputFormat(StrEnum):
     JSON = "json"
 
 
+class IsolationChoice(StrEnum):
+    """Which records of transactions a consumer reads."""
+
+    READ_UNCOMMITTED = "read_uncommitted"
+    READ_COMMITTED = "read_committed"
+
+
 TopicArgument = Annotated[str, typer.Argument(metavar="TOPIC", help="Name of the topic.")]
 
 
@@ -259,6 +266,12 @@ async def consume_command(
     with_expired: Annotated[
         bool, typer.Option("--with-expired", help="Read also records whose time to live is over.")
     ] = False,
+    isolation: Annotated[
+        IsolationChoice,
+        typer.Option(
+            "--isolation", help="read_committed skips aborted transactions, and stops at the first one that is open."
+        ),
+    ] = IsolationChoice.READ_UNCOMMITTED,
 ) -> None:
     """Read records: the value of each on a line, or by format, or as JSON lines with -o json.
 
@@ -288,5 +301,6 @@ async def consume_command(
         format_record=format_record,
         group=group,
         with_expired=with_expired,
+        isolation=isolation.value,
     )
     await consume(settings, options)

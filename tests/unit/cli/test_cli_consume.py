@@ -86,6 +86,21 @@ def test_time_without_its_sign_is_refused_with_what_was_meant(cluster: FakeClust
     assert "did you mean `@1700000003` (2023-11-14T22:13:23Z)?" in shown.stderr
 
 
+@pytest.mark.parametrize("until", ["end", "end-1", "now", "3"])
+def test_start_time_without_its_sign_is_refused_with_any_end(cluster: FakeCluster, until: str) -> None:
+    shown = run("--from", "1700000003000", "--until", until)
+
+    assert shown.exit_code == 1
+    assert "did you mean `@1700000003000`" in shown.stderr
+
+
+@pytest.mark.parametrize(("start", "warning"), [("10", ""), ("11", "warning: offset 11 is beyond the end of t (10)\n")])
+def test_empty_range_that_starts_beyond_the_end_gives_a_warning(cluster: FakeCluster, start: str, warning: str) -> None:
+    shown = run("--from", start, "--until", "end")
+
+    assert (offsets(shown), shown.stderr) == ({}, warning)
+
+
 def test_group_does_not_begin_at_the_last_records(cluster: FakeCluster) -> None:
     assert run("--group", "g", "--from", "-5").exit_code == 2
 
