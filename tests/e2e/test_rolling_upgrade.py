@@ -1,4 +1,4 @@
-"""A cluster of the first release becomes one of this version, node by node, while clients write and read.
+"""A cluster of each release becomes one of this version, node by node, while clients write and read.
 
 The release is taken out of the repository's history and run as it was. What it wrote stays whole, no node stops at what
 it does not know, and one node goes back and forward again while that is still possible.
@@ -8,26 +8,31 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from e2e_support import ROOT, run_cli
+from recorded_releases import RELEASES, Release
 
 from chaos.releases import for_release, take_release, why_no_release
 from logcluster.client.client import Client
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
+from logcluster.core.metadata.config_keys import ConfigKey
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, QUEUES_LEVEL
+from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from logcluster.devcluster import processes
+from logcluster.devcluster.layout import Settings
 from logcluster.devcluster.processes import ProcessState
-from logcluster.model.errors import InvalidConfig, NotReady, UnsupportedVersion
+from logcluster.model.errors import InvalidConfig, LogClusterError, NotReady, UnsupportedVersion
 from logcluster.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
 TOPIC = "orders"
+RESULTS = "results"
 PARTITIONS = 3
 GROUP_SETTINGS = {"queue.delivery.count.limit": "3"}
 READY_TIMEOUT_MS = 180_000
@@ -35,12 +40,27 @@ SNAPSHOTS = {"quorum": {"snapshot_interval_entries": 10, "trailing_entries": 0}}
 """A node that was away for a few entries gets a snapshot, of whichever version leads."""
 
 
+@pytest.fixture(
+    scope="module",
+    params=[*(pytest.param(older, marks=pytest.mark.long) for older in RELEASES[:-1]), RELEASES[-1]],
+    ids=str,
+)
+def recorded(request: pytest.FixtureRequest) -> Release:
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def release(recorded: Release, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Where the code of the release is."""
-    if why := why_no_release():
+    if why := why_no_release(recorded.commit):
         pytest.skip(f"THE UPGRADE IS NOT TESTED: {why}")
-    return take_release(tmp_path_factory.mktemp("release"))
+    return take_release(tmp_path_factory.mktemp("release"), recorded.commit)
+
+
+def settings_for(recorded: Release, settings: Settings) -> Settings:
+    if recorded.feature_level == 1:
+        return for_release(settings)
+    return {**settings, **{section: {"partitions": 3} for section in ("groups", "transactions", "queues")}}
 
 
 @contextmanager
@@ -52,10 +72,15 @@ def version(folder: Path) -> Iterator[None]:
 
 
 class Traffic:
-    """One writer that numbers its records by partition, and one reader that follows."""
+    """One writer that numbers its records by partition, and one reader that follows.
 
-    def __init__(self, client: Client) -> None:
+    With `through_queue`, a queue worker copies each record to a second topic in a transaction, and the reader follows
+    that topic instead.
+    """
+
+    def __init__(self, client: Client, *, through_queue: bool) -> None:
         self._client = client
+        self._through_queue = through_queue
         self.acked: list[list[int]] = [[] for _ in range(PARTITIONS)]
         self.read: list[list[int]] = [[] for _ in range(PARTITIONS)]
 
@@ -65,15 +90,19 @@ class Traffic:
         is_over = asyncio.Event()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._write(is_over))
-            reader = tasks.create_task(self._follow())
+            readers = [tasks.create_task(self._follow())]
+            if self._through_queue:
+                readers.append(tasks.create_task(self._work()))
             try:
                 yield
             finally:
                 is_over.set()
             async with asyncio.timeout(120):
-                while self.read != self.acked:
+                # A queue may reorder records that it delivers again, but none may be missing or repeated.
+                while (list(map(sorted, self.read)) if self._through_queue else self.read) != self.acked:
                     await asyncio.sleep(0.05)
-            reader.cancel()
+            for reader in readers:
+                reader.cancel()
 
     async def _write(self, is_over: asyncio.Event) -> None:
         number = 0
@@ -85,8 +114,22 @@ class Traffic:
                 number += 1
                 await asyncio.sleep(0.005)
 
+    async def _work(self) -> None:
+        async with (
+            self._client.producer(transactional_id="copier") as producer,
+            self._client.queue(TOPIC, group="copiers") as queue,
+        ):
+            async for deliveries in queue.batches():
+                # A restart may abort the transaction. Its records are then delivered again.
+                with suppress(LogClusterError):
+                    async with producer.transaction() as transaction:
+                        for one in deliveries:
+                            transaction.send_nowait(RESULTS, one.value, partition=one.partition)
+                        await transaction.ack(deliveries)
+
     async def _follow(self) -> None:
-        async with self._client.consumer(TOPIC, start="earliest") as consumer:
+        topic, isolation = (RESULTS, "read_committed") if self._through_queue else (TOPIC, "read_uncommitted")
+        async with self._client.consumer(topic, start="earliest", isolation=isolation) as consumer:
             async for record in consumer:
                 self.read[record.partition].append(int(record.value or b""))
 
@@ -104,44 +147,63 @@ async def replace(cluster: Cluster, broker_id: int, folder: Path) -> None:
         await cluster.start(broker_id)
 
 
-def raised(cluster: Cluster) -> bool:
-    """Has any controller raised the feature level?"""
-    return any("feature_level_raised" in cluster.logs(broker_id) for broker_id in cluster.broker_ids)
+def raised_beyond(cluster: Cluster, level: int) -> bool:
+    """Has any controller raised the feature level above this one?"""
+    lines = [line for broker_id in cluster.broker_ids for line in cluster.logs(broker_id).splitlines()]
+    return any(json.loads(line)["feature_level"] > level for line in lines if "feature_level_raised" in line)
 
 
-async def test_a_cluster_is_upgraded_node_by_node_under_load(release: Path) -> None:
-    newer = {key.name: key.default for key in CONFIG_KEYS.values() if key.level_of(key.default) > FEATURE_LEVEL_MIN}
+async def wait_for_level(client: Client, level: int) -> None:
+    # The dry run reports the current level; the controller raises it by itself.
+    async with asyncio.timeout(120):
+        while (await client.admin.upgrade_cluster(validate_only=True)).feature_level < level:
+            await asyncio.sleep(0.1)
+
+
+def defaults_above(keys: Mapping[str, ConfigKey], level: int) -> dict[str, str]:
+    """The settings that a cluster at this feature level does not have yet."""
+    return {key.name: key.default for key in keys.values() if key.level_of(key.default) > level}
+
+
+async def check_newer_settings_are_refused(client: Client, level: int) -> None:
+    # The other messages are those of the old node, if it is the controller.
+    compact = {"cleanup.policy": "compact"} if level == 1 else {}
+    for name, value in {**defaults_above(CONFIG_KEYS, level), **compact}.items():
+        with pytest.raises(InvalidConfig, match=r"feature level|unknown topic setting|not there yet"):
+            await client.admin.alter_topic(TOPIC, {name: value})
+    for name, value in defaults_above(GROUP_CONFIG_KEYS, level).items():
+        with pytest.raises((InvalidConfig, UnsupportedVersion), match=r"feature level|unknown group|no settings of"):
+            await client.admin.alter_group_config("workers", set={name: value})
+
+
+async def test_a_cluster_is_upgraded_node_by_node_under_load(recorded: Release, release: Path) -> None:
+    level = recorded.feature_level
     with version(release):
         cluster = await Cluster(
-            brokers=3, settings=for_release(SNAPSHOTS), ready_timeout_ms=READY_TIMEOUT_MS
+            brokers=3, settings=settings_for(recorded, SNAPSHOTS), ready_timeout_ms=READY_TIMEOUT_MS
         ).__aenter__()
     try:
         async with cluster.client() as client:
-            await client.admin.create_topic(TOPIC, partitions=PARTITIONS, replication_factor=3)
+            for topic in (TOPIC, RESULTS):
+                await client.admin.create_topic(topic, partitions=PARTITIONS, replication_factor=3)
             await client.admin.alter_topic(TOPIC, {"retention.ms": 10**9})
-            traffic = Traffic(client)
+            if level >= QUEUES_LEVEL:
+                await wait_for_level(client, level)
+            traffic = Traffic(client, through_queue=level >= QUEUES_LEVEL)
             async with traffic.running():
                 for broker_id, folder in ((0, ROOT), (0, release), (0, ROOT), (1, ROOT)):
                     await traffic.has_moved_on()
                     await replace(cluster, broker_id, folder)
                 await traffic.has_moved_on()
-                assert not raised(cluster), "node 2 still runs the release"
-                for name, value in {**newer, "cleanup.policy": "compact"}.items():
-                    # The others are what node 2 says, if it leads.
-                    with pytest.raises(InvalidConfig, match=r"feature level|unknown topic setting|not there yet"):
-                        await client.admin.alter_topic(TOPIC, {name: value})
-                # Whoever is asked, or leads, may be node 2, which knows no such call.
-                with pytest.raises((InvalidConfig, UnsupportedVersion), match=r"feature level 2|no settings of groups"):
-                    await client.admin.alter_group_config("workers", set=GROUP_SETTINGS)
+                assert not raised_beyond(cluster, level), "node 2 still runs the release"
+                await check_newer_settings_are_refused(client, level)
                 await replace(cluster, 2, ROOT)
-                async with asyncio.timeout(120):
-                    while (await client.admin.upgrade_cluster(validate_only=True)).feature_level < FEATURE_LEVEL_MAX:
-                        await asyncio.sleep(0.1)
-                await client.admin.alter_topic(TOPIC, newer)
+                await wait_for_level(client, FEATURE_LEVEL_MAX)
+                await client.admin.alter_topic(TOPIC, {"retention.ms": 10**9, **defaults_above(CONFIG_KEYS, level)})
                 await client.admin.alter_group_config("workers", set=GROUP_SETTINGS)
                 await traffic.has_moved_on()
                 await cluster.stop(1)
-                with version(release), pytest.raises(NotReady, match=r"newer than this program|too old for this"):
+                with version(release), pytest.raises(NotReady, match=r"newer than this program|too old for"):
                     await cluster.start(1)
                 await traffic.has_moved_on()
                 await replace(cluster, 1, ROOT)
@@ -158,15 +220,13 @@ async def test_a_cluster_is_upgraded_node_by_node_under_load(release: Path) -> N
         await cluster.__aexit__(None, None, None)
 
 
-async def test_a_broker_of_the_release_is_refused_once_the_level_has_risen(release: Path) -> None:
+async def test_a_broker_of_the_release_is_refused_once_the_level_has_risen(recorded: Release, release: Path) -> None:
     """It is no voter, so it never sees an entry that would stop it: the refusal has to."""
     async with (
-        Cluster(brokers=4, settings=for_release({}), ready_timeout_ms=READY_TIMEOUT_MS) as cluster,
+        Cluster(brokers=4, settings=settings_for(recorded, {}), ready_timeout_ms=READY_TIMEOUT_MS) as cluster,
         cluster.client() as client,
     ):
-        async with asyncio.timeout(120):
-            while (await client.admin.upgrade_cluster(validate_only=True)).feature_level < FEATURE_LEVEL_MAX:
-                await asyncio.sleep(0.1)
+        await wait_for_level(client, FEATURE_LEVEL_MAX)
         await cluster.stop(3)
         with (
             version(release),
