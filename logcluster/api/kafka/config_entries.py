@@ -28,6 +28,7 @@ class ConfigType(IntEnum):
 
     BOOLEAN = 1
     STRING = 2
+    INT = 3
     LONG = 5
     DOUBLE = 6
     LIST = 7
@@ -107,6 +108,8 @@ class SettingNames(NamedTuple):
 
 
 _LISTS: Final = frozenset({"cleanup.policy", "queue.retry.delays.ms", "queue.retry.errors"})
+_INTS: Final = frozenset({"max.message.bytes", "min.insync.replicas", "segment.bytes"})
+"""Kafka has 32 bits for these."""
 
 
 @cache
@@ -118,7 +121,7 @@ def type_of(key: ConfigKey) -> ConfigType:
         case bool():
             return ConfigType.BOOLEAN
         case int():
-            return ConfigType.LONG
+            return ConfigType.INT if key.name in _INTS else ConfigType.LONG
         case float():
             return ConfigType.DOUBLE
         case _:

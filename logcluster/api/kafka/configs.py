@@ -89,7 +89,12 @@ class ConfigRequests:
                     resource_type=asked.resource_type,
                     resource_name=asked.resource_name,
                     configs=[
-                        _described(entry, message.include_synonyms, message.include_documentation)
+                        _described(
+                            entry,
+                            message.include_synonyms,
+                            message.include_documentation,
+                            asked.resource_type == Resource.BROKER,
+                        )
                         for entry in entries
                         if not keys or entry.name in keys
                     ],
@@ -157,7 +162,10 @@ class ConfigRequests:
 
         def edits(asked: Any, overrides: Mapping[str, str]) -> list[Edit]:
             names = OF_GROUPS if asked.resource_type == Resource.GROUP else OF_TOPICS
-            return replacing({entry.name: entry.value for entry in asked.configs}, names, overrides)
+            values = {entry.name: entry.value for entry in asked.configs}
+            if len(values) < len(asked.configs):
+                raise InvalidRequest("a config appears more than once in the request")
+            return replacing(values, names, overrides)
 
         answers = await self._alter(request, caller, edits, ALTER_CONFIGS.response.AlterConfigsResourceResponse)
         return ALTER_CONFIGS.response(responses=answers)
@@ -215,7 +223,7 @@ class ConfigRequests:
 
 
 @lru_cache(maxsize=4096)  # most settings of most topics are the same
-def _described(entry: ConfigEntry, has_synonyms: bool, has_documentation: bool) -> Any:
+def _described(entry: ConfigEntry, has_synonyms: bool, has_documentation: bool, is_read_only: bool) -> Any:
     described = DESCRIBE_CONFIGS.response.DescribeConfigsResult.DescribeConfigsResourceResult
     synonyms: list[Any] = []
     if has_synonyms:
@@ -227,7 +235,7 @@ def _described(entry: ConfigEntry, has_synonyms: bool, has_documentation: bool) 
     return described(
         name=entry.name,
         value=entry.value,
-        read_only=entry.source is ConfigSource.STATIC_BROKER,
+        read_only=is_read_only,
         config_source=entry.source,
         synonyms=synonyms,
         config_type=entry.type,

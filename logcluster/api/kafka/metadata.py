@@ -92,7 +92,8 @@ class KafkaMetadataRequests:
         image, brokers, controller_id = self._brokers.image, self._brokers.all(), self._brokers.controller_id
         online = frozenset(broker_id for broker_id, broker in image.brokers.items() if not broker.is_fenced)
         topics: list[bytes] = []
-        for one in map(AskedTopic, self._metadata.topic_names(caller, image)) if asked.topics is None else asked.topics:
+        wanted = map(AskedTopic, self._metadata.topic_names(caller, image)) if asked.topics is None else asked.topics
+        for one in dict.fromkeys(wanted):
             await self._turns.begin(TOPIC_COST)
             answer = await self._answer(one, asked, image, online, request)
             topics.append(write_topic(answer, version))

@@ -284,7 +284,7 @@ async def test_a_broker_tells_its_own_settings_and_does_not_change_them() -> Non
     configured = Configured()
     result = await configured.describe("1", Resource.BROKER)
     entries = {entry.name: (entry.value, entry.config_source, entry.read_only) for entry in result.configs}
-    static, default = (ConfigSource.STATIC_BROKER, True), (ConfigSource.DEFAULT, False)
+    static, default = (ConfigSource.STATIC_BROKER, True), (ConfigSource.DEFAULT, True)
     assert entries["auto.create.topics.enable"] == ("false", *static)
     assert entries["group.max.size"] == ("7", *static)
     assert entries["node.id"] == ("1", *static)
@@ -318,3 +318,15 @@ def test_the_listener_and_the_partition_count_have_kafkas_names(host: str, shown
     values = {entry.name: entry.value for entry in entries}
     assert values["advertised.listeners"] == f"PLAINTEXT://{shown}:9092"
     assert (values["listeners"], values["num.partitions"]) == ("PLAINTEXT://0.0.0.0:9092", "4")
+
+
+async def test_a_config_named_twice_changes_nothing() -> None:
+    configured = Configured()
+    before = configured.overrides
+    assert await configured.replace(retention_ms="1", **{"retention.ms": "2"}) == 42
+    assert configured.overrides == before
+
+
+async def test_a_size_has_kafkas_type() -> None:
+    (entry,) = (await Configured().describe(keys=["max.message.bytes"])).configs
+    assert entry.config_type == ConfigType.INT

@@ -333,3 +333,8 @@ async def test_an_automatic_topic_gets_the_configured_partition_count() -> None:
     automatic.want(CALLER, "new")
     await broker.until_made()
     assert len(broker.cluster.image.topic_by_name("new").partitions) == 4
+
+
+async def test_a_topic_named_twice_is_described_once() -> None:
+    answer = await Broker(is_automatic=False).ask(12, "a", "b", "a")
+    assert [topic.name for topic in answer.topics] == ["a", "b"]

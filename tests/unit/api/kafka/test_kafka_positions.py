@@ -33,7 +33,7 @@ class Offsets:
     def end_of_epoch(self, _caller: Any, item: Any, epoch: int, *, leader_epoch: int | None) -> EpochEnd | None:
         if leader_epoch == 1:
             raise FencedLeaderEpoch
-        return EpochEnd(4, 3) if epoch >= 4 else None
+        return EpochEnd(4, 3) if epoch != 2 else None
 
 
 async def positions(version: int, *asked: Any, offsets: Offsets | None = None, **fields: Any) -> list[Any]:
