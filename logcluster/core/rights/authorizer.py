@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from logcluster.core.metadata.rights_image import RightsImage
+from logcluster.model.principals import UserIndex, acl_principal_key, principal_key
 from logcluster.model.rights import ANY, EVERYBODY, ROLE, USER, Acl, AclOperation, PatternType, Permission, ResourceType
 from logcluster.model.transactions import is_token, name_of
 
@@ -57,6 +58,7 @@ class Authorizer:
         self._by_principal: dict[str, dict[Acl, None]] = {}
         self._found: dict[str, _RulesOfOne] = {}
         """Of those who were asked for: most principals of a large cluster never come to this node."""
+        self._users = UserIndex()
         self._host_rules_count = 0
         self.follow(rights)
 
@@ -65,7 +67,7 @@ class Authorizer:
         if not self._acls:
             self._acls.update(rights.acls)
             for acl in rights.acls:
-                self._by_principal.setdefault(acl.principal, {})[acl] = None
+                self._by_principal.setdefault(acl_principal_key(acl.principal), {})[acl] = None
                 self._host_rules_count += acl.host != ANY
         elif rights.acls is not self._rights.acls:
             # Sets and dicts compare by the hashes they keep: the rules that stay cost next to nothing.
@@ -88,7 +90,7 @@ class Authorizer:
     def may_do_all(self, principal: str) -> bool:
         """Whether no rule is asked for somebody: a super user, or anybody where there are no users."""
         users = self._rights.users
-        user = users.get(principal)
+        user = self._users.find(users, principal)
         return not users or (user is not None and user.is_super)
 
     def decide(self, question: Question) -> Decision:
@@ -158,9 +160,9 @@ class Authorizer:
 
     def _rules_for(self, question: Question) -> Iterator[_RulesOfOne]:
         """The rules for a caller, by the name that they give it."""
-        user = self._rights.users.get(question.principal)
+        user = self._users.find(self._rights.users, question.principal)
         roles = question.roles if user is None else question.roles + user.roles
-        for principal in (USER + question.principal, EVERYBODY, *{ROLE + role for role in roles}):
+        for principal in (USER + principal_key(question.principal), EVERYBODY, *{ROLE + role for role in roles}):
             found = self._found.get(principal)
             if found is None:
                 acls = self._by_principal.get(principal)
@@ -170,15 +172,16 @@ class Authorizer:
             yield found
 
     def _change(self, acl: Acl, *, is_removed: bool) -> None:
-        acls = self._by_principal.setdefault(acl.principal, {})
-        found = self._found.get(acl.principal)
+        principal = acl_principal_key(acl.principal)
+        acls = self._by_principal.setdefault(principal, {})
+        found = self._found.get(principal)
         if acl.host != ANY:
             self._host_rules_count += -1 if is_removed else 1
         if is_removed:
             del acls[acl]
             if not acls:
-                del self._by_principal[acl.principal]
-                self._found.pop(acl.principal, None)
+                del self._by_principal[principal]
+                self._found.pop(principal, None)
             elif found is not None:
                 found.remove(acl)
         else:
