@@ -9,6 +9,8 @@ from __future__ import annotations
 from typing import Final
 
 INTERNAL_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state", "__queue_state", "__timers"})
+HOLDING_TOPICS: Final = frozenset({"__transaction_state", "__timers"})
+"""Internal topics that hold records for other topics: prepared and scheduled ones."""
 KAFKA_TOPICS: Final = frozenset({"__cluster_metadata", "__share_group_state"})
 """Kafka's own, which are not here: its tools would take a topic of this name for something else."""
 INTERNAL_PREFIX: Final = "__logcluster"

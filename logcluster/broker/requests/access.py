@@ -24,7 +24,7 @@ from logcluster.model.errors import (
     TopicAuthorizationFailed,
     TransactionalIdAuthorizationFailed,
 )
-from logcluster.model.internal_topics import is_internal
+from logcluster.model.internal_topics import HOLDING_TOPICS, is_internal
 from logcluster.model.rights import CLUSTER_NAME, OPERATIONS_OF, AclOperation, ResourceType
 
 Answer = TypeVar("Answer")
@@ -121,6 +121,7 @@ class Access:
         rights: what the metadata say now; None while this node does not know them. By default a cluster without users.
         demands_proof_of_nodes: nobody is a node who did not prove it. Otherwise anybody may act as one as long as the
             cluster has no users.
+        requires_authentication: anonymous callers may only authenticate.
         on_refused: told who wanted to do what, and with which thing; not of those who only wanted to look.
     """
 
@@ -129,12 +130,13 @@ class Access:
         *,
         rights: Callable[[], RightsImage | None] = lambda: _WITHOUT_USERS,
         demands_proof_of_nodes: bool = False,
+        requires_authentication: bool = False,
         on_refused: Callable[[Caller, str, str], None] | None = None,
     ) -> None:
         self._rights = rights
         self._demands_proof = demands_proof_of_nodes
         self._on_refused = on_refused
-        self._authorizer = Authorizer(_WITHOUT_USERS)
+        self._authorizer = Authorizer(_WITHOUT_USERS, requires_authentication=requires_authentication)
         self._decided_by: RightsImage | None = None
         self._decisions: dict[tuple[Caller, Operation, str], bool] = {}
 
@@ -181,6 +183,10 @@ class Access:
         if not self._is_known():
             raise _unknowing(BrokerNotAvailable)
         return self._authorizer.decide(question)
+
+    def must_authenticate(self, principal: str) -> bool:
+        """See `Authorizer.must_authenticate`."""
+        return self._authorizer.must_authenticate(principal)
 
     def sees_all(self, caller: Caller) -> bool:
         """Whether the caller may see everything without being asked for: so that long lists need no look at each thing.
@@ -238,7 +244,9 @@ class Access:
 
     def _check_unknowing(self, caller: Caller, operation: Operation) -> None:
         """Decide before the metadata are known: nodes have to come in, for without them they never will be."""
-        if operation in (Operation.SEE_STATUS, Operation.AUTHENTICATE) or caller.is_node:
+        if operation is Operation.AUTHENTICATE or caller.is_node:
+            return
+        if operation is Operation.SEE_STATUS and not self._authorizer.must_authenticate(caller.principal):
             return
         if operation is not Operation.ACT_AS_NODE:
             # Who only looks for brokers learns that this one is starting; others have to look for brokers again.
@@ -250,6 +258,8 @@ class Access:
     def _refuse(self, caller: Caller, operation: Operation, name: str) -> LogClusterError:
         if self._on_refused is not None and operation not in _LOOKING:
             self._on_refused(caller, operation.name.lower(), name)
+        if self._authorizer.must_authenticate(caller.principal) and operation is not Operation.ACT_AS_NODE:
+            return _anonymous_refusal(operation)
         return _refusal(caller, operation, name)
 
     def _is_allowed(self, caller: Caller, operation: Operation, name: str) -> bool:
@@ -299,6 +309,17 @@ def _unknowing(error_type: type[LogClusterError]) -> LogClusterError:
     return error_type("this node does not know yet who may do what", hint="ask another node, or wait for this one")
 
 
+def _anonymous_refusal(operation: Operation) -> LogClusterError:
+    """Of the type that clients expect for the operation."""
+    kind = NEEDS[operation][-1][1] if operation in NEEDS else _CLUSTER
+    return _ERRORS[kind](
+        "this node requires authentication (`security.require_authentication`), and the caller is anonymous",
+        principal=ANONYMOUS,
+        hint="connect with a password, a token or a certificate. To create the first user: "
+        "`logcluster --user __node --password-file SECRET_FILE user create NAME`",
+    )
+
+
 def _refusal(caller: Caller, operation: Operation, name: str) -> LogClusterError:
     if operation is Operation.ACT_AS_NODE:
         return ClusterAuthorizationFailed(
@@ -316,6 +337,13 @@ def _refusal(caller: Caller, operation: Operation, name: str) -> LogClusterError
             principal=caller.principal,
             operation=AclOperation.IDEMPOTENT_WRITE.name,
             hint="`logcluster acl add NAME --operation write --topic TOPIC` gives it: docs/security.md",
+        )
+    if operation is Operation.READ_TOPIC and name in HOLDING_TOPICS:
+        return TopicAuthorizationFailed(
+            f"{caller.principal} may not read topic {name!r}, which holds records for all topics",
+            principal=caller.principal,
+            operation=AclOperation.READ.name,
+            hint="it takes the right to read topic '*', and no rule that denies reading any topic",
         )
     wanted, kind = NEEDS[operation][-1]
     thing = "the cluster" if kind is _CLUSTER else f"{kind.name.lower().replace('_', ' ')} {name!r}"

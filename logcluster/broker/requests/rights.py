@@ -19,7 +19,7 @@ from logcluster.core.controller.rights_requests import (
 )
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.rights_image import RightsImage
-from logcluster.core.rights.authorizer import Question
+from logcluster.core.rights.authorizer import Question, reads_waiting_records
 from logcluster.model.acl_filters import AclFilter
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.errors import InvalidRequest, NotReady
@@ -91,6 +91,8 @@ class RightsRequests:
                 return Explanation(True, None, "it is a node: nodes may do everything")
         question = Question(name, roles, host, operation, resource_type, resource_name)
         is_allowed, rule = self._access.explain(question)
+        if self._access.must_authenticate(name):
+            return Explanation(False, None, "this node requires authentication")
         if rights.is_open:
             return Explanation(True, None, "there are no users yet: everybody may do everything")
         return Explanation(is_allowed, rule, _reason(rights, question, is_allowed, rule))
@@ -121,6 +123,8 @@ def _reason(rights: RightsImage, question: Question, is_allowed: bool, rule: Acl
         return f"a rule for {rule.principal} {verb} it"
     if is_allowed:
         return f"{question.principal} is a super user"
+    if reads_waiting_records(question):
+        return "it holds records for all topics, and no rule allows reading topic '*'"
     if question.principal == ANONYMOUS:
         return "no rule allows it to those who have not said who they are"
     return "no rule allows it"

@@ -15,6 +15,8 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from logcluster.core.metadata.rights_image import RightsImage
+from logcluster.model.caller import ANONYMOUS
+from logcluster.model.internal_topics import HOLDING_TOPICS, is_internal
 from logcluster.model.principals import UserIndex, acl_principal_key, principal_key
 from logcluster.model.rights import ANY, EVERYBODY, ROLE, USER, Acl, AclOperation, PatternType, Permission, ResourceType
 from logcluster.model.transactions import is_token, name_of
@@ -50,9 +52,14 @@ class Decision(NamedTuple):
 
 
 class Authorizer:
-    """Decides by the rules that it was given last."""
+    """Decides by the rules that it was given last.
 
-    def __init__(self, rights: RightsImage) -> None:
+    Args:
+        requires_authentication: anonymous callers may do nothing, whatever the rules, and also without users.
+    """
+
+    def __init__(self, rights: RightsImage, *, requires_authentication: bool = False) -> None:
+        self._requires_authentication = requires_authentication
         self._rights = RightsImage()
         self._acls: set[Acl] = set()
         self._by_principal: dict[str, dict[Acl, None]] = {}
@@ -87,8 +94,14 @@ class Authorizer:
         """Whether any rule is about one host."""
         return self._host_rules_count > 0
 
+    def must_authenticate(self, principal: str) -> bool:
+        """Whether the caller is anonymous, and that alone refuses it."""
+        return self._requires_authentication and principal == ANONYMOUS
+
     def may_do_all(self, principal: str) -> bool:
         """Whether no rule is asked for somebody: a super user, or anybody where there are no users."""
+        if self.must_authenticate(principal):
+            return False
         users = self._rights.users
         user = self._users.find(users, principal)
         return not users or (user is not None and user.is_super)
@@ -102,7 +115,26 @@ class Authorizer:
             of_name = self._decide_by_rules(question._replace(resource_name=name_of(question.resource_name)))
             if decision.rule is None or (decision.is_allowed and of_name.rule is not None):
                 return of_name
+        if decision.is_allowed and reads_waiting_records(question):
+            return self._refusal_of_any_topic(question) or decision
         return decision
+
+    def _refusal_of_any_topic(self, question: Question) -> Decision | None:
+        """None if the rules allow the operation on every topic, present or future."""
+        of_all = self._decide_by_rules(question._replace(resource_name=ANY))
+        if not of_all.is_allowed:
+            return of_all
+        for rules in self._rules_for(question):
+            for acl in rules.all:
+                if (
+                    acl.permission is Permission.DENY
+                    and acl.resource_type is ResourceType.TOPIC
+                    and acl.operation in (AclOperation.ALL, question.operation)
+                    and acl.host in (ANY, question.host)
+                    and not (acl.pattern_type is _LITERAL and is_internal(acl.resource_name))
+                ):
+                    return Decision(False, acl)
+        return None
 
     def _decide_by_rules(self, question: Question) -> Decision:
         implied = _IMPLIED_BY.get(question.operation)
@@ -160,6 +192,8 @@ class Authorizer:
 
     def _rules_for(self, question: Question) -> Iterator[_RulesOfOne]:
         """The rules for a caller, by the name that they give it."""
+        if self.must_authenticate(question.principal):
+            return
         user = self._users.find(self._rights.users, question.principal)
         roles = question.roles if user is None else question.roles + user.roles
         for principal in (USER + principal_key(question.principal), EVERYBODY, *{ROLE + role for role in roles}):
@@ -230,6 +264,15 @@ class _RulesOfOne:
         for length in self._prefix_lengths[resource_type]:
             if length <= len(name):
                 yield from by_thing.get((resource_type, _PREFIXED, name[:length]), ())
+
+
+def reads_waiting_records(question: Question) -> bool:
+    """Whether it is about reading an internal topic with records for any topic; that takes the right to read all."""
+    return (
+        question.resource_name in HOLDING_TOPICS
+        and question.operation is AclOperation.READ
+        and question.resource_type is ResourceType.TOPIC
+    )
 
 
 def _is_for_all(acl: Acl) -> bool:
