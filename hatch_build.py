@@ -48,6 +48,7 @@ MODULES: Final = (
     "logcluster/rpc/lane/context.py",
     "logcluster/rpc/lane/frames.py",
     "logcluster/rpc/lane/server.py",
+    "logcluster/rpc/lane/server_connection.py",
     "logcluster/rpc/lane/streams.py",
     "logcluster/rpc/large_requests.py",
     "logcluster/runtime/failpoints.py",

@@ -20,6 +20,7 @@ from logcluster.model.limits import (
     PARTITIONS_PER_TOPIC_MAX,
     REBALANCE_TIMEOUT_MS_MAX,
     REPLICATION_FACTOR_MAX,
+    REQUEST_BYTES_DEFAULT,
     SESSION_TIMEOUT_MS_MAX,
     SESSION_TIMEOUT_MS_MIN,
     TRANSACTION_TIMEOUT_MS_MAX,
@@ -77,6 +78,8 @@ class ListenersSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
     """For clients of Apache Kafka; 0: off."""
     connections_max: Annotated[int, Meta(ge=1, le=100_000)] = CLIENT_CONNECTIONS_MAX
     """Connections of clients at the lane port, and as many at the gRPC port; other nodes have places of their own."""
+    request_bytes_max: Annotated[int, Meta(ge=1 << 20)] = REQUEST_BYTES_DEFAULT
+    """Memory for the large requests of all clients, over the lane, gRPC and Kafka ports together."""
 
     @property
     def public_host(self) -> str:

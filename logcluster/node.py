@@ -478,6 +478,7 @@ class Node:
             options=LaneOptions(connections_max=config.listeners.connections_max, turn_end=self._turn_end),
             network=self._network,
             certificates=self.certificates,
+            budget=self.security.request_budget(access),
         )
         self.kafka: KafkaListener | None = None
         self.grpc: GrpcServer | None = None
@@ -491,9 +492,7 @@ class Node:
                 boundary=Boundary(turns=turns, shares=self.quotas),
                 credentials=self.tls.grpc_credentials() if self.tls else None,
                 reflected_services=PUBLIC_SERVICES,
-                connections_max=config.listeners.connections_max,
-                plain_callers=self.security.plain_callers,
-                callers=self.security.grpc_callers,
+                **self.security.grpc_options(self.lane.budget),
             )
         health = self.observer.pages(self.status.readiness)
         self.http = HttpEndpoint(
@@ -553,6 +552,7 @@ class Node:
             self.kafka = build_kafka_listener(
                 self, self.coordinators, produce=produce, offsets=offsets, changes=changes, access=access, **outside
             )
+            self.kafka.budget = self.lane.budget
             self.metrics.watch_kafka(self.kafka)
         servers: list[Any] = [server for server in (self.lane, self.grpc) if server is not None]
         add_admin_services(self, servers, changes, turns=turns, access=access)

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from ipaddress import ip_address
 from types import TracebackType
-from typing import Final, Self
+from typing import Any, Final, Self
 
+from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.request_sizes import large_request_refusal
 from logcluster.config import NodeConfig
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.rights.principal_rules import PrincipalRules
@@ -18,8 +21,10 @@ from logcluster.rpc.grpc_callers import GrpcCallers
 from logcluster.rpc.lane.network import LaneNetwork
 from logcluster.rpc.mixed_network import MixedNetwork, PlainCallers
 from logcluster.rpc.node_tls import NodeTls
+from logcluster.rpc.request_budget import RequestBudget
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
+from logcluster.runtime.open_files import open_files
 from logcluster.runtime.scope import TaskScope
 
 LOOK_INTERVAL_MS: Final = 500
@@ -54,6 +59,24 @@ class NodeSecurity:
         self._config = config
         self._clock = clock
         self._scope = TaskScope("security")
+
+    def request_budget(self, access: Access) -> RequestBudget:
+        """Make the memory budget that the node's ports share."""
+        refusal_of = partial(large_request_refusal, access=access, may_have_users=self._config.demands_proof_of_nodes)
+        return RequestBudget(self._config.listeners.request_bytes_max, refusal_of=refusal_of)
+
+    def grpc_options(self, budget: RequestBudget) -> dict[str, Any]:
+        """The arguments of `build_grpc_server` that decide who comes in."""
+        config = self._config
+        is_relayed = config.demands_proof_of_nodes or self.plain_callers is not None
+        connections_max = config.listeners.connections_max
+        return {
+            "connections_max": open_files(config).relayed_connections_left if is_relayed else connections_max,
+            "plain_callers": self.plain_callers,
+            "budget": budget,
+            "callers": self.grpc_callers,
+            "limits_unauthenticated": config.demands_proof_of_nodes,
+        }
 
     def watch(self, rights: Callable[[], RightsImage | None]) -> None:
         """Follow what the metadata say of certificates and users.

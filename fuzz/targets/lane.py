@@ -11,7 +11,8 @@ import grpc
 
 from fuzz.target import CHUNK_SIZES_BYTES, DeafTransport, Target, feed, in_loop
 from logcluster.rpc.lane import frames
-from logcluster.rpc.lane.server import LaneServer, ServerConnection
+from logcluster.rpc.lane.server import LaneServer
+from logcluster.rpc.lane.server_connection import ServerConnection
 from logcluster.runtime.clock import SystemClock
 
 FRAME_SIZE_BYTES_MAX: Final = 1 << 20

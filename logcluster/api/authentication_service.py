@@ -25,7 +25,7 @@ from logcluster.model.caller import Caller
 from logcluster.model.principals import UserIndex
 from logcluster.rpc.callers import caller_of
 from logcluster.rpc.grpc_callers import GrpcCallers
-from logcluster.rpc.lane.server import DISMISSAL_GRACE_MS, ServerConnection
+from logcluster.rpc.lane.server_connection import DISMISSAL_GRACE_MS, ServerConnection
 from logcluster.wire.gen.logcluster.v1 import authentication_pb2 as pb, authentication_pb2_grpc
 
 TIMEOUT_MS: Final = 10_000

@@ -85,7 +85,7 @@ def server_source(servers: Mapping[str, Statistics]) -> Source:
 
 
 def lane_source(lane: LaneServer) -> Source:
-    """Connections and calls of the lane."""
+    """Connections and calls of the lane, and the memory budget that it shares with the other ports."""
 
     def collect(sink: Sink) -> None:
         statistics = lane.statistics()
@@ -95,6 +95,9 @@ def lane_source(lane: LaneServer) -> Source:
         sink.put("logcluster_lane_client_connections_max", lane.places.clients_max)
         sink.put("logcluster_lane_connections_refused_total", statistics["connections_refused"])
         sink.put("logcluster_lane_calls_open", statistics["calls_open"])
+        sink.put("logcluster_request_memory_bytes", lane.budget.size_bytes)
+        sink.put("logcluster_request_memory_waiting", lane.budget.waiting_count)
+        sink.put("logcluster_request_memory_evictions_total", lane.budget.evictions_total)
 
     return collect
 

@@ -39,6 +39,12 @@ NODE_CONNECTIONS_MAX: Final = 1_024
 """Connections of other nodes for which a lane port keeps places, however many clients there are."""
 STREAM_CREDIT_BYTES: Final = 4 * MIB
 """What a sender may have in flight on one lane stream before the reader consumes it."""
+REQUEST_BYTES_DEFAULT: Final = 256 * MIB
+"""Default of `listeners.request_bytes_max`."""
+UNAUTHENTICATED_REQUEST_BYTES_MAX: Final = 512 * KIB
+"""One request of a caller that has to authenticate first; as Kafka's `sasl.server.max.receive.size`."""
+UNAUTHENTICATED_BYTES_MAX: Final = 32 * MIB
+"""The requests of all such callers together."""
 METADATA_SIZE_BYTES_MAX: Final = 8 * KIB
 REQUEST_DEADLINE_MS_DEFAULT: Final = 30_000
 DEADLINE_MS_MAX: Final = 15 * 60 * 1000

@@ -8,6 +8,7 @@ that a second process on the same port fails instead of taking half of the calls
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
 from typing import Any, Final
 
 import grpc
@@ -16,8 +17,10 @@ from logcluster.model import limits
 from logcluster.model.ids import Endpoint
 from logcluster.rpc.grpc_callers import GrpcCallers
 from logcluster.rpc.grpc_forwarder import LOOPBACK, GrpcForwarder
+from logcluster.rpc.grpc_intake import GrpcIntake, GrpcLinks
 from logcluster.rpc.interceptors import Boundary, GrpcInterceptor, Interceptor
 from logcluster.rpc.mixed_network import PlainCallers
+from logcluster.rpc.request_budget import RequestBudget
 from logcluster.runtime.clock import Clock
 
 KEEPALIVE_TIME_MS: Final = 30_000
@@ -39,6 +42,10 @@ _COMMON_OPTIONS: Final[tuple[tuple[str, Any], ...]] = (
 SERVER_OPTIONS: Final[tuple[tuple[str, Any], ...]] = (
     *_COMMON_OPTIONS,
     ("grpc.so_reuseport", 0),
+    # A fixed window: gRPC would widen it until calls that wait for memory had received their whole requests.
+    ("grpc.http2.bdp_probe", 0),
+    ("grpc.http2.lookahead_bytes", 2 * limits.MIB),
+    ("grpc.http2.max_frame_size", 256 * limits.KIB),
     ("grpc.keepalive_time_ms", 4 * KEEPALIVE_TIME_MS),
     ("grpc.http2.min_ping_interval_without_data_ms", KEEPALIVE_MIN_INTERVAL_MS),
     ("grpc.http2.min_recv_ping_interval_without_data_ms", KEEPALIVE_MIN_INTERVAL_MS),
@@ -92,13 +99,15 @@ class GrpcServer:
         credentials: grpc.ServerCredentials | None,
         health: Any,
         callers: GrpcCallers,
-        plain_callers: PlainCallers | None = None,
+        forwarder: Callable[..., GrpcForwarder] | None = None,
+        is_mixed: bool = False,
     ) -> None:
         self.boundary = boundary
         self.forwarder: GrpcForwarder | None = None
-        """Stands at the port while it serves TLS and plain text."""
+        """Stands at the port if it serves both TLS and plain text, or limits unauthenticated callers."""
         self.callers = callers
-        self._plain_callers = plain_callers
+        self._make_forwarder = forwarder
+        self._is_mixed = is_mixed
         self._server = server
         self._credentials = credentials
         self._health = health
@@ -116,29 +125,26 @@ class GrpcServer:
         Raises:
             OSError: the address cannot be bound.
         """
-        address = str(Endpoint(host, port))
-        if self._plain_callers is not None and self._credentials is not None:
-            return await self._start_mixed(host, port, self._credentials, self._plain_callers)
-        try:
-            if self._credentials is None:
-                bound = self._server.add_insecure_port(address)
-            else:
-                bound = self._server.add_secure_port(address, self._credentials)
-        except RuntimeError as error:
-            raise OSError(f"cannot bind {address}: {error}") from error
+        if self._make_forwarder is not None:
+            return await self._start_forwarded(host, port, self._make_forwarder)
+        bound = self._bind(Endpoint(host, port), self._credentials)
         await self._server.start()
         self._is_started = True
         return bound
 
-    async def _start_mixed(
-        self, host: str, port: int, credentials: grpc.ServerCredentials, plain_callers: PlainCallers
-    ) -> int:
-        inside = str(Endpoint(LOOPBACK, 0))
-        self.forwarder = GrpcForwarder(
-            plain_port=self._server.add_insecure_port(inside),
-            tls_port=self._server.add_secure_port(inside, credentials),
-            plain_callers=plain_callers,
-        )
+    def _bind(self, endpoint: Endpoint, credentials: grpc.ServerCredentials | None) -> int:
+        try:
+            if credentials is None:
+                return self._server.add_insecure_port(str(endpoint))
+            return self._server.add_secure_port(str(endpoint), credentials)
+        except RuntimeError as error:
+            raise OSError(f"cannot bind {endpoint}: {error}") from error
+
+    async def _start_forwarded(self, host: str, port: int, make_forwarder: Callable[..., GrpcForwarder]) -> int:
+        inside = Endpoint(LOOPBACK, 0)
+        inner_port = self._bind(inside, self._credentials)
+        plain_port = self._bind(inside, None) if self._is_mixed else inner_port
+        self.forwarder = make_forwarder(plain_port=plain_port, tls_port=inner_port)
         self.callers.origin_of = self.forwarder.origin_of
         await self._server.start()
         self._is_started = True
@@ -177,7 +183,7 @@ class GrpcServer:
         return self.boundary.statistics()
 
 
-def build_grpc_server(
+def build_grpc_server(  # noqa: PLR0913 - everything that a port has
     *,
     clock: Clock,
     interceptors: Sequence[Interceptor] = (),
@@ -189,6 +195,8 @@ def build_grpc_server(
     connections_max: int = limits.CLIENT_CONNECTIONS_MAX,
     plain_callers: PlainCallers | None = None,
     callers: GrpcCallers | None = None,
+    budget: RequestBudget | None = None,
+    limits_unauthenticated: bool = False,
 ) -> GrpcServer:
     """Build a server; register services on it, then `start`.
 
@@ -199,14 +207,25 @@ def build_grpc_server(
         connections_max: for each address; gRPC closes the next one without a word, and counts neither.
         plain_callers: with `credentials`: serve plain text, too, and tell this of it.
         callers: says who makes a call; by default as its connection tells.
+        budget: memory for requests, shared with the node's other ports.
+        limits_unauthenticated: relay connections, to keep requests small until a call has authenticated.
     """
     boundary = boundary or Boundary()
     callers = callers or GrpcCallers()
+    budget, links = budget or RequestBudget(), GrpcLinks()
+    is_mixed = plain_callers is not None and credentials is not None
+    forwarder = partial(
+        GrpcForwarder,
+        links=links.by_port,
+        budget=budget,
+        clock=clock,
+        plain_callers=plain_callers if is_mixed else None,
+    )
     # Our own limit answers first and with details; grpc's is the backstop for the calls that do not reach it.
     if boundary.calls_max is None:
         boundary.calls_max = calls_max
     server = grpc.aio.server(
-        interceptors=(GrpcInterceptor((callers, boundary, *interceptors)),),
+        interceptors=(GrpcInterceptor((links, callers, GrpcIntake(budget, links), boundary, *interceptors)),),
         options=(*SERVER_OPTIONS, ("grpc.max_allowed_incoming_connections", connections_max)),
         maximum_concurrent_rpcs=2 * calls_max,
     )
@@ -229,7 +248,8 @@ def build_grpc_server(
         credentials=credentials,
         health=health,
         callers=callers,
-        plain_callers=plain_callers,
+        forwarder=forwarder if is_mixed or limits_unauthenticated else None,
+        is_mixed=is_mixed,
     )
 
 

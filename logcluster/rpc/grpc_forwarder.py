@@ -1,8 +1,8 @@
-"""TLS and plain text at one gRPC port, while a cluster goes from one to the other.
+"""Relays the connections of the gRPC port to a server that listens on loopback, where gRPC cannot do the job itself.
 
-gRPC serves one kind at a port, and takes no connections from others. So this listens in its place, and passes bytes on
-to two ports of this machine: gRPC itself speaks TLS with the client, as before. It costs a way through the event loop
-for every byte.
+gRPC cannot serve TLS and plain text on one port, and it has one message size limit for all callers. So this listens in
+its place, chooses the inner port by the first byte, and counts the bytes of connections that have not authenticated.
+gRPC itself still speaks TLS with the client. The cost is one pass through the event loop for every byte.
 """
 
 from __future__ import annotations
@@ -12,30 +12,103 @@ import socket
 from contextlib import suppress
 from typing import Final
 
+from logcluster.model.limits import UNAUTHENTICATED_REQUEST_BYTES_MAX
 from logcluster.rpc.first_bytes import FirstBytes
+from logcluster.rpc.lane.network import abort_later
 from logcluster.rpc.mixed_network import PlainCallers, address_of
+from logcluster.rpc.request_budget import RequestBudget
+from logcluster.runtime.clock import Clock
 from logcluster.runtime.scope import TaskScope
 
 LOOPBACK: Final = "127.0.0.1"
 PART_SIZE_BYTES: Final = 256 * 1024
 CLOSE_TIMEOUT_S: Final = 5.0
 """For what is still to be sent; a peer that takes nothing must not keep the socket open for ever."""
+IDENTIFY_PAUSE_MS: Final = 20
+"""Time for the server to see and identify the calls of a connection that has used up its allowance."""
+
+
+class Link:
+    """One relayed connection. Until a call on it authenticates, it may send only so much while it has open calls.
+
+    Attributes:
+        unauthenticated_calls: their timers, which end them when the allowance is used up.
+    """
+
+    def __init__(self, address: str, transport: asyncio.WriteTransport, budget: RequestBudget) -> None:
+        self.address = address
+        self.is_authenticated = False
+        self.unauthenticated_calls: dict[asyncio.Timeout, None] = {}
+        self._transport = transport
+        self._budget = budget
+        self._call_count = 0
+        self._size_bytes = 0
+
+    def call_began(self) -> None:
+        """The server holds what arrives from now on."""
+        self._call_count += 1
+
+    def call_ended(self) -> None:
+        """The server drops the data of a call with the call."""
+        self._call_count -= 1
+        if not self._call_count:
+            self.hold(0)
+
+    def authenticated(self) -> None:
+        """Stop counting."""
+        self.is_authenticated = True
+        self.hold(0)
+
+    def hold(self, size_bytes: int) -> None:
+        """Set what the server may hold of this connection."""
+        self._size_bytes = size_bytes
+        self._budget.unauthenticated.hold(self._evict, size_bytes)
+
+    async def admit(self, size_bytes: int, clock: Clock) -> None:
+        """Wait until so many more bytes may be passed on."""
+        while not self.is_authenticated and self._size_bytes + size_bytes > UNAUTHENTICATED_REQUEST_BYTES_MAX:
+            await clock.sleep_ms(IDENTIFY_PAUSE_MS)
+            if not self._call_count:
+                self.hold(0)
+            elif not self.is_authenticated and self._size_bytes + size_bytes > UNAUTHENTICATED_REQUEST_BYTES_MAX:
+                for timer in self.unauthenticated_calls:
+                    if not timer.expired():
+                        timer.reschedule(0)
+        if not self.is_authenticated:
+            self.hold(self._size_bytes + size_bytes)
+
+    def _evict(self) -> None:
+        self._budget.evictions_total += 1
+        self._transport.abort()
 
 
 class GrpcForwarder:
     """Stands before one gRPC server. `open` it once.
 
     Args:
-        plain_port, tls_port: where the server listens on this machine.
+        plain_port, tls_port: where the server listens on this machine; the same if it serves only one kind.
+        links: filled with the open connections, by the port from which the server sees them come.
+        plain_callers: notified of connections without TLS.
     """
 
-    def __init__(self, *, plain_port: int, tls_port: int, plain_callers: PlainCallers) -> None:
+    def __init__(
+        self,
+        *,
+        plain_port: int,
+        tls_port: int,
+        links: dict[int, Link],
+        budget: RequestBudget,
+        clock: Clock,
+        plain_callers: PlainCallers | None = None,
+    ) -> None:
         self._ports = {False: plain_port, True: tls_port}
         self._plain_callers = plain_callers
+        self._links = links
+        self._budget = budget
+        self._clock = clock
         self._first_bytes = FirstBytes(self._forward)
         self._scope = TaskScope("grpc-forwarder")
         self._port = 0
-        self._origins: dict[int, str] = {}
 
     async def open(self, host: str, port: int) -> int:
         """Listen; returns the port bound.
@@ -57,12 +130,15 @@ class GrpcForwarder:
 
     def origin_of(self, port: int) -> str | None:
         """The address from which somebody came whom the server sees at this port of this machine."""
-        return self._origins.get(port)
+        link = self._links.get(port)
+        return None if link is None else link.address
 
     async def _forward(self, accepted: socket.socket, is_tls: bool) -> None:
         address = address_of(accepted)
-        if not is_tls:
+        if not is_tls and self._plain_callers is not None:
             self._plain_callers.came(address, self._port)
+        with suppress(OSError):
+            accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with suppress(OSError):
             outer_reader, outer = await asyncio.open_connection(sock=accepted, limit=PART_SIZE_BYTES)
             inner: asyncio.StreamWriter | None = None
@@ -74,7 +150,7 @@ class GrpcForwarder:
             finally:
                 for writer in filter(None, (outer, inner)):
                     writer.close()
-                    asyncio.get_running_loop().call_later(CLOSE_TIMEOUT_S, writer.transport.abort)
+                    abort_later(writer.transport, CLOSE_TIMEOUT_S)
 
     async def _join(
         self,
@@ -84,11 +160,11 @@ class GrpcForwarder:
     ) -> None:
         """Pass bytes on in both directions until one side ends."""
         port = inner[1].get_extra_info("sockname")[1]
-        self._origins[port] = address
+        self._links[port] = link = Link(address, outer[1].transport, self._budget)
         try:
             ways = [
-                self._scope.spawn(_pass_on(outer[0], inner[1]), name="in"),
-                self._scope.spawn(_pass_on(inner[0], outer[1]), name="out"),
+                self._scope.spawn(self._pass_on(outer[0], inner[1], link), name="in"),
+                self._scope.spawn(self._pass_on(inner[0], outer[1], None), name="out"),
             ]
             try:
                 await asyncio.wait(ways, return_when=asyncio.FIRST_COMPLETED)
@@ -96,11 +172,15 @@ class GrpcForwarder:
                 for way in ways:
                     way.cancel()
         finally:
-            del self._origins[port]
+            del self._links[port]
+            link.hold(0)
 
-
-async def _pass_on(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    with suppress(OSError):
-        while part := await reader.read(PART_SIZE_BYTES):
-            writer.write(part)
-            await writer.drain()
+    async def _pass_on(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, link: Link | None) -> None:
+        with suppress(OSError):
+            while part := await reader.read(PART_SIZE_BYTES):
+                if link is not None and not link.is_authenticated:
+                    await link.admit(len(part), self._clock)
+                if writer.is_closing():  # uvloop raises RuntimeError for a write to a closed transport
+                    return
+                writer.write(part)
+                await writer.drain()

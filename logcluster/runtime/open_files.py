@@ -47,6 +47,12 @@ class OpenFiles:
         return max(1, min(self.connections_max, left // 2))
 
     @property
+    def relayed_connections_left(self) -> int:
+        """How many connections the gRPC port can take when each is relayed, and so takes three files."""
+        left = self.limit - 2 * self.replicas - RESERVED - self.connections_left
+        return max(1, self.connections_left // 3, min(self.connections_left, left // 3))
+
+    @property
     def shortage(self) -> str:
         """What to say when that is less than was configured; else nothing."""
         if self.connections_left >= self.connections_max:

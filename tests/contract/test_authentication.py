@@ -25,7 +25,7 @@ from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.credentials import PasswordCredentials, TokenCredentials, prove
 from logcluster.rpc.grpc_callers import GrpcCallers
 from logcluster.rpc.grpc_carrier import build_grpc_server
-from logcluster.rpc.lane import server as lane_server
+from logcluster.rpc.lane import server_connection as lane_server
 from logcluster.rpc.lane.server import LaneServer
 from logcluster.runtime.clock import SystemClock
 from logcluster.sim.loopback import LoopbackNetwork

@@ -15,7 +15,8 @@ NO_COMPILER = 3
 
 WEAK_REFERENCE = """
 import asyncio, gc, weakref
-from logcluster.rpc.lane.server import LaneServer, ServerConnection
+from logcluster.rpc.lane.server import LaneServer
+from logcluster.rpc.lane.server_connection import ServerConnection
 from logcluster.runtime.clock import SystemClock
 
 async def main():

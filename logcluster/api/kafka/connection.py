@@ -26,7 +26,8 @@ from logcluster.model.caller import ANONYMOUS, NOBODY, Caller
 from logcluster.model.errors import LogClusterError
 from logcluster.rpc.callers import CLIENT_ID_LENGTH_MAX, host_of
 from logcluster.rpc.lane.connection import write_parts
-from logcluster.rpc.lane.network import LaneProtocol, prepare_transport
+from logcluster.rpc.lane.network import LaneProtocol, abort_later, prepare_transport
+from logcluster.rpc.request_budget import EVICTED, STALLED, Lease
 from logcluster.runtime.begun import Begun
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.worked import Worked
@@ -46,6 +47,8 @@ OPEN_REQUESTS_MAX: Final = 100
 """Of one connection, being answered or waiting; beyond them it is not read."""
 WAITING_SIZE_BYTES_MAX: Final = 16 * 1024 * 1024
 """Of requests that wait for their turn; beyond them it is not read."""
+UNAUTHENTICATED_WAITING_BYTES_MAX: Final = 16 * 1024
+"""The same before the client has authenticated."""
 TOGETHER_SIZE_BYTES_MAX: Final = 256 * 1024
 """Answers of this size leave, and do not wait for others."""
 REQUESTS_PER_TURN: Final = 100
@@ -78,6 +81,7 @@ class _Exchange:
         "has_tags",
         "is_answered",
         "is_direct",
+        "lease",
         "served",
         "started_s",
         "version",
@@ -93,6 +97,7 @@ class _Exchange:
         self.started_s = started_s
         self.is_answered = False
         self.answer: Answer = None
+        self.lease: Lease | None = None
 
 
 class KafkaConnection(LaneProtocol):
@@ -124,6 +129,15 @@ class KafkaConnection(LaneProtocol):
         self._is_finishing = False
         self._silent_rounds = 0
         self._unsent_size_bytes = 0
+        self._has_large_frame = False
+        self._lease: Lease | None = None
+        """Of the large frame that is arriving."""
+        self._leases: dict[int, Lease] = {}
+        """Of frames that wait for their turn, by `id`."""
+        self._is_counted = False
+        """It holds something in the pool of unauthenticated connections."""
+        self._is_let_in = False
+        """Seen to need no further authentication."""
         self.on_end: tuple[Callable[[], None], ...] = ()
 
     # -- asyncio's side ------------------------------------------------------------------------------------------
@@ -171,7 +185,9 @@ class KafkaConnection(LaneProtocol):
         except FrameError as error:
             self.hang_up(str(error))
             return
-        if frames:
+        if self._has_large_frame or self._reader.large_size_bytes:
+            self._follow_large_frame(frames)
+        if frames and not self.is_closed:
             if self._waiting is NOTHING_WAITS:
                 self._waiting = deque(frames)
             else:
@@ -179,16 +195,53 @@ class KafkaConnection(LaneProtocol):
             self._waiting_size_bytes += sum(map(len, frames))
             self._start_waiting()
 
+    def _follow_large_frame(self, frames: list[Frame]) -> None:
+        """Reserve memory for a large frame that has begun, note its progress, and pass the lease on at its end."""
+        reader, lease = self._reader, self._lease
+        if not reader.large_size_bytes:
+            self._has_large_frame, self._lease = False, None
+            if lease is not None:
+                lease.is_arriving = self._is_write_paused
+                self._leases[id(frames[0])] = lease
+        elif not self._has_large_frame:
+            self._has_large_frame = True
+            if not self._is_unauthenticated():
+                self._lease = self._listener.budget.reserve(
+                    self.caller, reader.large_size_bytes, on_granted=self._set_reading, on_stalled=self._stalled
+                )
+            self._set_reading()
+        elif lease is not None:
+            lease.received_bytes = reader.filled_bytes
+
+    def _is_unauthenticated(self) -> bool:
+        self._is_let_in = self._is_let_in or self._listener.lets_in(self.caller)
+        if self._is_let_in:
+            self._hold_unauthenticated(0)
+        return not self._is_let_in
+
+    def _stalled(self) -> None:
+        self._listener.budget.evictions_total += 1
+        self.hang_up(STALLED)
+
+    def _evicted(self) -> None:
+        self._listener.budget.evictions_total += 1
+        self.hang_up(EVICTED)
+
     def eof_received(self) -> bool | None:
         return None
 
     def pause_writing(self) -> None:
-        self._is_write_paused = True
+        self._set_write_paused(True)
         self._set_reading()
 
     def resume_writing(self) -> None:
-        self._is_write_paused = False
+        self._set_write_paused(False)
         self._start_waiting()
+
+    def _set_write_paused(self, is_paused: bool) -> None:
+        self._is_write_paused = is_paused
+        for lease in self._leases.values():
+            lease.is_arriving = is_paused  # requests behind responses that are not taken wait for the client, too
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._end()
@@ -279,6 +332,8 @@ class KafkaConnection(LaneProtocol):
             throttle_ms = self._throttle.received(request.api, request.caller, len(request.frame))
             request = request._replace(throttle_ms=throttle_ms)
         exchange = _Exchange(request, served, asyncio.get_running_loop().time())
+        if self._leases:
+            exchange.lease = self._leases.pop(id(request.frame), None)
         self._open.append(exchange)
         measure = self._listener.measures.get(request.api.key)
         if measure is not None:
@@ -341,6 +396,8 @@ class KafkaConnection(LaneProtocol):
             return
         exchange.answer = answer
         exchange.is_answered = True
+        if exchange.lease is not None:
+            exchange.lease.release()
         if self._open[0] is not exchange:
             return
         while self._open and self._open[0].is_answered:
@@ -407,8 +464,13 @@ class KafkaConnection(LaneProtocol):
         """Read on, or wait until less is to be done."""
         if self._transport is None or self.is_closed:
             return
+        is_limited = not self._is_let_in and self._count_unauthenticated()
+        if self.is_closed:
+            return
         is_behind = (
             self._is_write_paused
+            or is_limited
+            or (self._lease is not None and not self._lease.is_granted)
             or (self._throttle.is_on and bool(self._waiting))  # else its end would not be noticed
             or len(self._waiting) + len(self._open) >= OPEN_REQUESTS_MAX
             or self._waiting_size_bytes >= WAITING_SIZE_BYTES_MAX
@@ -419,6 +481,17 @@ class KafkaConnection(LaneProtocol):
                 self._transport.pause_reading()
             else:
                 self._transport.resume_reading()
+
+    def _count_unauthenticated(self) -> bool:
+        """Report what the connection holds before authentication; returns whether too much waits to read on."""
+        held_bytes = self._waiting_size_bytes + self._reader.large_size_bytes if self._is_unauthenticated() else 0
+        self._hold_unauthenticated(held_bytes)
+        return bool(held_bytes) and self._waiting_size_bytes >= UNAUTHENTICATED_WAITING_BYTES_MAX
+
+    def _hold_unauthenticated(self, size_bytes: int) -> None:
+        if size_bytes or self._is_counted:
+            self._is_counted = bool(size_bytes)
+            self._listener.budget.unauthenticated.hold(self._evicted, size_bytes)
 
     def authenticated(self, identity: Identity) -> None:
         """From now on the requests are those of this one."""
@@ -474,7 +547,7 @@ class KafkaConnection(LaneProtocol):
         has_unsent = transport.get_write_buffer_size() > 0
         transport.close()
         if has_unsent:
-            asyncio.get_running_loop().call_later(CLOSE_TIMEOUT_S, transport.abort)
+            abort_later(transport, CLOSE_TIMEOUT_S)
 
     def _end(self) -> None:
         if self.is_closed:
@@ -483,6 +556,12 @@ class KafkaConnection(LaneProtocol):
         for exchange in self._open:
             if not exchange.is_answered:
                 self._measure(exchange, CANCELLED)
+        for lease in (self._lease, *self._leases.values(), *(exchange.lease for exchange in self._open)):
+            if lease is not None:
+                lease.release()
+        self._leases.clear()
+        self._hold_unauthenticated(0)
+        self._reader.clear()
         self._waiting = NOTHING_WAITS
         self._open = []
         self._out = []

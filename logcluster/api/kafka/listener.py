@@ -22,6 +22,7 @@ from logcluster.rpc.certificates import Certificates
 from logcluster.rpc.interceptors import CallMeasure, CallMeasures
 from logcluster.rpc.lane.network import LaneNetwork, Listener, TcpNetwork
 from logcluster.rpc.lane.rounds import Rounds
+from logcluster.rpc.request_budget import RequestBudget
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.scope import TaskScope
@@ -56,6 +57,7 @@ class KafkaListener:
         turns: shared by all long work on this event loop.
         network: TCP by default; the simulator gives its own.
         scope: of the requests that are being answered, and of what they leave to be done; it ends with the listener.
+        budget: memory for requests, shared with the node's other ports.
     """
 
     def __init__(  # noqa: PLR0913 - everything that a port has
@@ -76,7 +78,9 @@ class KafkaListener:
         turns: LoopTurns | None = None,
         network: LaneNetwork | None = None,
         scope: TaskScope | None = None,
+        budget: RequestBudget | None = None,
     ) -> None:
+        self.budget = budget or RequestBudget()
         self.served = {one.api.key: one for one in served}
         self.certificates = certificates or Certificates()
         self.certificates.on_blocked(self._look_again)

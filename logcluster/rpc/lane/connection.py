@@ -20,7 +20,14 @@ from typing import Final, Generic, Protocol, TypeVar, cast
 
 from logcluster.model.probes import probe
 from logcluster.rpc.lane import frames
-from logcluster.rpc.lane.network import LaneOptions, LaneProtocol, disown_transport, prepare_transport, shared_space
+from logcluster.rpc.lane.network import (
+    LaneOptions,
+    LaneProtocol,
+    abort_later,
+    disown_transport,
+    prepare_transport,
+    shared_space,
+)
 from logcluster.runtime.turn_end import TurnEnd
 
 _SIGN_OF_LIFE: Final = frames.encode_frame(frames.PONG, 0, frames.SIGN_OF_LIFE)
@@ -160,6 +167,10 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
         self._turn_end = options.turn_end or TurnEnd()
         self._to_fill: list[LateWriter] = []
         self.is_write_paused = False
+        self.is_read_blocked = False
+        """The server reads no further for now: a frame waits for memory, or for the end of an authentication."""
+        self._has_large_frame = False
+        """The server has seen a large frame begin, and not yet end."""
         self.write_waiters: list[asyncio.Future[None]] = []
         self.heard_at = self.loop.time()
         """When the peer was heard last (loop time)."""
@@ -175,6 +186,9 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
     @abstractmethod
     def on_frame(self, kind: int, call_id: int, payload: frames.Buffer) -> None:
         """A frame of a call, or GOAWAY, arrived. May raise FrameError."""
+
+    def on_large_frame(self) -> None:
+        """On a server, after each read that began, continued or completed a large frame."""
 
     def on_closed(self, error: Exception | None) -> None:
         """The connection is gone and its calls have been told."""
@@ -213,6 +227,8 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
             on_frame = self.on_frame
             for kind, call_id, payload in received:
                 on_frame(kind, call_id, payload)
+            if self._is_server and (self._has_large_frame or self._decoder.large_size_bytes) and not self.is_closed:
+                self.on_large_frame()
         except frames.FrameError as error:
             probe("lane.connection.broken_frame")
             self.fail(error)
@@ -231,11 +247,23 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
     def resume_writing(self) -> None:
         self.is_write_paused = False
         self.is_congested = self._out_size_bytes >= TURN_SIZE_BYTES_MAX
-        if self._is_server and self._transport is not None and not self.is_closed:
+        if self._is_server and self._transport is not None and not self.is_closed and not self.is_read_blocked:
             self._transport.resume_reading()
         self._wake_writers()
         if self._to_fill:
             self._flush_soon()
+
+    def block_reading(self, is_blocked: bool) -> None:
+        """On a server: stop reading, or go on unless the peer takes no responses."""
+        if is_blocked == self.is_read_blocked or self._transport is None or self.is_closed:
+            return
+        self.is_read_blocked = is_blocked
+        if is_blocked:
+            self._transport.pause_reading()
+            return
+        self.heard_at = self.loop.time()  # the silence was this side's
+        if not self.is_write_paused:
+            self._transport.resume_reading()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._end(self.close_reason or exc)
@@ -372,12 +400,13 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
 
     def show_life(self) -> None:
         """Let a peer that waits for an answer hear that this side is there."""
-        if self.calls and self.is_ready and not self.is_write_paused and self._transport is not None:
+        is_awaited = bool(self.calls) or self.is_read_blocked
+        if is_awaited and self.is_ready and not self.is_write_paused and self._transport is not None:
             self._transport.write(_SIGN_OF_LIFE)
 
     def _is_deaf(self) -> bool:
         # A server that has stopped reading hears nothing; that says nothing about the peer.
-        return self._is_server and self.is_write_paused
+        return self._is_server and (self.is_write_paused or self.is_read_blocked)
 
     def on_control_frame(self, kind: int, payload: frames.Buffer) -> None:
         """Answer PING, take note of PONG; anything else is a broken peer.
@@ -433,7 +462,7 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
         transport.close()
         if transport.get_write_buffer_size() if unsent is None else unsent:
             # A peer that takes nothing must not keep the socket open for ever.
-            self.loop.call_later(self.options.keepalive_timeout_ms / 1000, transport.abort)
+            abort_later(transport, self.options.keepalive_timeout_ms / 1000)
 
     def _end(self, error: Exception | None) -> None:
         if self.is_closed:
@@ -444,6 +473,7 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
             self._life_timer.cancel()
         self.deadlines.close()
         self._out, self._to_fill = [], []
+        self._decoder.clear()
         for call in list(self.calls.values()):
             call.connection_ended(error)
         self._wake_writers()

@@ -21,7 +21,7 @@ from logcluster.rpc.lane.streams import NUMBER_BY_STATUS, STATUS_BY_NUMBER, Mess
 from logcluster.runtime.clock import perf_counter
 
 if TYPE_CHECKING:
-    from logcluster.rpc.lane.server import ServerConnection
+    from logcluster.rpc.lane.server_connection import ServerConnection
 
 StatusCode = grpc.StatusCode
 CODEC_ERRORS = (DecodeError, EncodeError, ValueError, TypeError, AttributeError)

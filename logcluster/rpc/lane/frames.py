@@ -46,6 +46,11 @@ PING: Final = 9
 PONG: Final = 10
 GOAWAY: Final = 11
 
+CUT_OFF: Final = 256
+"""Never on the wire: added to the kind of a frame of which only the beginning was kept."""
+CUT_OFF_SIZE_BYTES: Final = 16 * 1024
+"""At least so much is kept: enough for the method name and the metadata of an opening frame."""
+
 FROM_NODE: Final = b"lanenode"
 """A PING with this content, right after the preface, says that a node of the cluster has connected, no client."""
 
@@ -270,8 +275,8 @@ class FrameDecoder:
             written to its `buffer()` before the next one is asked for its own.
     """
 
-    __slots__ = ("_end", "_filled", "_frame_size_bytes_max", "_large", "_large_call_id", "_large_kind",
-                 "_large_size_bytes", "_rest", "_space", "_start", "_view")  # fmt: skip
+    __slots__ = ("_end", "_frame_size_bytes_max", "_head", "_large", "_large_kind", "_rest", "_skip_bytes", "_space",
+                 "_start", "_view", "filled_bytes", "large_call_id", "large_size_bytes")  # fmt: skip
 
     def __init__(self, *, frame_size_bytes_max: int, space: ReadSpace | None = None) -> None:
         self._frame_size_bytes_max = frame_size_bytes_max
@@ -282,23 +287,45 @@ class FrameDecoder:
         self._start = 0
         self._end = 0
         self._large: bytearray | None = None
-        self._large_size_bytes = 0
-        self._filled = 0
-        self._large_call_id = 0
+        self._head = b""
+        """The beginning of a large frame until more of it is read, so that a frame that waits takes no more."""
+        self._skip_bytes = 0
+        self.large_size_bytes = 0
+        """Of the large frame that is arriving; 0 when there is none."""
+        self.filled_bytes = 0
+        self.large_call_id = 0
         self._large_kind = 0
 
     def buffer(self) -> memoryview:
         """Where the next bytes belong; never empty. Not to be kept after `received`."""
-        large = self._large
-        if large is not None:
-            if self._filled == len(large):
-                self._large = large = grown(large, min(self._large_size_bytes - self._filled, self._filled))
-            return memoryview(large)[self._filled :]
+        if self.large_size_bytes:
+            return self._large_buffer()
         if not self._end and (self._rest or self._space.user is not None):
             self._enter()
         if self._end:
             return self._view[self._end :]
         return self._view
+
+    def _large_buffer(self) -> memoryview:
+        large, filled = self._large, self.filled_bytes
+        if large is None:
+            self._large = large = bytearray(min(self.large_size_bytes, FIRST_BUFFER_SIZE_BYTES))
+            large[:filled], self._head = self._head, b""
+        elif filled == len(large):
+            self._large = large = grown(large, min(self.large_size_bytes - filled, filled))
+        return memoryview(large)[filled:]
+
+    @property
+    def is_large_open(self) -> bool:
+        """Whether the latest large frame opens a call."""
+        return self._large_kind == OPEN
+
+    def cut_off(self) -> None:
+        """Keep only the beginning of the large frame that has just begun, marked `CUT_OFF`, and skip its rest."""
+        kept_bytes = max(self.filled_bytes + 1, CUT_OFF_SIZE_BYTES)
+        self._skip_bytes = self.large_size_bytes - kept_bytes
+        self.large_size_bytes = kept_bytes
+        self._large_kind += CUT_OFF
 
     def _enter(self) -> None:
         """Take the space over, and put there what was kept."""
@@ -329,6 +356,10 @@ class FrameDecoder:
         """Drop bytes that were looked at with `peek`."""
         self._start += size_bytes
 
+    def clear(self) -> None:
+        """Free the memory of an unfinished frame: the connection has ended."""
+        self._large, self._head, self.large_size_bytes = None, b"", 0
+
     def received(self, size_bytes: int) -> list[Frame]:
         """Say that so many bytes were written to `buffer()`; returns the frames they complete.
 
@@ -337,13 +368,18 @@ class FrameDecoder:
         """
         if self._large is None:
             self._end += size_bytes
+            if self._skip_bytes:
+                skipped = min(self._skip_bytes, size_bytes)
+                self._skip_bytes -= skipped
+                self._start += skipped
             return self._read()
-        self._filled += size_bytes
-        if self._filled < self._large_size_bytes:
+        self.filled_bytes += size_bytes
+        if self.filled_bytes < self.large_size_bytes:
             return []
         payload = self._large
         self._large = None
-        return [(self._large_kind, self._large_call_id, payload)]
+        self.large_size_bytes = 0
+        return [(self._large_kind, self.large_call_id, payload)]
 
     def _read(self) -> list[Frame]:
         frames: list[Frame] = []
@@ -379,9 +415,8 @@ class FrameDecoder:
         return frames
 
     def _start_large(self, length: int, call_id: int, kind: int, start: memoryview) -> None:
-        self._large = large = bytearray(min(length, FIRST_BUFFER_SIZE_BYTES))
-        self._large_size_bytes = length
-        large[: len(start)] = start
-        self._filled = len(start)
-        self._large_call_id = call_id
+        self._head = start.tobytes()
+        self.large_size_bytes = length
+        self.filled_bytes = len(start)
+        self.large_call_id = call_id
         self._large_kind = kind

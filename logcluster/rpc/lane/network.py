@@ -198,6 +198,16 @@ def disown_transport(transport: asyncio.BaseTransport) -> None:
     ended.close()
 
 
+def abort_later(transport: asyncio.WriteTransport, delay_s: float) -> None:
+    """Cut a closing connection whose peer does not take the rest in time."""
+
+    def abort() -> None:
+        with contextlib.suppress(AttributeError):  # asyncio raises it if the transport has drained and closed meanwhile
+            transport.abort()
+
+    asyncio.get_running_loop().call_later(delay_s, abort)
+
+
 def prepare_transport(transport: asyncio.Transport) -> None:
     """Set what the lane wants of a fresh transport: no Nagle delay, a write buffer that fits large frames, no other."""
     sock = transport.get_extra_info("socket")

@@ -61,6 +61,10 @@ class Places(Generic[Guest]):
             self.left(guest)
             self._nodes[guest] = None
 
+    def has_node_place(self, guest: Guest) -> bool:
+        """Whether the guest counts as a node."""
+        return guest in self._nodes
+
     def admits(self, guest: Guest, method: str) -> bool:
         """May the guest stay, now that it calls `method`? To be asked no more after a refusal."""
         if method.startswith(NODES_ONLY):

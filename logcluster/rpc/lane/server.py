@@ -11,15 +11,14 @@ from __future__ import annotations
 import asyncio
 import ssl as ssl_module
 from collections.abc import Callable, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import grpc
 
 from logcluster.model import errors
-from logcluster.model.caller import NOBODY, Caller
+from logcluster.model.caller import Caller
 from logcluster.model.probes import probe
-from logcluster.rpc.admission import EXEMPT, Admission, Connected
-from logcluster.rpc.callers import client_id_in, host_of
+from logcluster.rpc.admission import Connected
 from logcluster.rpc.certificates import Certificates
 from logcluster.rpc.interceptors import (
     Boundary,
@@ -31,348 +30,20 @@ from logcluster.rpc.interceptors import (
 )
 from logcluster.rpc.lane import frames
 from logcluster.rpc.lane.call_details import CallDetails
-from logcluster.rpc.lane.connection import LaneConnection
-from logcluster.rpc.lane.context import CODEC_ERRORS, BoundMethod, DirectCall, ServerCall
+from logcluster.rpc.lane.context import BoundMethod
 from logcluster.rpc.lane.network import LaneNetwork, LaneOptions, Listener, TcpNetwork
-from logcluster.rpc.lane.places import NODES_ONLY, Places, no_place
+from logcluster.rpc.lane.places import Places, no_place
 from logcluster.rpc.lane.rounds import Rounds
-from logcluster.rpc.large_requests import UNPARSED
+from logcluster.rpc.lane.server_connection import ServerConnection, error_status
+from logcluster.rpc.request_budget import RequestBudget
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.seldom import Seldom
-from logcluster.wire.status import status_from_error
 
 StatusCode = grpc.StatusCode
-METHODS_PER_CONNECTION_MAX: Final = 4_096
-AUTHENTICATE: Final = "/logcluster.v1.AuthenticationService/Authenticate"
-HELD_SIZE_BYTES_MAX: Final = 256 * 1024
-"""Of frames that wait for the end of an authentication; beyond them nothing more is read."""
-DISMISSAL_GRACE_MS: Final = 2_000
-"""A client that is told to go finishes its calls in so long, and opens others on another connection."""
 REFUSALS_TOLD_INTERVAL_MS: Final = 60_000
 
 log = get_logger("rpc")
-
-
-class _Refusal(NamedTuple):
-    """A method that the peer has named and may not call, or that is not there."""
-
-    path: str
-    status: bytes
-
-
-class ServerConnection(LaneConnection[ServerCall | DirectCall]):
-    """A connection whose peer opens calls."""
-
-    def __init__(self, server: LaneServer) -> None:
-        super().__init__(options=server.options, is_server=True)
-        self.server = server
-        self.is_refused = False
-        """There is no place for its calls; the client closes it, having been told to go."""
-        self.caller = NOBODY
-        """Who opens calls here; what it calls itself is known from the first one on."""
-        self._admission: Admission | None = Admission()
-        """None: it is served."""
-        self.is_encrypted = False
-        self._certificate: bytes | None = None
-        self._methods: dict[int, BoundMethod | _Refusal] = {}
-        """By the client's number for it."""
-        self._direct_methods: dict[int, BoundMethod] = {}
-        """Those of them that run without a task."""
-        self._claims_to_be_node = False
-        """The peer says so, and has not been asked yet; it may prove it first."""
-        self._is_proven = False
-        self._proof_id = 0
-        self._held: list[frames.Frame] | None = None
-        """What came behind the peer's first authentication, call `_proof_id`, while that is under way."""
-        self._held_size_bytes = 0
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        super().connection_made(transport)
-        tls = transport.get_extra_info("ssl_object")
-        if tls is not None:
-            self.is_encrypted = True
-            self._certificate = tls.getpeercert(binary_form=True)
-        # Not earlier: a peer that fails at the TLS handshake never gets here, and nobody would tell of its end.
-        self.server.connection_opened(self)
-
-    def on_ready(self) -> None:
-        self.caller = self.server.certificates.caller(self._certificate, listener="lane", address=host_of(self.peer))
-        if self.server.is_stopping:
-            self.send(frames.GOAWAY, 0, b"shutting down")
-
-    def on_closed(self, error: Exception | None) -> None:
-        self.server.connection_closed(self)
-
-    def on_frame(self, kind: int, call_id: int, payload: frames.Buffer) -> None:
-        if self._held is not None and call_id and call_id != self._proof_id:
-            self._hold(self._held, (kind, call_id, payload))
-        elif kind == frames.OPEN:
-            self._open(call_id, payload)
-        elif kind == frames.MESSAGE:
-            call = self.calls.get(call_id)
-            if call is not None and call.is_active:
-                call.deliver(payload)
-        elif kind == frames.END:
-            call = self.calls.get(call_id)
-            if call is not None:
-                call.end_inbox()
-        elif kind == frames.CREDIT:
-            call = self.calls.get(call_id)
-            if call is not None:
-                call.add_credit(frames.decode_credit(payload))
-        elif kind == frames.CANCEL:
-            call = self.calls.get(call_id)
-            if call is not None:
-                call.cancelled_by_peer()
-        else:
-            if kind == frames.PING and payload == frames.FROM_NODE:
-                self._claims_to_be_node = True
-            self.on_control_frame(kind, payload)
-
-    def _open(self, call_id: int, payload: frames.Buffer) -> None:
-        if len(payload) < frames.OPEN_FIELDS.size:
-            raise frames.FrameError("an opening frame is cut off")
-        flags, method_id, deadline_ms = frames.OPEN_FIELDS.unpack_from(payload)
-        position = frames.OPEN_FIELDS.size
-        server = self.server
-        if (
-            flags == frames.HAS_MESSAGE
-            and (direct := self._direct_methods.get(method_id)) is not None
-            and self._admission is None
-            and not server.is_stopping
-            and len(self.calls) < self.options.calls_max
-            and call_id not in self.calls
-        ):
-            # The common case; what follows would find the same.
-            self._run(direct, call_id, deadline_ms, payload, position)
-            return
-        name: frames.Buffer | None = None
-        block: frames.Buffer = b""
-        if flags & frames.HAS_NAME:
-            position, name = frames.read_sized(payload, position, frames.SIZE_U16)
-        if flags & frames.HAS_METADATA:
-            position, block = frames.read_sized(payload, position, frames.SIZE_U32)
-        if name is not None:
-            self._define(method_id, name.decode("utf-8", "replace"), block)
-        if call_id in self.calls:
-            raise frames.FrameError(f"call id {call_id} is in use")
-        method = self._methods.get(method_id)
-        if method is None:
-            raise frames.FrameError(f"method id {method_id} was not defined")
-        has_message = bool(flags & frames.HAS_MESSAGE)
-        refusal = self._refusal(method, block, has_message)
-        if refusal is not None or isinstance(method, _Refusal):
-            self.send(frames.STATUS, call_id, refusal or b"")
-            return
-        if block:
-            frames.decode_metadata(block)  # A malformed one ends the connection here, not in the handler.
-        if has_message:
-            self._run(method, call_id, deadline_ms, payload, position, block)
-            return
-        call = self._start(method, call_id, self._deadline(deadline_ms), block)
-        self._hold_behind(call, method.path)
-        call.open_inbox(self.options.stream_credit_bytes)
-        call.start(None)
-
-    def _run(
-        self,
-        method: BoundMethod,
-        call_id: int,
-        deadline_ms: int,
-        payload: frames.Buffer,
-        position: int,
-        block: frames.Buffer = b"",
-    ) -> None:
-        """Run a call whose only message is what `payload` has from `position` on."""
-        server = self.server
-        deadline = self.heard_at + deadline_ms / 1000 if deadline_ms else None
-        if deadline is not None and deadline < self.deadlines.armed_for:
-            self.deadlines.watch(deadline)
-        measure = method.measure
-        if measure is not None:
-            measure.request_size_bytes += len(payload) - position
-        is_small = len(payload) < frames.LARGE_FRAME_SIZE_BYTES
-        try:
-            request = method.deserialize(payload[position:] if is_small else memoryview(payload)[position:])
-        except CODEC_ERRORS as error:
-            server.calls_total += 1
-            self.send_status(call_id, StatusCode.INTERNAL, f"Exception deserializing request! {error}")
-            if measure is not None:
-                measure.ended(StatusCode.INTERNAL.value[0], 0)
-            return
-        behaviour, boundary = method.direct, server.boundary
-        shares = boundary.shares
-        if behaviour is None or type(request) is UNPARSED or (shares is not None and shares.is_timing):
-            self._start(method, call_id, deadline, block).start(request)
-            return
-        server.calls_total += 1
-        server.direct_calls += 1
-        self.calls[call_id] = call = DirectCall(self, call_id, method, deadline)
-        try:
-            behaviour(request, self.caller, call.answer)
-        except Exception as error:  # noqa: BLE001 - there is no other interceptor
-            call.stop_now(*boundary.failure(method.path, error))
-
-    def _start(self, method: BoundMethod, call_id: int, deadline: float | None, block: frames.Buffer) -> ServerCall:
-        self.server.calls_total += 1
-        self.calls[call_id] = call = ServerCall(self, call_id, method)
-        call.metadata_block = block
-        call.deadline = deadline
-        return call
-
-    def _deadline(self, deadline_ms: int) -> float | None:
-        """When a call is over that was given so long; it is watched from now on."""
-        if not deadline_ms:
-            return None
-        deadline = self.heard_at + deadline_ms / 1000
-        self.deadlines.watch(deadline)
-        return deadline
-
-    def send_status(
-        self, call_id: int, code: grpc.StatusCode, details: str, trailing: frames.MetadataItems = ()
-    ) -> None:
-        """End a call with a status; trailing metadata that are too large stay here."""
-        block = frames.encode_metadata(trailing)
-        if len(block) > self.options.metadata_size_bytes_max:
-            block = b""
-        if not self.is_closed:
-            self.send(frames.STATUS, call_id, frames.encode_status(code.value[0], details, block))
-
-    def direct_call_ended(self, call_id: int) -> None:
-        """Free the place of a call that ran without a task."""
-        self.calls.pop(call_id, None)
-        server = self.server
-        server.direct_calls -= 1
-        if server.idle_waiters:
-            server.finished(None)
-
-    def _hold_behind(self, call: ServerCall, path: str) -> None:
-        """Let what follows an authentication wait for its end: who is sure to come in sends its calls right behind."""
-        if path == AUTHENTICATE and not self._is_proven:
-            self._held, self._proof_id = [], call.call_id
-            call.add_done_callback(self._release)
-
-    def _hold(self, held: list[frames.Frame], frame: frames.Frame) -> None:
-        held.append(frame)
-        self._held_size_bytes += len(frame[2])
-        if self._held_size_bytes > HELD_SIZE_BYTES_MAX and self._transport is not None:
-            self._transport.pause_reading()
-
-    def _release(self, _call: object) -> None:
-        """Go on with the frames that waited for the authentication; it has ended, well or not."""
-        held, self._held = self._held or (), None
-        if self._held_size_bytes > HELD_SIZE_BYTES_MAX and self._transport is not None and not self.is_closed:
-            self._transport.resume_reading()
-        self._held_size_bytes = 0
-        try:
-            for frame in held:
-                if self.is_closed:
-                    return
-                self.on_frame(*frame)
-        except frames.FrameError as error:
-            self.fail(error)
-
-    def authenticated(self, caller: Caller) -> None:
-        """The peer has proved who it is; what it may call is asked for again."""
-        self._is_proven = True
-        self.caller = caller
-        if caller.is_node:
-            self.server.places.is_node(self)
-        self.bind_again()
-
-    def bind_again(self) -> None:
-        """Ask again what the peer may call."""
-        for number, method in list(self._methods.items()):
-            self._set_method(number, method.path)
-
-    def look_at_certificate(self) -> None:
-        """Have the peer go, if its certificate has been shut out."""
-        refusal = self.server.certificates.refusal_of(self._certificate)
-        if refusal is not None:
-            self.bind_again()
-            self.dismiss(refusal.message)
-
-    def dismiss(self, reason: str) -> None:
-        """Have the peer open another connection, where it has to prove again who it is; this one ends soon."""
-        if self.is_closed:
-            return
-        self.send(frames.GOAWAY, 0, reason.encode())
-        self.loop.call_later(DISMISSAL_GRACE_MS / 1000, self._dismissed, reason)
-
-    def _dismissed(self, reason: str) -> None:
-        for call in list(self.calls.values()):
-            call.stop_now(StatusCode.UNAVAILABLE, reason)
-        self.close()
-
-    def _refusal(self, method: BoundMethod | _Refusal, block: frames.Buffer, has_message: bool) -> bytes | None:
-        """Return the status of a call that is not to be started; None if it is."""
-        server = self.server
-        if len(self.calls) >= self.options.calls_max:
-            server.calls_refused += 1
-            return server.overloaded_status
-        if server.is_stopping:
-            return server.stopping_status
-        if isinstance(method, _Refusal):
-            return method.status
-        if has_message is method.request_streaming:
-            return _status(StatusCode.UNIMPLEMENTED, f"{method.path} has another call shape")
-        if len(block) > self.options.metadata_size_bytes_max:
-            return _status(StatusCode.RESOURCE_EXHAUSTED, f"metadata of {len(block)} bytes exceeds the limit")
-        return None if self._admission is None else self._admit(self._admission, method.path)
-
-    def _admit(self, admission: Admission, path: str) -> bytes | None:
-        """Let the connection in with its first call, if it has not come too quickly; otherwise as `_refusal`."""
-        if path.startswith(EXEMPT):
-            return None
-        if not self.caller.is_node and not path.startswith(NODES_ONLY):
-            try:
-                admission.check(self.caller.address, self.server.connected, int(self.loop.time() * 1000))
-            except errors.Overloaded as error:
-                return _error_status(error)
-        self._admission = None
-        return None
-
-    def _define(self, method_id: int, path: str, block: frames.Buffer) -> None:
-        if not self._methods:
-            self.caller = self.caller._replace(client_id=client_id_in(frames.decode_metadata(block)))
-        if method_id not in self._methods and len(self._methods) >= METHODS_PER_CONNECTION_MAX:
-            raise frames.FrameError("too many method names on one connection")
-        self._set_method(method_id, path)
-
-    def _set_method(self, method_id: int, path: str) -> None:
-        self._methods[method_id] = method = self._bind(path)
-        self._direct_methods.pop(method_id, None)
-        if isinstance(method, BoundMethod) and method.direct is not None:
-            self._direct_methods[method_id] = method
-
-    def _bind(self, path: str) -> BoundMethod | _Refusal:
-        server = self.server
-        method = server.method(path)
-        if self._claims_to_be_node and path != AUTHENTICATE:
-            self._claims_to_be_node = False
-            if self._guarded(NODES_ONLY) is None:
-                server.places.is_node(self)
-        refusal = self._guarded(path)
-        if refusal is not None and method is not None:
-            return _Refusal(path, _error_status(refusal))
-        if not self.is_refused and not server.admits(self, path):
-            self.is_refused = True
-            self.send(frames.GOAWAY, 0, frames.NO_PLACE)
-        if self.is_refused:
-            return _Refusal(path, server.full_status)
-        return method or _Refusal(path, _status(StatusCode.UNIMPLEMENTED, f"no method {path} here"))
-
-    def _guarded(self, path: str) -> errors.LogClusterError | None:
-        """Why the peer may not call a method; None if it may."""
-        refusal = self.server.certificates.refusal_of(self._certificate)
-        if refusal is not None:
-            return refusal
-        try:
-            self.server.guard(self.caller, path)
-        except errors.LogClusterError as error:
-            return error
-        return None
 
 
 class LaneServer:
@@ -389,6 +60,7 @@ class LaneServer:
             to all of them.
         network: TCP by default; the simulator gives its own.
         certificates: what they say here.
+        budget: memory for requests, shared with the node's other ports.
     """
 
     def __init__(  # noqa: PLR0913 - everything that a port has
@@ -405,7 +77,9 @@ class LaneServer:
         options: LaneOptions | None = None,
         network: LaneNetwork | None = None,
         certificates: Certificates | None = None,
+        budget: RequestBudget | None = None,
     ) -> None:
+        self.budget = budget or RequestBudget()
         self.options = options = (options or LaneOptions()).of_server(calls_max)
         self.name = name
         self.places: Places[ServerConnection] = Places(
@@ -421,9 +95,9 @@ class LaneServer:
         self.calls_total = 0
         self.calls_refused = 0
         self.connections_total = 0
-        self.overloaded_status = _error_status(errors.Overloaded(calls_max=options.calls_max))
-        self.stopping_status = _error_status(errors.ShuttingDown())
-        self.full_status = _error_status(no_place(name, options.connections_max))
+        self.overloaded_status = error_status(errors.Overloaded(calls_max=options.calls_max))
+        self.stopping_status = error_status(errors.ShuttingDown())
+        self.full_status = error_status(no_place(name, options.connections_max))
         self.measures: CallMeasures | None = None
         """To be set before the first call: methods are bound to their measures once."""
         self._clock = clock
@@ -586,12 +260,3 @@ class LaneServer:
 def _wake(waiter: asyncio.Future[None]) -> None:
     if not waiter.done():
         waiter.set_result(None)
-
-
-def _status(code: grpc.StatusCode, details: str) -> bytes:
-    return frames.encode_status(code.value[0], details, b"")
-
-
-def _error_status(error: errors.LogClusterError) -> bytes:
-    code, message, trailing = status_from_error(error)
-    return frames.encode_status(code.value[0], message, frames.encode_metadata(trailing))

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from struct import Struct
 from typing import Final
 
-from logcluster.model.limits import MIB
+from logcluster.model.limits import MIB, UNAUTHENTICATED_REQUEST_BYTES_MAX
 from logcluster.rpc.lane.frames import grown
 
 SIZE: Final = Struct(">i")
@@ -18,8 +18,6 @@ GROWTH_SIZE_BYTES: Final = 4 * MIB
 """A buffer gets so much more room when it is full: who only announces a large frame costs no more."""
 FRAME_SIZE_BYTES_MAX: Final = 100 * MIB
 """As Kafka's `socket.request.max.bytes`."""
-STRANGER_FRAME_SIZE_BYTES_MAX: Final = 512 * 1024
-"""As Kafka's `sasl.server.max.receive.size`: who may do nothing takes no memory either."""
 
 Frame = bytes | bytearray
 
@@ -45,24 +43,30 @@ class FrameReader:
         is_let_in: whether the peer may do anything; asked only where it sends much.
     """
 
-    __slots__ = ("_filled", "_is_let_in", "_large", "_large_size_bytes", "_rest", "_space")
+    __slots__ = ("_head", "_is_let_in", "_large", "_rest", "_space", "filled_bytes", "large_size_bytes")
 
     def __init__(self, space: memoryview, *, is_let_in: Callable[[], bool] = lambda: True) -> None:
         self._space = space
         self._is_let_in = is_let_in
         self._rest = b""
         self._large: bytearray | None = None
-        self._large_size_bytes = 0
-        self._filled = 0
+        self._head = b""
+        """The beginning of a large frame until more of it is read, so that a frame that waits takes no more."""
+        self.large_size_bytes = 0
+        """Of the large frame that is arriving; 0 when there is none."""
+        self.filled_bytes = 0
 
     def buffer(self) -> memoryview:
         """Where the next bytes belong; never empty. Not to be kept after `received`."""
+        if not self.large_size_bytes:
+            return self._space
         large = self._large
         if large is None:
-            return self._space
-        if self._filled == len(large):
-            self._large = large = grown(large, min(self._large_size_bytes - self._filled, GROWTH_SIZE_BYTES))
-        return memoryview(large)[self._filled :]
+            self._large = large = bytearray(min(self.large_size_bytes, GROWTH_SIZE_BYTES))
+            large[: self.filled_bytes], self._head = self._head, b""
+        elif self.filled_bytes == len(large):
+            self._large = large = grown(large, min(self.large_size_bytes - self.filled_bytes, GROWTH_SIZE_BYTES))
+        return memoryview(large)[self.filled_bytes :]
 
     def received(self, size_bytes: int) -> list[Frame]:
         """Say that so many bytes were written to `buffer()`; returns the frames that they complete.
@@ -71,15 +75,20 @@ class FrameReader:
             FrameError: a frame has an impossible size.
         """
         if self._large is not None:
-            self._filled += size_bytes
-            if self._filled < self._large_size_bytes:
+            self.filled_bytes += size_bytes
+            if self.filled_bytes < self.large_size_bytes:
                 return []
-            frame, self._large = self._large, None
+            frame = self._large
+            self.clear()
             return [frame]
         data = self._space[:size_bytes]
         if self._rest:
             data, self._rest = memoryview(self._rest + data), b""
         return self._cut(data)
+
+    def clear(self) -> None:
+        """Forget the large frame."""
+        self._large, self._head, self.large_size_bytes = None, b"", 0
 
     def _cut(self, data: memoryview) -> list[Frame]:
         frames: list[Frame] = []
@@ -88,7 +97,7 @@ class FrameReader:
             (size,) = SIZE.unpack_from(data, position)
             if not 0 < size <= FRAME_SIZE_BYTES_MAX:
                 raise FrameError(_why_impossible(size, data[position : position + SIZE.size].tobytes()))
-            if size > STRANGER_FRAME_SIZE_BYTES_MAX and not self._is_let_in():
+            if size > UNAUTHENTICATED_REQUEST_BYTES_MAX and not self._is_let_in():
                 raise FrameError(f"a request of {size:,} bytes, and the client has not said who it is")
             start = position + SIZE.size
             stop = start + size
@@ -104,10 +113,9 @@ class FrameReader:
         return frames
 
     def _begin_large(self, size_bytes: int, start: memoryview) -> None:
-        self._large = large = bytearray(min(size_bytes, GROWTH_SIZE_BYTES))
-        self._large_size_bytes = size_bytes
-        self._filled = len(start)
-        large[: self._filled] = start
+        self._head = start.tobytes()
+        self.large_size_bytes = size_bytes
+        self.filled_bytes = len(start)
 
 
 def _why_impossible(size_bytes: int, start: bytes) -> str:

@@ -1,0 +1,205 @@
+"""The memory that requests may take in one node, shared by its lane, gRPC and Kafka ports.
+
+A large request reserves its whole size before it is read, and keeps it until it is answered. So a request that has
+been admitted can always finish, and partly received requests cannot wait for each other. Requests of other nodes are
+not counted, so acknowledgements never wait for the requests that wait for them.
+
+Unauthenticated connections have a separate pool, and never wait: when it is full, its largest holder is evicted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Hashable
+from typing import Final
+
+from logcluster.model.caller import Caller
+from logcluster.model.errors import LogClusterError
+from logcluster.model.limits import MIB, REQUEST_BYTES_DEFAULT, UNAUTHENTICATED_BYTES_MAX
+
+ORDINARY_SIZE_BYTES_MAX: Final = 2 * MIB
+"""Larger requests have their own pool, so that they cannot keep batches of the default size waiting."""
+STALL_CHECK_INTERVAL_MS: Final = 2_000
+STALL_CHECKS_MAX: Final = 16
+"""While others wait, a request must arrive at a rate that completes it within this many checks."""
+STALLED: Final = "the request arrives too slowly while others wait for its memory"
+EVICTED: Final = "unauthenticated connections hold too much memory"
+
+
+class Lease:
+    """The memory of one request, granted or awaited.
+
+    Attributes:
+        received_bytes: how much has arrived; kept up to date by the holder.
+        is_arriving: the request waits for its client, so it can stall.
+    """
+
+    __slots__ = ("checked_bytes", "client", "is_arriving", "is_granted", "on_granted", "on_stalled", "pool",
+                 "received_bytes", "size_bytes")  # fmt: skip
+
+    def __init__(
+        self,
+        pool: _Pool,
+        caller: Caller,
+        size_bytes: int,
+        on_granted: Callable[[], None],
+        on_stalled: Callable[[], None],
+    ) -> None:
+        self.pool = pool
+        self.client = (caller.principal, caller.address, caller.client_id)
+        self.size_bytes = size_bytes
+        self.on_granted = on_granted
+        self.on_stalled = on_stalled
+        self.is_granted = False
+        self.is_arriving = True
+        self.received_bytes = 0
+        self.checked_bytes: int | None = None
+
+    def release(self) -> None:
+        """Return the memory, or stop waiting for it. Idempotent."""
+        self.pool.remove(self)
+
+
+class _Pool:
+    """Grants waiting requests in order of arrival, skipping those that do not fit."""
+
+    def __init__(self, size_bytes_max: int) -> None:
+        self.size_bytes = 0
+        self.waiting: dict[Lease, None] = {}
+        self._size_bytes_max = size_bytes_max
+        self._granted: dict[Lease, None] = {}
+        self._by_client: dict[Hashable, int] = {}
+        self._timer: asyncio.TimerHandle | None = None
+
+    def add(self, lease: Lease) -> None:
+        if self._fits(lease):
+            self.grant(lease)
+            return
+        self.waiting[lease] = None
+        if self._timer is None:
+            self._check_stalls()
+
+    def grant(self, lease: Lease) -> None:
+        lease.is_granted = True
+        self._granted[lease] = None
+        self.size_bytes += lease.size_bytes
+        self._by_client[lease.client] = self._by_client.get(lease.client, 0) + lease.size_bytes
+
+    def remove(self, lease: Lease) -> None:
+        self.waiting.pop(lease, None)
+        if lease in self._granted:
+            del self._granted[lease]
+            self.size_bytes -= lease.size_bytes
+            self._by_client[lease.client] -= lease.size_bytes
+            if not self._by_client[lease.client]:
+                del self._by_client[lease.client]
+            for waiter in list(self.waiting):
+                if waiter in self.waiting and self._fits(waiter):
+                    del self.waiting[waiter]
+                    self.grant(waiter)
+                    waiter.on_granted()
+        if self._timer is not None and not self.waiting:
+            self._timer.cancel()
+            self._timer = None
+            for granted in self._granted:
+                granted.checked_bytes = None
+
+    def _fits(self, lease: Lease) -> bool:
+        """One client gets half of the pool, or one request; an empty pool admits a request of any size."""
+        held_bytes = self._by_client.get(lease.client, 0)
+        if held_bytes and 2 * (held_bytes + lease.size_bytes) > self._size_bytes_max:
+            return False
+        return not self.size_bytes or self.size_bytes + lease.size_bytes <= self._size_bytes_max
+
+    def _check_stalls(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(STALL_CHECK_INTERVAL_MS / 1000, self._check_stalls)
+        stalled = []
+        for lease in self._granted:
+            before, lease.checked_bytes = lease.checked_bytes, lease.received_bytes if lease.is_arriving else None
+            if before is None or not lease.is_arriving:
+                continue
+            if (lease.received_bytes - before) * STALL_CHECKS_MAX < lease.size_bytes:
+                stalled.append(lease)
+        for lease in stalled:
+            if lease in self._granted:
+                lease.on_stalled()
+
+
+class UnauthenticatedPool:
+    """What unauthenticated connections hold together. Each is known by the function that closes it."""
+
+    def __init__(self, size_bytes_max: int) -> None:
+        self.size_bytes = 0
+        self._size_bytes_max = size_bytes_max
+        self._held: dict[Callable[[], None], int] = {}
+
+    def hold(self, evict: Callable[[], None], size_bytes: int) -> None:
+        """Set what one connection holds now; 0 forgets it. This connection or another one may be evicted."""
+        self.size_bytes += size_bytes - self._held.pop(evict, 0)
+        if size_bytes:
+            self._held[evict] = size_bytes
+        while self.size_bytes > self._size_bytes_max:
+            largest = max(self._held, key=self._held.__getitem__)
+            self.size_bytes -= self._held.pop(largest)
+            largest()
+
+
+class RequestBudget:
+    """The budget of one node.
+
+    Args:
+        size_bytes_max: for authenticated clients together; 3/8 of it is for requests of ordinary size.
+        refusal_of: the error for a large request of a caller that has to authenticate first; None for other callers.
+    """
+
+    def __init__(
+        self,
+        size_bytes_max: int = REQUEST_BYTES_DEFAULT,
+        *,
+        refusal_of: Callable[[Caller], LogClusterError | None] = lambda caller: None,
+        unauthenticated_bytes_max: int = UNAUTHENTICATED_BYTES_MAX,
+    ) -> None:
+        self.size_bytes_max = size_bytes_max
+        self.refusal_of = refusal_of
+        self.unauthenticated = UnauthenticatedPool(unauthenticated_bytes_max)
+        self.evictions_total = 0
+        """Connections and calls that were ended to free memory; counted by the ports."""
+        self._ordinary = _Pool(size_bytes_max * 3 // 8)
+        self._large = _Pool(size_bytes_max * 5 // 8)
+
+    @property
+    def size_bytes(self) -> int:
+        """What is granted."""
+        return self._ordinary.size_bytes + self._large.size_bytes
+
+    @property
+    def waiting_count(self) -> int:
+        """Requests that wait for memory."""
+        return len(self._ordinary.waiting) + len(self._large.waiting)
+
+    def reserve(
+        self, caller: Caller, size_bytes: int, *, on_granted: Callable[[], None], on_stalled: Callable[[], None]
+    ) -> Lease:
+        """Ask for the memory of a request before it is read.
+
+        Args:
+            on_granted: called later, if the lease is not granted at once.
+            on_stalled: has to end the request and release the lease.
+        """
+        lease = Lease(self._pool_for(size_bytes), caller, size_bytes, on_granted, on_stalled)
+        lease.pool.add(lease)
+        return lease
+
+    def charge(self, caller: Caller, size_bytes: int) -> Lease:
+        """Count a request that is in memory already, even beyond the budget."""
+        lease = Lease(self._pool_for(size_bytes), caller, size_bytes, _nothing, _nothing)
+        lease.is_arriving = False
+        lease.pool.grant(lease)
+        return lease
+
+    def _pool_for(self, size_bytes: int) -> _Pool:
+        return self._ordinary if size_bytes <= ORDINARY_SIZE_BYTES_MAX else self._large
+
+
+def _nothing() -> None:
+    """A request that has arrived neither waits nor stalls."""
