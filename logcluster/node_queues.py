@@ -73,7 +73,6 @@ class NodeQueues:
         add_to_transaction: AddToTransaction,
         on_fault: FaultHandler,
     ) -> None:
-        # Queues are groups: what is kept of either goes after the same time.
         coordinator = QueueCoordinator(retention_ms=config.groups.offsets_retention_ms)
         codec = QueueRecordCodec()
         self.runtime = CoordinatorRuntime(
@@ -109,6 +108,7 @@ class NodeQueues:
             random=random,
             letters=DeadLetterTopics(sender=forwarder, ids=ids, controller=controller, metadata=loader),
             add_to_transaction=add_to_transaction,
+            idle_ms_max=config.groups.offsets_retention_ms,
             turns=turns,
             on_fault=on_fault,
         )

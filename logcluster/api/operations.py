@@ -127,6 +127,7 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         "ReadQueueState": Operation.ACT_AS_NODE,
         "WriteQueueState": Operation.ACT_AS_NODE,
         "ListPartitionQueues": Operation.ACT_AS_NODE,
+        "PeekQueueProgress": Operation.ACT_AS_NODE,
     },
     "logcluster.internal.v1.TransactionParticipantService": {
         "WriteMarkers": Operation.ACT_AS_NODE,

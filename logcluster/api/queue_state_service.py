@@ -9,7 +9,7 @@ from logcluster.api.deadlines import remaining_ms
 from logcluster.core.coordinators.queues.parts import ANSWER_SIZE_BYTES_MAX, Part, take_part
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.ids import TopicId, TopicIdPartition
-from logcluster.model.queues import QueuePartition, QueueRecordState, QueueStateChange, StoredQueue
+from logcluster.model.queues import QueuePartition, QueueProgress, QueueRecordState, QueueStateChange, StoredQueue
 from logcluster.wire.gen.logcluster.internal.v1 import queues_pb2 as pb, queues_pb2_grpc
 from logcluster.wire.queue_records import (
     history_from_message,
@@ -51,6 +51,10 @@ class QueueStateHost(Protocol):
 
     async def groups_of(self, partition: TopicIdPartition, *, timeout_ms: int) -> list[str]:
         """Groups that have a queue in a partition."""
+        ...
+
+    async def progress_of(self, queue: QueuePartition, *, timeout_ms: int) -> QueueProgress | None:
+        """A queue's progress; fences no leader."""
         ...
 
 
@@ -99,6 +103,13 @@ class QueueStateServicer(queues_pb2_grpc.QueueStateServiceServicer):
         """Say which groups have a queue in a partition. Cancellation: atomic."""
         key = TopicIdPartition(_topic_id(request.topic_id), request.partition)
         return pb.ListPartitionQueuesResponse(groups=await self._host.groups_of(key, timeout_ms=_time_ms(context)))
+
+    async def PeekQueueProgress(  # noqa: N802
+        self, request: pb.PeekQueueProgressRequest, context: Context
+    ) -> pb.PeekQueueProgressResponse:
+        """Return a queue's progress without taking the queue over. Cancellation: atomic."""
+        progress = await self._host.progress_of(_queue(request.queue), timeout_ms=_time_ms(context))
+        return pb.PeekQueueProgressResponse(progress=None if progress is None else progress_to_message(progress))
 
 
 def _time_ms(context: Context) -> int:

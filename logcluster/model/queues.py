@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from logcluster.model.finished_offsets import NOTHING_FINISHED, FinishedOffsets
 from logcluster.model.ids import TopicId
@@ -17,6 +17,30 @@ SettlementKind = Literal["accept", "release", "reject", "renew"]
 QueueOrder = Literal["none", "key"]
 EndReason = Literal["rejected", "failed", "expired", "operator"]
 """Why a record goes to the dead letters; the last one: somebody gave it up by hand."""
+
+FAULT_STALLS: Final = frozenset({"state-unavailable", "read-failed", "dead-letters", "retry-limit"})
+"""The reasons of stalls that make a cluster unhealthy. The others follow from the queue's own policy."""
+
+
+class QueueStall(NamedTuple):
+    """Why a queue makes no progress in one partition.
+
+    Attributes:
+        reason: one of `FAULT_STALLS`, "blocked" or "in-flight-limit". Later versions may add more.
+        hint: what an operator can do.
+    """
+
+    group: str
+    topic: str
+    partition: int
+    reason: str
+    message: str
+    hint: str
+
+    @property
+    def is_fault(self) -> bool:
+        """Whether the reason is one of `FAULT_STALLS`."""
+        return self.reason in FAULT_STALLS
 
 
 class QueuePartition(NamedTuple):
@@ -87,6 +111,9 @@ class QueueProgress:
         finished: those above it, but for what has a `QueueRecordState`.
         rejected_offsets: the last ones that ended otherwise than accepted.
         session_count: when this was written.
+        first_partition_count: how many partitions the topic had when the queue began; 0: unknown.
+        idle_since_ms: wall clock; since when the queue has had no worker. 0: it has one, or the time is unknown.
+        idle_expired_count: records that have expired into the dead letters since then.
     """
 
     start_offset: int
@@ -94,6 +121,9 @@ class QueueProgress:
     rejected_offsets: tuple[int, ...] = ()
     session_count: int = 0
     dead_letters: DeadLetterBatch | None = None
+    first_partition_count: int = 0
+    idle_since_ms: int = 0
+    idle_expired_count: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -133,9 +163,10 @@ class QueuePolicy:
         end_action: "block" stops handing out the partition's records at this one until an operator decides.
         dead_letter_topic: by default `dlq.GROUP`.
         expired_action: for records whose time to live, or whose topic's retention, is over.
+        idle_expired_count_max: without workers, at most this many records of a partition expire into the dead letters.
         lock_duration_ms: of an acquired record.
         in_flight_count_max: of one partition.
-        start: where a group begins that has no state.
+        start: where a new queue begins. Partitions that are added later begin at their first record.
     """
 
     failure_count_limit: int = 16
@@ -147,6 +178,7 @@ class QueuePolicy:
     end_action: Literal["dead-letter", "drop", "block"] = "dead-letter"
     dead_letter_topic: str = ""
     expired_action: Literal["dead-letter", "drop"] = "dead-letter"
+    idle_expired_count_max: int = 10_000
     lock_duration_ms: int = 30_000
     in_flight_count_max: int = 10_000
     start: Literal["earliest", "latest"] = "earliest"

@@ -102,6 +102,9 @@ def progress_to_message(progress: QueueProgress) -> pb.QueueProgressValue:
         finished=progress.finished.data,
         rejected_offsets=progress.rejected_offsets,
         session_count=progress.session_count,
+        first_partition_count=progress.first_partition_count,
+        idle_since_ms=progress.idle_since_ms,
+        idle_expired_count=progress.idle_expired_count,
         dead_letters=None
         if letters is None
         else pb.DeadLetterBatch(
@@ -128,6 +131,9 @@ def progress_from_message(message: pb.QueueProgressValue) -> QueueProgress:
         finished=FinishedOffsets.of_data(message.finished),
         rejected_offsets=tuple(message.rejected_offsets),
         session_count=message.session_count,
+        first_partition_count=message.first_partition_count,
+        idle_since_ms=message.idle_since_ms,
+        idle_expired_count=message.idle_expired_count,
         dead_letters=None
         if letters is None
         else DeadLetterBatch(

@@ -185,7 +185,7 @@ def test_queues_are_listed_and_those_without_workers_deleted() -> None:
     play(work, **SETTINGS)
 
 
-def test_what_nobody_uses_is_forgotten_by_itself() -> None:
+def test_the_sweep_removes_queues_of_deleted_topics_and_keeps_unused_ones() -> None:
     async def work(scene: Scene) -> None:
         brokers = Brokers(scene)
         states = brokers.states()[0]
@@ -201,10 +201,15 @@ def test_what_nobody_uses_is_forgotten_by_itself() -> None:
         async def groups_of(queue: QueuePartition) -> list[str]:
             return await states.groups_of(queue.topic_id, queue.partition, timeout_ms=TIMEOUT_MS)
 
-        while await groups_of(gone) or await groups_of(idle):
+        while await groups_of(gone):
             await scene.sleep(500)
-        await scene.sleep(5_000)
-        assert await groups_of(busy) == ["workers"]
+        await scene.sleep(10_000)
+        assert await groups_of(busy) == await groups_of(idle) == ["workers"]
+        for peer in brokers.states():
+            progress = await peer.progress_of(idle, timeout_ms=TIMEOUT_MS)
+            assert progress is not None and progress.start_offset == 1
+            assert await peer.progress_of(brokers.queue(0), timeout_ms=TIMEOUT_MS) is None
+        assert await groups_of(brokers.queue(0)) == []
 
     play(
         work,

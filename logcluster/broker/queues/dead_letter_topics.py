@@ -68,14 +68,18 @@ class DeadLetterTopics:
         Cancellation: it may be made.
         """
         found = self._metadata.image.topic_by_name(topic) or await self._make(topic)
-        config = TopicConfig.from_overrides(found.config)
-        if config.is_compacted:
+        if TopicConfig.from_overrides(found.config).is_compacted:
             raise InvalidConfig(
                 f"{topic!r} is compacted: dead letters with the same key would replace one another",
                 hint="set another queue.dead.letter.topic for the group, or cleanup.policy=delete for the topic",
                 topic=topic,
             )
-        return LetterPlace(topic, found.topic_id, origin_partition % len(found.partitions), config.max_message_bytes)
+        return _place(found, origin_partition)
+
+    def known_place(self, topic: str, origin_partition: int) -> LetterPlace | None:
+        """What `find` returns for a topic that exists; None for any other."""
+        found = self._metadata.image.topic_by_name(topic)
+        return None if found is None else _place(found, origin_partition)
 
     def is_deleted(self, topic: str, topic_id: TopicId) -> bool:
         """Whether that very topic is gone; one that is not known here yet is not."""
@@ -101,3 +105,8 @@ class DeadLetterTopics:
         if topic is None:
             raise LeaderNotAvailable(f"topic {name!r} is made, but not known here yet", topic=name)
         return topic
+
+
+def _place(topic: TopicImage, origin_partition: int) -> LetterPlace:
+    size_bytes_max = TopicConfig.from_overrides(topic.config).max_message_bytes
+    return LetterPlace(topic.name, topic.topic_id, origin_partition % len(topic.partitions), size_bytes_max)

@@ -91,6 +91,7 @@ class DeadLetterCopier:
         self._is_over = False
         self._too_small: LetterPlace | None = None
         """The place that the postponed records are too large for."""
+        self._postponed_at_offset = reader.log_start_offset
 
     def start_if_needed(self, scope: TaskScope) -> None:
         """Copy what there is to copy; one task at a time does so."""
@@ -98,9 +99,40 @@ class DeadLetterCopier:
             self.is_running = True
             scope.spawn(self._run(), name=f"dead-letters-{self._queue.partition}")
 
+    @property
+    def problem(self) -> LogClusterError | None:
+        """Why some or all dead letters cannot be written at present."""
+        if self.is_running and self.failure is not None:
+            return self.failure
+        place, count = self._too_small, self._core.postponed_count
+        if place is None or not count:
+            return None
+        return MessageTooLarge(
+            f"records larger than max.message.bytes={place.size_bytes_max} of topic {place.topic!r} wait: {count}",
+            hint=f"raise max.message.bytes of topic {place.topic!r}, or remove them with `logcluster queue drop`",
+        )
+
+    def retry_postponed(self) -> None:
+        """Try the records that were too large again, if their destination or the log has changed since."""
+        place = self._too_small
+        if place is None or not self._core.postponed_count:
+            return
+        name = dead_letter_topic(self._queue.group, self._core.policy)
+        is_same_place = self._topics.known_place(name, self._queue.partition) == place
+        if not is_same_place or self._postponed_at_offset != self._reader.log_start_offset:
+            self._postponed_at_offset = self._reader.log_start_offset
+            self._core.resume_archiving()
+            self._on_change()
+
     def end(self) -> None:
         """The queue is over; whoever leads next goes on."""
         self._is_over = True
+        self._release_if_over()
+
+    def _release_if_over(self) -> None:
+        """Let go of the state: the traceback of a failed send can keep this object alive in a reference cycle."""
+        if self._is_over and not self.is_running:
+            del self._core
 
     def _may_go_on(self) -> bool:
         """Looked at again after every wait."""
@@ -128,6 +160,7 @@ class DeadLetterCopier:
                     self._note(None)
         finally:
             self.is_running = False
+            self._release_if_over()
 
     def _note(self, error: LogClusterError | None) -> None:
         """Say once that letters wait, for each reason, and once that they do not any more."""
@@ -148,6 +181,11 @@ class DeadLetterCopier:
             # They are dead letters already, and stay where they are.
             self._drop([state.offset for state in self._core.archiving(LETTERS_PER_BATCH_MAX)])
             return
+        log_start_offset = self._reader.log_start_offset
+        if self._core.archiving_offsets(1, below_offset=log_start_offset):
+            # First, since the dead-letter topic may be the reason why they have waited.
+            self._drop_lost(self._core.archiving_offsets(LETTERS_PER_BATCH_MAX, below_offset=log_start_offset))
+            return
         place = await self._topics.find(name, self._queue.partition)
         if place != self._too_small:
             self._core.resume_archiving()
@@ -155,18 +193,23 @@ class DeadLetterCopier:
         if not states:
             return
         portions, gone = await self._reader.look([state.offset for state in states], BATCH_SIZE_BYTES_MAX)
-        if gone:
+        self._drop_lost(gone)
+        offsets = await self._fitting(portions, {state.offset: state for state in states}, place)
+        await self._begin(place, offsets)
+
+    def _drop_lost(self, offsets: Sequence[int]) -> None:
+        """Finish records that were deleted before they could be copied."""
+        if offsets:
             probe("queue.dead_letters.record_gone")
+            partition = f"{self._topic}-{self._queue.partition}"
             log.warning(
                 "dead_letters_lost",
                 group=self._queue.group,
-                partition=f"{self._topic}-{self._queue.partition}",
-                records=len(gone),
-                first_offset=gone[0],
+                partition=partition,
+                records=len(offsets),
+                first_offset=offsets[0],
             )
-            self._drop(gone)
-        offsets = await self._fitting(portions, {state.offset: state for state in states}, place)
-        await self._begin(place, offsets)
+            self._drop(offsets)
 
     def _drop(self, offsets: Sequence[int]) -> None:
         for offset in offsets:

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.partition_queue import PartitionQueue
 from logcluster.broker.queues.sessions import Connection, GroupSessions, OpenSession, QueueSession, SessionState
+from logcluster.broker.queues.stalls import StallWatch
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.queues.deliveries import Acquired
 from logcluster.model.caller import Caller
@@ -26,6 +27,7 @@ log = get_logger("queues")
 
 IDLE_MS: Final = 60_000
 """Queues without workers are forgotten after so long, and loaded again when somebody asks."""
+CHECK_INTERVAL_MS: Final = 1_000
 FENCED_PAUSE_MS: Final = 200
 QUICK_MS: Final = 250
 LEAST_MAX: Final = 128
@@ -91,6 +93,8 @@ class GroupQueues:
         """By the loop's clock. uvloop's timers of no delay cannot say it."""
         self._leading_pause_ms = LEADING_PAUSE_MS
         self._last_used_ms = 0
+        self._stalls = StallWatch()
+        self._check_timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_MS / 1000, self._check)
         self.use()
         self._idle_timer = asyncio.get_running_loop().call_later(IDLE_MS / 1000, self._on_idle_timer)
 
@@ -102,7 +106,7 @@ class GroupQueues:
         self.sessions.close()
         for queue in list(self.queues.values()):
             queue.close()
-        for timer in (self._idle_timer, self._refresh_timer):
+        for timer in (self._idle_timer, self._refresh_timer, self._check_timer):
             if timer is not None:
                 timer.cancel()
 
@@ -121,6 +125,14 @@ class GroupQueues:
             loop = asyncio.get_running_loop()
             self._idle_timer = loop.call_later((IDLE_MS - idle_ms) / 1000, self._on_idle_timer)
 
+    def _check(self) -> None:
+        """Let the queues follow their logs, and notify the workers of stalls."""
+        self._check_timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_MS / 1000, self._check)
+        for queue in self.queues.values():
+            queue.check()
+        stalls = self._stalls.check(self.queues.values(), self._environment.clock.monotonic_ms())
+        self.sessions.set_state(self.sessions.state._replace(stalls=stalls))
+
     def set_policy(self, policy: QueuePolicy) -> None:
         """The group's settings have changed."""
         if policy == self.policy:
@@ -132,7 +144,7 @@ class GroupQueues:
         self.policy = policy
         for queue in self.queues.values():
             queue.set_policy(policy)
-        self.sessions.set_state(SessionState(policy.lock_duration_ms, policy.is_paused))
+        self.sessions.set_state(SessionState(policy.lock_duration_ms, policy.is_paused, self.sessions.state.stalls))
 
     # -- partitions ----------------------------------------------------------------------------------------------
 

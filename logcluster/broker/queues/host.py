@@ -10,6 +10,7 @@ from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.group_queues import GroupQueues, Taken
 from logcluster.broker.queues.partition_queue import Notify, PartitionQueue
 from logcluster.broker.queues.sessions import Connection, OpenSession
+from logcluster.broker.queues.stalls import find_stall
 from logcluster.broker.queues.state_writer import STATE_TIMEOUT_MS, QueueStates
 from logcluster.broker.queues.transactions import QueueTransactions
 from logcluster.broker.replication.leadership import Leadership
@@ -18,6 +19,7 @@ from logcluster.core.metadata.feature_levels import QUEUES_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.queues.counts import CountBook
 from logcluster.core.queues.deliveries import Settlement
+from logcluster.core.queues.idleness import IDLE_MS_MAX
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
     BrokerNotAvailable,
@@ -28,7 +30,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.names import check_group_id
-from logcluster.model.queues import QueuePartition, QueuePolicy
+from logcluster.model.queues import QueuePartition, QueuePolicy, QueueStall
 from logcluster.model.transactions import AddToTransaction, Outcome, TransactionIdentity
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
@@ -45,6 +47,7 @@ class LocalQueues:
         random: from 0 to 1.
         letters: where dead letters go.
         add_to_transaction: asks the coordinator of a transaction; None: no records are accepted in one.
+        idle_ms_max: a queue without workers is abandoned after this time.
     """
 
     def __init__(  # noqa: PLR0913 - everything that queues need
@@ -60,6 +63,7 @@ class LocalQueues:
         random: Callable[[], float],
         letters: DeadLetterTopics,
         add_to_transaction: AddToTransaction | None = None,
+        idle_ms_max: int = IDLE_MS_MAX,
         turns: LoopTurns | None = None,
         on_fault: FaultHandler | None = None,
     ) -> None:
@@ -77,6 +81,8 @@ class LocalQueues:
             random=random,
             scope=self._scope,
             letters=letters,
+            image=image,
+            idle_ms_max=idle_ms_max,
         )
         self._transactions = QueueTransactions(add_to_transaction, clock=clock)
         self._groups: dict[str, GroupQueues] = {}
@@ -145,6 +151,14 @@ class LocalQueues:
     def all_awake(self) -> list[GroupQueues]:
         """Those of every group."""
         return list(self._groups.values())
+
+    def stall_of(self, queue: PartitionQueue) -> QueueStall | None:
+        """What holds a queue up at this moment."""
+        return find_stall(queue, self._clock.monotonic_ms())
+
+    def stalls(self) -> list[QueueStall]:
+        """The stalls that have lasted for some seconds, of all queues that are loaded."""
+        return [stall for group in self._groups.values() for stall in group.sessions.state.stalls]
 
     @property
     def counts(self) -> CountBook:

@@ -20,7 +20,7 @@ from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError, QueueNotFound, RequestTimedOut
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.limits import ANSWER_SIZE_BYTES_DEFAULT, BATCH_SIZE_BYTES_MAX
-from logcluster.model.queues import QueueOrder
+from logcluster.model.queues import QueueOrder, QueueStall
 from logcluster.record.steps import DecodedRecord
 from logcluster.runtime.scope import TaskScope
 
@@ -38,6 +38,7 @@ class DescribedPartition(NamedTuple):
     oldest_timestamp_ms: int = 0
     error: LogClusterError | None = None
     """Why there is no description."""
+    stall: QueueStall | None = None
 
 
 class DescribedSession(NamedTuple):
@@ -101,18 +102,19 @@ class QueueInspector:
                 return None
             core = await queue.require_core(timeout_ms=timeout_ms)
             core.end_offset = replica.last_stable_offset
-            description = core.describe()
-            timestamp_ms = 0
+            description, stall = core.describe(), self._queues.stall_of(queue)
             oldest_offset = description.oldest_offset
             if oldest_offset is None and core.read_offset < core.end_offset:
                 oldest_offset = core.read_offset
-            if oldest_offset is not None:
+            timestamp_ms = 0
+            # A read that fails is reported as the stall, together with the counts.
+            if oldest_offset is not None and (stall is None or stall.reason != "read-failed"):
                 portions = await queue.reader.scan(oldest_offset, 1, lambda _: True)
                 records = await self._unpack(portions, 2 * BATCH_SIZE_BYTES_MAX)
                 timestamp_ms = records[0].timestamp if records else 0
         except LogClusterError as error:
             return DescribedPartition(replica.topic, replica.index, None, error=error)
-        return DescribedPartition(replica.topic, replica.index, description, core.end_offset, timestamp_ms)
+        return DescribedPartition(replica.topic, replica.index, description, core.end_offset, timestamp_ms, stall=stall)
 
     async def peek(
         self, group: str, item: NamesPartition, from_offset: int, count_max: int, *, timeout_ms: int

@@ -7,7 +7,14 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from logcluster.broker.queues.environment import Environment
-from logcluster.broker.queues.reading import READ_SIZE_BYTES_MAX, CommittedRead, StoredBatch, read_log, read_tail
+from logcluster.broker.queues.reading import (
+    READ_SIZE_BYTES_MAX,
+    CommittedRead,
+    StoredBatch,
+    log_generation,
+    read_log,
+    read_tail,
+)
 from logcluster.broker.queues.window import WINDOW_SIZE_BYTES_MAX, HeldBatch, Portion, RecordWindow
 from logcluster.broker.replication.replica import Replica
 from logcluster.core.queues.queue_partition import QueuePartition as QueueCore
@@ -21,6 +28,7 @@ from logcluster.runtime.event_log import get_logger
 log = get_logger("queues")
 
 RETRY_PAUSE_MS: Final = 100
+FAILURE_AGE_MS_MAX: Final = 10_000
 CUT_AT_ONCE_SIZE_BYTES_MAX: Final = 128 * KIB
 COMPRESSED_AT_ONCE_SIZE_BYTES_MAX: Final = 16 * KIB
 
@@ -33,6 +41,7 @@ class LogReader:
 
     Attributes:
         core: set when there is one.
+        failure: why reading ahead fails at present.
         is_reading: `on_records` will be called again.
     """
 
@@ -42,6 +51,8 @@ class LogReader:
         self._replica = replica
         self._environment = environment
         self._on_records = on_records
+        self.failure: LogClusterError | None = None
+        self._redelivery_failure: tuple[LogClusterError, int] | None = None
         self.is_reading = False
         self._is_over = False
 
@@ -49,6 +60,29 @@ class LogReader:
         """Read no more, and hold nothing."""
         self._is_over = True
         self.window.clear()
+        self.core = self.failure = self._redelivery_failure = None
+        self._on_records = _nothing
+
+    def follow_log(self) -> None:
+        """Forget the records that have been deleted, and the bodies that compaction may have removed."""
+        log_start_offset = self.log_start_offset
+        self.window.follow(log_generation(self._replica), log_start_offset)
+        if self.core is not None and self.core.forget_deleted(log_start_offset):
+            probe("queue.read.passed_deleted")
+            self._on_records()
+
+    @property
+    def log_start_offset(self) -> int:
+        """Records below it are deleted."""
+        return self._replica.log.log_start_offset
+
+    @property
+    def redelivery_failure(self) -> LogClusterError | None:
+        """Why a recent attempt to read records again has failed, unless a later one has succeeded."""
+        if self._redelivery_failure is None:
+            return None
+        error, failed_ms = self._redelivery_failure
+        return error if self._environment.clock.monotonic_ms() - failed_ms < FAILURE_AGE_MS_MAX else None
 
     def read_on(self) -> None:
         """Read what is there, as far as the queue has room."""
@@ -71,23 +105,28 @@ class LogReader:
             while self._wants_more():
                 try:
                     await self._read_once()
+                    self.failure = None
                 except LogClusterError as error:
                     # A damaged log ends the leadership soon; whatever else it is may pass.
                     probe("queue.read.failed")
-                    log.warning("queue_read_failed", partition=str(self._replica.topic_partition), error=repr(error))
+                    if self.failure is None or self.failure.code != error.code:
+                        partition = str(self._replica.topic_partition)
+                        log.warning("queue_read_failed", partition=partition, error=repr(error))
+                    self.failure = error
                     await self._environment.clock.sleep_ms(RETRY_PAUSE_MS)
         finally:
-            self.is_reading = False
+            self.is_reading, self.failure = False, None
         if not self._is_over:
             self._on_records()
+
+    def _is_behind_log(self, core: QueueCore) -> bool:
+        return core.log_start_offset < self.log_start_offset or self.window.generation != log_generation(self._replica)
 
     async def _read_once(self) -> None:
         core = self.core
         assert core is not None
-        log_start_offset = self._replica.log.log_start_offset
-        if core.read_offset < log_start_offset:
-            probe("queue.read.passed_deleted")
-            core.add((), (), next_offset=log_start_offset)
+        if self._is_behind_log(core):
+            self.follow_log()
             return
         read = await self._read_at(core.read_offset)
         for stored in read.batches:
@@ -119,7 +158,7 @@ class LogReader:
     async def _cut(self, stored: StoredBatch) -> HeldBatch:
         """Cut a batch in a turn that has room for it, or off the event loop if it is large."""
         turns = self._environment.turns
-        header, data = stored
+        header, data, _ = stored
         is_plain = header.codec is Compression.NONE
         size_bytes_max = CUT_AT_ONCE_SIZE_BYTES_MAX if is_plain else COMPRESSED_AT_ONCE_SIZE_BYTES_MAX
         if len(data) > size_bytes_max:
@@ -136,11 +175,19 @@ class LogReader:
             LogClusterError: the log cannot be read.
         Cancellation: atomic.
         """
-        portions, missing = self.window.take(offsets)
-        if not missing:
+        if self.core is not None and self._is_behind_log(self.core):
+            self.follow_log()
+        deleted_count = bisect_left(offsets, self.log_start_offset)
+        portions, missing = self.window.take(offsets[deleted_count:] if deleted_count else offsets)
+        if not missing and not deleted_count:
             return portions, missing
         probe("queue.record.read_again")
-        found, gone = await self.look(missing)
+        try:
+            found, gone = await self.look([*offsets[:deleted_count], *missing])
+        except LogClusterError as error:
+            self._redelivery_failure = (error, self._environment.clock.monotonic_ms())
+            raise
+        self._redelivery_failure = None
         for portion in found:
             self._keep(portion)
         return sorted([*portions, *found], key=lambda portion: portion.offsets[0]), gone
@@ -221,3 +268,7 @@ class LogReader:
                     found.update(dict.fromkeys(chosen))
         gone += [offset for offset in offsets[:count] if offset not in found]  # compaction
         return offsets[count:]
+
+
+def _nothing() -> None:
+    """The callback of a reader whose queue is over."""

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final
 
+from logcluster.broker.queues.beginnings import Beginning, find_beginning
 from logcluster.broker.queues.cut_logs import cut_to, known_end_offset
 from logcluster.broker.queues.dead_letters import DeadLetterCopier
 from logcluster.broker.queues.environment import Environment
@@ -55,7 +56,7 @@ class PartitionQueue:
         on_over: told once when it is over; the leadership may go on.
 
     Attributes:
-        core: None until the state is loaded.
+        core: None until the state is loaded, and after the end.
         reader: of its log.
         failure: why it cannot be loaded at present.
     """
@@ -95,7 +96,7 @@ class PartitionQueue:
         self._writer: StateWriter | None = None
         self._copier: DeadLetterCopier | None = None
         self.reader = LogReader(replica, environment, on_records=self._on_records)
-        self._is_touched = False
+        self._is_touched = self._has_logged_abandonment = False
         self._blocked_offset: int | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = 0
@@ -115,6 +116,9 @@ class PartitionQueue:
                 continue
             try:
                 stored = await environment.states.read(self.name, leader_epoch, timeout_ms=STATE_TIMEOUT_MS)
+                beginning = (
+                    Beginning() if stored.progress else await find_beginning(self.name, self._policy, environment)
+                )
             except FencedQueueState as error:
                 self._lost(error)
                 return
@@ -125,10 +129,10 @@ class PartitionQueue:
                 await environment.clock.sleep_ms(RETRY_PAUSE_MS)
                 continue
             if not self.is_over:
-                self._begin(stored)
+                self._begin(stored, beginning)
             return
 
-    def _begin(self, stored: StoredQueue) -> None:
+    def _begin(self, stored: StoredQueue, beginning: Beginning) -> None:
         environment, replica = self._environment, self.leadership.replica
         now_ms = environment.clock.monotonic_ms()
         earliest, latest = replica.log.log_start_offset, replica.last_stable_offset
@@ -139,11 +143,13 @@ class PartitionQueue:
             stored,
             policy=self._policy,
             order=self.order,
-            start_offset=earliest if self._policy.start == "earliest" else latest,
+            start_offset=latest if beginning.is_at_end else earliest,
             end_offset=latest,
             random=environment.random,
             now_ms=now_ms,
             counts=environment.counts.of(self.name.group, self.topic),
+            first_partition_count=beginning.first_partition_count,
+            idle_ms_max=environment.idle_ms_max,
         )
         self.reader.core = core
         self._writer = StateWriter(
@@ -212,6 +218,8 @@ class PartitionQueue:
         if self._copier is not None:
             self._copier.end()
         self.reader.end()
+        # These refer back to this object, and the broker's garbage collector rarely visits old objects.
+        self.core = self._writer = self._copier = self.failure = None
         self._on_over(self)
 
     def close(self) -> None:
@@ -263,7 +271,27 @@ class PartitionQueue:
                 raise self.failure or RequestTimedOut("the queue's state is not loaded yet") from None
         if self.is_over or self.core is None:
             raise self._refusal()
+        self.reader.follow_log()
         return self.core
+
+    @property
+    def state_failure(self) -> LogClusterError | None:
+        """Why the state cannot be loaded or written at present."""
+        return self.failure if self._writer is None else self._writer.failure
+
+    @property
+    def dead_letter_failure(self) -> LogClusterError | None:
+        """Why dead letters cannot be written at present."""
+        return None if self._copier is None else self._copier.problem
+
+    def check(self) -> None:
+        """Notice the changes that the queue is not notified of; called every second."""
+        self.reader.follow_log()
+        if self._copier is not None:
+            self._copier.retry_postponed()
+        if self.core is not None and self.core.has_abandoned and not self._has_logged_abandonment:
+            self._has_logged_abandonment = True
+            log.warning("queue_abandoned", group=self.name.group, partition=f"{self.topic}-{self.name.partition}")
 
     def set_policy(self, policy: QueuePolicy) -> None:
         """The group's settings have changed."""

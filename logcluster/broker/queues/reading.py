@@ -17,10 +17,15 @@ READ_SIZE_BYTES_MAX: Final = 1 * MIB
 
 
 class StoredBatch(NamedTuple):
-    """One batch as it is in the log."""
+    """One batch as it is in the log.
+
+    Attributes:
+        generation: `log_generation` before it was read.
+    """
 
     header: BatchHeader
     data: bytes
+    generation: int
 
 
 class CommittedRead(NamedTuple):
@@ -31,6 +36,11 @@ class CommittedRead(NamedTuple):
     """Where to go on; what has no batch below it is no record."""
 
 
+def log_generation(replica: Replica) -> int:
+    """A number that changes whenever compaction, truncation or retention replaces segments."""
+    return replica.log.files.segments.generation
+
+
 def read_tail(replica: Replica, offset: int, size_bytes_max: int) -> CommittedRead | None:
     """Read from memory; None when the disk must be asked.
 
@@ -38,33 +48,33 @@ def read_tail(replica: Replica, offset: int, size_bytes_max: int) -> CommittedRe
         OffsetOutOfRange: the log begins behind `offset`.
         LogClusterError: the log cannot be read.
     """
-    log, stable_offset = replica.log, replica.last_stable_offset
+    log, stable_offset, generation = replica.log, replica.last_stable_offset, log_generation(replica)
     read = log.read_tail(offset, size_bytes_max=size_bytes_max, end_offset=stable_offset)
     if read is None:
         return None
     transactions = log.transactions
     if not transactions.may_concern(read.data, read.next_offset):
-        return _visible(read, ())
+        return _visible(read, (), generation)
     if not transactions.is_in_memory(offset):
         return None
-    return _visible(read, transactions.find(offset, read.next_offset))
+    return _visible(read, transactions.find(offset, read.next_offset), generation)
 
 
 async def read_log(replica: Replica, offset: int, size_bytes_max: int, disk: DiskExecutor) -> CommittedRead:
     """As `read_tail`, from the disk. Cancellation: atomic."""
-    log, stable_offset = replica.log, replica.last_stable_offset
+    log, stable_offset, generation = replica.log, replica.last_stable_offset, log_generation(replica)
 
     def read() -> CommittedRead:
         found = log.read(offset, size_bytes_max=size_bytes_max, end_offset=stable_offset)
         transactions = log.transactions
         if not transactions.may_concern(found.data, found.next_offset):
-            return _visible(found, ())
-        return _visible(found, transactions.find(offset, found.next_offset))
+            return _visible(found, (), generation)
+        return _visible(found, transactions.find(offset, found.next_offset), generation)
 
     return await disk.run(read)
 
 
-def _visible(read: LogRead, aborted: Sequence[AbortedTransaction]) -> CommittedRead:
+def _visible(read: LogRead, aborted: Sequence[AbortedTransaction], generation: int) -> CommittedRead:
     batches = []
     left_out = AbortedFilter(aborted)
     data = read.data
@@ -72,5 +82,5 @@ def _visible(read: LogRead, aborted: Sequence[AbortedTransaction]) -> CommittedR
         if (header.is_transactional or header.is_control) and left_out.hides(header, data, position):
             continue
         if header.record_count:
-            batches.append(StoredBatch(header, data[position : position + header.size_bytes]))
+            batches.append(StoredBatch(header, data[position : position + header.size_bytes], generation))
     return CommittedRead(batches, read.next_offset)

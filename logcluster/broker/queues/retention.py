@@ -2,7 +2,7 @@
 
 The leader of a partition ends such records in every group's queue, and waits until they are copied. Followers wait for
 the leader's log start, which they hear with the records. Nobody waits for ever: after an hour without an end the
-records go, so that dead letters that cannot be written fill no disk.
+records go, so that dead letters that cannot be written fill no disk. Abandoned queues: see `core.queues.idleness`.
 """
 
 from __future__ import annotations
@@ -126,18 +126,14 @@ class RetentionGuard:
             return True
         await queue.require_core(timeout_ms=TIMEOUT_MS)
         self._queues.group(group)  # stays awake
-        return expire_below(queue, end_offset)
+        return expire_below(queue, end_offset, self._clock.now_ms())
 
 
-def expire_below(queue: PartitionQueue, end_offset: int) -> bool:
+def expire_below(queue: PartitionQueue, end_offset: int, wall_ms: int) -> bool:
     """End unfinished records below an offset that nobody has; returns whether none is left."""
     core = queue.core
     assert core is not None
     probe("queue.retention.expires_records")
-    unfinished = [offset for offset in core.unfinished(0, WAITING_MAX) if offset < end_offset]
-    for offset in unfinished:
-        described = core.describe_record(offset)
-        if described is not None and described.state not in ("in_flight", "archiving"):
-            core.decide(offset, "expire")
+    is_done = core.expire_below(end_offset, WAITING_MAX, wall_ms)
     queue.look_again()
-    return not unfinished and core.read_offset >= end_offset
+    return is_done

@@ -16,7 +16,7 @@ from logcluster.model.errors import InconsistentQueueOrder, Overloaded, QueueSes
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.limits import DEADLINE_MS_MAX, QUEUE_SESSIONS_MAX
 from logcluster.model.probes import probe
-from logcluster.model.queues import QueueOrder
+from logcluster.model.queues import QueueOrder, QueueStall
 
 GRACE_MS: Final = 1_000
 
@@ -34,6 +34,8 @@ class SessionState(NamedTuple):
 
     lock_duration_ms: int
     is_paused: bool
+    stalls: tuple[QueueStall, ...] = ()
+    """Of all the group's topics; a worker may see those of its own."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

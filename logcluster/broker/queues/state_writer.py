@@ -16,7 +16,7 @@ from logcluster.core.queues.queue_partition import QueuePartition as QueueCore
 from logcluster.model.errors import Disconnected, FencedQueueState, LogClusterError
 from logcluster.model.ids import TopicId
 from logcluster.model.probes import probe
-from logcluster.model.queues import QueuePartition, QueueStateChange, StoredQueue
+from logcluster.model.queues import QueuePartition, QueueProgress, QueueStateChange, StoredQueue
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.scope import TaskScope
@@ -48,6 +48,10 @@ class QueueStates(Protocol):
         """Groups that have a queue in a partition."""
         ...
 
+    async def progress_of(self, queue: QueuePartition, *, timeout_ms: int) -> QueueProgress | None:
+        """The progress of a queue that any broker may lead."""
+        ...
+
 
 class StateWriter:
     """See the top of the file.
@@ -56,6 +60,9 @@ class StateWriter:
         gone: histories that are stored, and of which the core knows nothing; they are removed.
         on_kept: told after each write; a queue that has just begun hands nothing out before.
         on_lost: told when this leader may write no more, or somebody has deleted the state; everything here is over.
+
+    Attributes:
+        failure: why the last write has failed; None after one has succeeded.
     """
 
     def __init__(
@@ -72,6 +79,7 @@ class StateWriter:
         on_kept: Callable[[], None],
         on_lost: Callable[[LogClusterError], None],
     ) -> None:
+        self.failure: LogClusterError | None = None
         self._core = core
         self._queue = queue
         self._leader_epoch = leader_epoch
@@ -116,6 +124,12 @@ class StateWriter:
         self._is_over = True
         self._end_gathering()
         self._tell_all(error)
+        self._release_if_over()
+
+    def _release_if_over(self) -> None:
+        """Let go of the state: the traceback of a failed write can keep this object alive in a reference cycle."""
+        if self._is_over and not self._is_writing:
+            del self._core
 
     def _may_write(self) -> bool:
         """Looked at again after every wait."""
@@ -140,6 +154,7 @@ class StateWriter:
                         self._queue, self._leader_epoch, self._version + 1, change, timeout_ms=STATE_TIMEOUT_MS
                     )
                 except LogClusterError as error:
+                    self.failure = error
                     is_written = await self._find_out(change, error)
                     if is_written is None:
                         return
@@ -148,14 +163,15 @@ class StateWriter:
                     self._write_ms = self._clock.monotonic_ms() - began_ms
                     is_written = True
                 if is_written:
-                    self._has_progress, self._gone = True, ()
+                    self._has_progress, self._gone, self.failure = True, (), None
                     self._core.on_written()
                     self._answer()
                     self._on_kept()
                 else:
                     self._core.on_not_written()
         finally:
-            self._is_writing = False
+            self._is_writing, self.failure = False, None
+            self._release_if_over()
 
     async def _gather(self) -> None:
         """Wait a little for those who were answered together: they soon say more.

@@ -33,10 +33,11 @@ class WindowMemory:
 class HeldBatch:
     """A batch in the window."""
 
-    __slots__ = ("cut", "data", "records_size_bytes", "size_bytes", "waiting_count")
+    __slots__ = ("cut", "data", "generation", "records_size_bytes", "size_bytes", "waiting_count")
 
     def __init__(self, stored: StoredBatch, cut: CutBatch) -> None:
         self.data = stored.data
+        self.generation = stored.generation
         self.cut = cut
         self.waiting_count = len(cut.offsets)
         self.records_size_bytes = sum(map(len, cut.records))
@@ -66,6 +67,8 @@ class RecordWindow:
 
     def __init__(self, memory: WindowMemory) -> None:
         self._memory = memory
+        self.generation = -1
+        """Of the log; batches that were read in another one are not kept."""
         self._bases: list[int] = []
         self._batches: list[HeldBatch] = []
         self.size_bytes = 0
@@ -75,6 +78,8 @@ class RecordWindow:
 
     def add(self, batch: HeldBatch) -> None:
         """Keep the batch that follows, and push out the oldest ones if that is too much."""
+        if batch.generation != self.generation:
+            return
         self._bases.append(batch.cut.header.base_offset)
         self._batches.append(batch)
         self._count(batch, 1)
@@ -89,6 +94,8 @@ class RecordWindow:
 
     def add_again(self, batch: HeldBatch, waiting_count: int) -> None:
         """Keep a batch that was taken out or read again, since so many more of its records will be asked for."""
+        if batch.generation != self.generation:
+            return
         base_offset = batch.cut.header.base_offset
         index = bisect_right(self._bases, base_offset)
         if index and self._bases[index - 1] == base_offset:
@@ -126,6 +133,14 @@ class RecordWindow:
         for index in reversed(emptied):
             self._remove(index)
         return portions, missing
+
+    def follow(self, generation: int, log_start_offset: int) -> None:
+        """Forget the batches that the log may not have any more."""
+        if generation != self.generation:
+            self.generation = generation
+            self.clear()
+        while self._batches and self._batches[0].cut.header.last_offset < log_start_offset:
+            self._remove(0)
 
     def clear(self) -> None:
         """Forget everything."""

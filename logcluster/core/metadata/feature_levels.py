@@ -47,6 +47,8 @@ UNDERSCORES_LEVEL: Final = 2
 """From here on every node knows which topics are the cluster's own; older ones take all that begin with `__` for it."""
 MACHINES_LEVEL: Final = 2
 """From here on the metadata say which brokers share a machine, by names of their own."""
+QUEUE_BEGINNINGS_LEVEL: Final = 3
+"""From here on every broker stores how many partitions a topic had when a queue began."""
 RIGHTS_LEVEL: Final = 2
 """From here on every node knows users and their rights; older ones would let everybody do everything."""
 VERBATIM_PASSWORDS_LEVEL: Final = 3

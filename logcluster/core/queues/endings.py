@@ -76,9 +76,9 @@ class Endings:
         """Whether it is there."""
         return offset in self._copied
 
-    def waiting(self, count_max: int) -> list[int]:
+    def waiting(self, count_max: int, below_offset: int | None = None) -> list[int]:
         """Records for the next batches."""
-        return self._waiting.first(count_max)
+        return self._waiting.first(count_max, below_offset=below_offset)
 
     def is_waiting(self, offset: int) -> bool:
         """Whether the next batch may take this record."""

@@ -10,6 +10,7 @@ called `wall_ms` are of the wall clock (delays, time to live). Whoever hosts a q
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Container, Iterable, Sequence
 from typing import Final
 
@@ -22,6 +23,7 @@ from logcluster.core.queues.disposal import Decision, QueueDisposal
 from logcluster.core.queues.endings import Endings
 from logcluster.core.queues.hands import Hands, Lock, Session, offsets_within
 from logcluster.core.queues.histories import History, next_deliveries
+from logcluster.core.queues.idleness import IDLE_MS_MAX, Idleness
 from logcluster.core.queues.pace import Pace
 from logcluster.core.queues.retry import delay_after_failure
 from logcluster.core.queues.transactions import TransactionalAccepts
@@ -55,9 +57,12 @@ class QueuePartition(QueueDisposal):
         random: from 0 to 1, for jitter.
         now_ms: the queue hands nothing out until as many sessions are there as there were, or for a second.
         counts: where it adds up what happens to records.
+        first_partition_count: see `QueueProgress`; stored if nothing was.
+        idle_ms_max: see `Idleness`.
 
     Attributes:
         end_offset: where the readable log ends; to be kept up to date from outside.
+        log_start_offset: as last given to `forget_deleted`.
         written_change: the number of the last change that was written.
         transactions: with records that are accepted when they are committed.
     """
@@ -73,9 +78,17 @@ class QueuePartition(QueueDisposal):
         random: Callable[[], float],
         now_ms: int,
         counts: QueueCounts | None = None,
+        first_partition_count: int = 0,
+        idle_ms_max: int = IDLE_MS_MAX,
     ) -> None:
         self._counts = counts or QueueCounts()
-        progress = stored.progress or QueueProgress(start_offset=start_offset)
+        progress = stored.progress or QueueProgress(
+            start_offset=start_offset, first_partition_count=first_partition_count
+        )
+        self._first_partition_count = progress.first_partition_count
+        self._idleness = Idleness(progress, idle_ms_max)
+        self.log_start_offset = 0
+        self._deleted_in_use: list[int] = []
         self._policy = policy
         self._random = random
         self._backlog = Backlog(progress, stored.records, is_ordered=order == "key")
@@ -115,6 +128,7 @@ class QueuePartition(QueueDisposal):
         self._policy = policy
         self._pace.set_in_flight_count_max(policy.in_flight_count_max)
         self._apply_policy()
+        self._track_idleness(0)
 
     def room(self) -> int:
         """How many more records it wants now."""
@@ -154,11 +168,31 @@ class QueuePartition(QueueDisposal):
                 if self._backlog.is_unfinished(offset):
                     self._backlog.keep(offset).refused_delivery = delivery_count
 
+    def forget_deleted(self, log_start_offset: int) -> bool:
+        """Finish the records below the start of the log; returns whether anything has changed.
+
+        A record that a worker holds is finished by a later call, if its delivery fails.
+        """
+        offsets, window, histories = self._deleted_in_use, self._backlog.window, self._backlog.histories
+        if log_start_offset > self.log_start_offset:
+            self.log_start_offset = log_start_offset
+            offsets = histories.offsets.first(len(histories.kept), below_offset=log_start_offset)
+            opened = window.open_offsets(0, max(0, log_start_offset - window.start_offset))
+            offsets += opened[: bisect_left(opened, log_start_offset)]
+        self._deleted_in_use = self._drop_deleted(offsets) if offsets else offsets
+        if self.read_offset >= log_start_offset:
+            return len(self._deleted_in_use) < len(offsets)
+        self._counts.dropped += window.count_unread(log_start_offset)
+        self._is_changed = True
+        self.add((), (), next_offset=log_start_offset)
+        return True
+
     # Sessions.
 
     def open_session(self, session_id: str) -> None:
         """A worker is there. Settling needs no session."""
         self._hands.open(session_id)
+        self._track_idleness(0)
 
     def end_session(self, session_id: str, now_ms: int, wall_ms: int) -> None:
         """A worker is lost, and what it holds has failed. Of one that leaves, `keep_only` nothing before."""
@@ -166,6 +200,7 @@ class QueuePartition(QueueDisposal):
         for offset in self._hands.held_by(session_id):
             self._fail(offset, self._hands.drop(offset), wall_ms, reason="the worker was lost", is_lost=True)
         self._hands.end(session_id)
+        self._track_idleness(wall_ms)
 
     def claim(self, session_id: str, first_offset: int, last_offset: int, delivery_count: int, now_ms: int) -> None:
         """Give a session back what it got of another leader, as far as nobody else has it."""
@@ -231,6 +266,16 @@ class QueuePartition(QueueDisposal):
             return 0
         backlog = self._backlog
         return max(0, min(len(backlog.ready) + len(backlog.alone), self._free_count()))
+
+    def is_at_in_flight_limit(self, now_ms: int) -> bool:
+        """Whether records have waited for a whole lock duration because too many others are in flight."""
+        is_held_up = self._free_count() <= 0 and len(self._backlog.ready) > 0
+        return is_held_up and now_ms - self._pace.active_ms >= self._policy.lock_duration_ms
+
+    @property
+    def is_at_retry_limit(self) -> bool:
+        """Whether new records wait because too many are kept one by one."""
+        return self._pace.is_full and self.read_offset < self.end_offset
 
     def acquire(self, session_id: str, count_max: int, now_ms: int, wall_ms: int) -> Acquired:
         """Hand out records that are available; nothing to a session that is not open."""
@@ -452,20 +497,19 @@ class QueuePartition(QueueDisposal):
         if backlog.is_due(wall_ms):
             backlog.wake(wall_ms)
             for offset in backlog.take_expired(wall_ms):
-                self._end_expired(offset)
+                self._end_expired(offset, wall_ms)
         if self._expected_sessions and self._return_until_ms <= now_ms:
             self._expected_sessions = 0
         self._pace.pass_slow(now_ms)
 
-    def _end_expired(self, offset: int) -> None:
+    def _end_expired(self, offset: int, wall_ms: int) -> None:
         """Whoever has it may still finish it; if not, it ends then."""
         history = self._backlog.histories.kept.get(offset)
         if offset in self._hands.held or not self._backlog.is_unfinished(offset):
             return
         if history is not None and (history.end_reason is not None or history.transaction is not None):
             return
-        self._backlog.withdraw(offset)
-        self._end(self._backlog.keep(offset), "expired")
+        self._expire(offset, wall_ms)
 
     def next_deadline_ms(self, now_ms: int, wall_ms: int) -> int | None:
         """When `expire` has something to do, or `acquire` may have more to give, in terms of `now_ms`."""
@@ -487,7 +531,7 @@ class QueuePartition(QueueDisposal):
 
     def _has_changed(self) -> bool:
         is_changed = self._is_changed or self._told_sessions != self._session_count
-        return is_changed or self._endings.is_changed or self._backlog.is_changed
+        return is_changed or self._endings.is_changed or self._backlog.is_changed or self._idleness.is_changed
 
     @property
     def _session_count(self) -> int:
@@ -499,7 +543,7 @@ class QueuePartition(QueueDisposal):
         if self._is_writing or not self._has_changed():
             return None
         self._is_writing = True
-        self._is_changed = self._endings.is_changed = False
+        self._is_changed = self._endings.is_changed = self._idleness.is_changed = False
         self._change += 1
         self._told_sessions = self._session_count
         records, removed_offsets = self._backlog.take_changes()
@@ -510,6 +554,9 @@ class QueuePartition(QueueDisposal):
             rejected_offsets=tuple(self._endings.remembered),
             session_count=self._told_sessions,
             dead_letters=self._endings.dead_letters,
+            first_partition_count=self._first_partition_count,
+            idle_since_ms=self._idleness.since_ms,
+            idle_expired_count=self._idleness.expired_count,
         )
         return QueueStateChange(progress=progress, records=records, removed_offsets=removed_offsets)
 

@@ -97,6 +97,10 @@ class Keeper:
     async def groups_of(self, topic_id: TopicId, partition: int, *, timeout_ms: int) -> list[str]:
         return [queue.group for queue in self.kept if queue[1:] == (topic_id, partition)]
 
+    async def progress_of(self, queue: QueuePartition, *, timeout_ms: int) -> QueueProgress | None:
+        await asyncio.sleep(0.001)
+        return self.kept[queue][2] if queue in self.kept else None
+
 
 LETTERS_ID = TopicId(b"L" * 16)
 
@@ -138,6 +142,9 @@ class Letters:
 
     async def find(self, topic: str, origin_partition: int) -> LetterPlace:
         self.names.append(topic)
+        return LetterPlace(topic, self.topic_id, 0, self.size_bytes_max)
+
+    def known_place(self, topic: str, origin_partition: int) -> LetterPlace:
         return LetterPlace(topic, self.topic_id, 0, self.size_bytes_max)
 
     async def send(self, topic: str, topic_id: TopicId, partition: int, batch: bytes, *, timeout_ms: int) -> int:
@@ -266,6 +273,17 @@ class QueueBroker:
                 roles.follow(self.epoch)
         if is_known:
             self.learn(leader_id)
+
+    def add_partition(self) -> int:
+        """The topic gets one more partition; returns its number."""
+        index = 1 + len(self.others)
+        partition = make_partition(self.clock, topic=TOPIC, index=index)
+        roles = Roles(partition)
+        self.others[index] = (partition, roles)
+        roles.lead(self.epoch)
+        roles.commit()
+        self.learn(1)
+        return index
 
     def learn(self, leader_id: int) -> None:
         """The metadata tell who leads."""

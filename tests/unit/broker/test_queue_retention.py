@@ -7,8 +7,10 @@ from coordinator_bench import in_virtual_time
 from queue_broker import QueueBroker
 
 from logcluster.broker.queues import retention
+from logcluster.broker.queues.group_queues import IDLE_MS
 from logcluster.broker.queues.retention import HOLD_MS_MAX, RetentionGuard
 from logcluster.broker.replication.partition import Partition
+from logcluster.core.queues.idleness import IDLE_MS_MAX
 from logcluster.model.errors import NotEnoughReplicas
 from logcluster.record.dead_letters import read_history
 from logcluster.runtime.scope import TaskScope
@@ -146,3 +148,59 @@ async def test_more_records_than_a_queue_holds_at_once_become_letters() -> None:
         await bench.pass_time(120_000)
         assert kept.log_start == 4_000
         assert letters(bench) == [(number, "expired") for number in range(4_000)]
+
+
+async def expire_some(bench: QueueBroker, kept: Retention, count: int) -> None:
+    """Write records and let retention delete them; the queue is unloaded afterwards."""
+    end_offset = bench.produce(*[b"job"] * count) + count
+    kept.delete(end_offset)
+    await bench.pass_time(3 * IDLE_MS)
+    assert kept.log_start == end_offset
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+@in_virtual_time
+async def test_an_idle_queue_copies_a_bounded_number_of_records(
+    is_paused: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with QueueBroker(idle_expired_count_max=5, is_paused=is_paused) as bench, TaskScope("test") as scope:
+        await bench.join()
+        if not is_paused:
+            bench.queues.end_session("g", "w1")
+        kept = Retention(bench, scope)
+        for _ in range(3):
+            await expire_some(bench, kept, 4)
+        assert letters(bench) == [(offset, "expired") for offset in range(5)]
+        assert "queue_abandoned" in caplog.text
+
+
+@in_virtual_time
+async def test_a_worker_that_returns_ends_the_abandonment() -> None:
+    async with QueueBroker(idle_expired_count_max=2) as bench, TaskScope("test") as scope:
+        kept = Retention(bench, scope)
+        for _ in range(2):
+            await bench.join()
+            bench.queues.end_session("g", "w1")
+            await expire_some(bench, kept, 4)
+        assert [offset for offset, _ in letters(bench)] == [0, 1, 4, 5]
+
+
+@in_virtual_time
+async def test_a_queue_with_workers_copies_everything_that_expires() -> None:
+    async with QueueBroker(idle_expired_count_max=0) as bench, TaskScope("test") as scope:
+        await bench.join()
+        await expire_some(bench, Retention(bench, scope), 4)
+        assert len(letters(bench)) == 4
+
+
+@in_virtual_time
+async def test_a_queue_that_has_been_idle_for_long_copies_only_records_that_failed() -> None:
+    async with QueueBroker() as bench, TaskScope("test") as scope:
+        bench.produce(b"fails", b"untouched")
+        await bench.join()
+        await bench.take(count_max=1)
+        await bench.settle("w1", 0, kind="release", delay_ms=2 * IDLE_MS_MAX)
+        bench.queues.end_session("g", "w1")
+        await bench.pass_time(IDLE_MS_MAX)
+        await expire_some(bench, Retention(bench, scope), 4)
+        assert letters(bench) == [(0, "expired")]

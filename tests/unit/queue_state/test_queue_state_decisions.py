@@ -92,30 +92,33 @@ def test_workers_of_a_leader_that_died_do_not_count_unless_the_next_one_has_take
     assert bench.store == {}
 
 
-def test_a_queue_without_workers_is_forgotten_after_the_retention_time() -> None:
+def test_progress_is_kept_however_long_a_queue_is_unused() -> None:
+    bench = Bench()
+    bench.read(1)
+    bench.write(2, change(1, *failed(0)))
+    bench.wall_ms += 10 * RETENTION_MS
+    bench.ask(bench.coordinator.forget_unused, False)
+    assert bench.read(2).progress == change(1).progress
+
+
+def test_a_queue_without_progress_is_removed_after_the_retention_time() -> None:
     bench = Bench()
     forget = bench.coordinator.forget_unused
-    assert bench.ask(forget, 1, False) is False
+    assert bench.ask(forget, False) is False
     bench.read(1)
-    bench.write(2, change(1, *failed(0), sessions=1))
-    bench.wall_ms += 10 * RETENTION_MS
-    bench.ask(forget, 1, False)
-    assert bench.store, "it has a worker"
-    bench.write(3, change(1))
     bench.wall_ms += RETENTION_MS - 1
-    bench.ask(forget, 1, False)
-    assert bench.store, "it is not old"
+    bench.ask(forget, False)
+    assert bench.store
     bench.wall_ms += 1
-    bench.ask(forget, 1, False)
+    bench.ask(forget, False)
     assert not bench.store
 
 
-@pytest.mark.parametrize("leader_epoch", [1, None])
-def test_a_queue_goes_with_its_topic_whoever_was_there(leader_epoch: int | None) -> None:
+def test_a_queue_goes_with_its_topic_whoever_was_there() -> None:
     bench = Bench()
     bench.read()
     bench.write(2, change(1, *failed(0), sessions=1))
-    bench.ask(bench.coordinator.forget_unused, leader_epoch, True)
+    bench.ask(bench.coordinator.forget_unused, True)
     assert not bench.store
 
 

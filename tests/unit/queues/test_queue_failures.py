@@ -327,3 +327,12 @@ def test_a_record_that_ends_keeps_the_name_of_its_error(kind, error, reason, exp
     bench.read()
     bench.settle(kind, bench.acquire(), error=error, reason=reason)
     assert [state.last_reason for state in bench.queue.archiving(1)] == [expected]
+
+
+def test_a_queue_without_workers_bounds_the_records_that_outlive_their_time_to_live():
+    bench = Bench(
+        [None] * 5, expiries=[(offset, 1_000_500) for offset in range(5)], sessions=(), idle_expired_count_max=2
+    )
+    bench.read()
+    bench.wait(500)
+    assert [bench.state(offset) for offset in range(5)] == ["archiving", "archiving", None, None, None]

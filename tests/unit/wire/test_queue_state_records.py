@@ -29,6 +29,9 @@ PROGRESS = QueueProgress(
     rejected_offsets=(9, 2**40 + 2),
     session_count=4,
     dead_letters=LETTERS,
+    first_partition_count=6,
+    idle_since_ms=1_780_000_000_000,
+    idle_expired_count=11,
 )
 HISTORY = QueueRecordState(
     offset=2**40,

@@ -17,7 +17,7 @@ from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.errors import CoordinatorLoadInProgress, NotCoordinator
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.names import check_group_id
-from logcluster.model.queues import QueuePartition, QueueRecordState, QueueStateChange, StoredQueue
+from logcluster.model.queues import QueuePartition, QueueProgress, QueueRecordState, QueueStateChange, StoredQueue
 from logcluster.runtime.clock import Clock
 
 SWEEP_TIMEOUT_MS: Final = 10_000
@@ -99,6 +99,10 @@ class LocalQueueStates:
         await self._ask(
             queue, lambda state, *now: decide(state, leader_epoch, version, part, *now), timeout_ms=timeout_ms
         )
+
+    async def progress_of(self, queue: QueuePartition, *, timeout_ms: int) -> QueueProgress | None:
+        """A queue's progress; fences no leader. Raises: as `CoordinatorRuntime.submit`."""
+        return await self._ask(queue, self._coordinator.progress_of, timeout_ms=timeout_ms)
 
     async def _ask(self, queue: QueuePartition, handler: StateHandler[Answer], *, timeout_ms: int) -> Answer:
         """Let a queue handle a request. No answer, and no refusal, comes from a leader that was deposed unawares."""
@@ -195,7 +199,7 @@ class LocalQueueStates:
     # -- queues that nobody uses ---------------------------------------------------------------------------------------
 
     async def run_sweeps(self) -> None:
-        """Forget queues of deleted topics, and old ones without workers, from time to time, for ever."""
+        """Periodically remove the queues of deleted topics, and those without progress, until cancelled."""
         await self._runtime.run_sweeps(self._sweep, interval_ms=self._sweep_interval_ms)
 
     async def _sweep(self, shard: Shard) -> None:
@@ -205,12 +209,12 @@ class LocalQueueStates:
             for name, value in page:
                 queue = queue_of(name)
                 is_deleted = queue.topic_id in self._image().deleted_topic_ids
-                if is_deleted or self._coordinator.is_old(value, wall_ms):
-                    facts, is_left = (self._leader_epoch(queue), is_deleted), True
+                if is_deleted or self._coordinator.is_stale(value, wall_ms):
+                    is_left = True
                     while is_left:
                         is_left = await self._ask(
                             queue,
-                            lambda state, *now, facts=facts: decide(state, *facts, *now),
+                            lambda state, *now, is_deleted=is_deleted: decide(state, is_deleted, *now),
                             timeout_ms=SWEEP_TIMEOUT_MS,
                         )
 

@@ -20,7 +20,7 @@ from logcluster.model.errors import (
     LogClusterError,
 )
 from logcluster.model.ids import Endpoint, TopicId, TopicIdPartition
-from logcluster.model.queues import QueuePartition, QueueStateChange, StoredQueue
+from logcluster.model.queues import QueuePartition, QueueProgress, QueueStateChange, StoredQueue
 from logcluster.runtime.clock import Clock
 from logcluster.wire.gen.logcluster.internal.v1 import queues_pb2 as pb, queues_pb2_grpc
 from logcluster.wire.queue_records import (
@@ -180,6 +180,24 @@ class QueueStates:
             return await self._local.groups_of(key, timeout_ms=attempt_ms)
 
         return await self._ask(partition_prefix(key), ask_here, ask, timeout_ms=timeout_ms)
+
+    async def progress_of(self, queue: QueuePartition, *, timeout_ms: int) -> QueueProgress | None:
+        """The progress of a queue that any broker may lead; needs `QUEUE_BEGINNINGS_LEVEL`.
+
+        Raises:
+            LogClusterError: not now.
+        Cancellation: atomic.
+        """
+
+        async def ask(stub: Stub, attempt_ms: int) -> QueueProgress | None:
+            request = pb.PeekQueueProgressRequest(queue=_queue(queue))
+            response = await stub.PeekQueueProgress(request, timeout=attempt_ms / 1000)
+            return progress_from_message(response.progress) if response.HasField("progress") else None
+
+        async def ask_here(attempt_ms: int) -> QueueProgress | None:
+            return await self._local.progress_of(queue, timeout_ms=attempt_ms)
+
+        return await self._ask(name_of(queue), ask_here, ask, timeout_ms=timeout_ms)
 
     async def _ask(
         self,

@@ -15,7 +15,7 @@ from logcluster.core.coordinators.queues.queue_state import QueueState
 from logcluster.core.coordinators.queues.records import HistoryRecord, QueueRecord, StateRecord, StateValue
 from logcluster.model.errors import FencedQueueState, NonEmptyGroup
 from logcluster.model.probes import probe
-from logcluster.model.queues import QueueRecordState, QueueStateChange, StoredQueue
+from logcluster.model.queues import QueueProgress, QueueRecordState, QueueStateChange, StoredQueue
 
 QUEUE_TOPIC: Final = "__queue_state"
 
@@ -24,7 +24,7 @@ class QueueCoordinator(Coordinator[QueueState, QueueRecord]):
     """See the top of the file. Handlers are given the entity and the time, monotonic and wall.
 
     Args:
-        retention_ms: a queue without workers is forgotten when nothing was read or written for so long.
+        retention_ms: a queue that was read and never written is removed after this time.
     """
 
     topic = QUEUE_TOPIC
@@ -81,6 +81,10 @@ class QueueCoordinator(Coordinator[QueueState, QueueRecord]):
         offsets = sorted(offset for offset in state.records if offset >= from_offset)
         return Result(response=tuple(state.records[offset] for offset in offsets))
 
+    def progress_of(self, state: QueueState, _now_ms: int, _wall_ms: int) -> Result[QueueRecord, QueueProgress | None]:
+        """Return the progress, and fence no leader."""
+        return Result(response=None if state.value is None else state.value.progress)
+
     def write(
         self, state: QueueState, leader_epoch: int, version: int, change: QueueStateChange, _now_ms: int, wall_ms: int
     ) -> Result[QueueRecord, None]:
@@ -129,21 +133,22 @@ class QueueCoordinator(Coordinator[QueueState, QueueRecord]):
         return _forget(state)
 
     def forget_unused(
-        self, state: QueueState, leader_epoch: int | None, is_deleted: bool, _now_ms: int, wall_ms: int
+        self, state: QueueState, is_deleted: bool, _now_ms: int, wall_ms: int
     ) -> Result[QueueRecord, bool]:
-        """Forget a queue whose time is over; the response is that of `delete`.
+        """Remove a queue whose topic is gone, or that has no progress; the response is that of `delete`.
+
+        Progress never expires: without it, the records that are still in the topic would be delivered again.
 
         Args:
-            leader_epoch: as for `delete`.
             is_deleted: its topic was.
         """
-        if is_deleted or (self.is_old(state.value, wall_ms) and not state.has_workers(leader_epoch)):
+        if is_deleted or self.is_stale(state.value, wall_ms):
             return _forget(state)
         return Result(response=False)
 
-    def is_old(self, value: StateValue | None, wall_ms: int) -> bool:
-        """Whether nothing was read or written for the retention time."""
-        return value is not None and wall_ms - value.changed_ms >= self._retention_ms
+    def is_stale(self, value: StateValue | None, wall_ms: int) -> bool:
+        """Whether a queue has no progress, and was not read for the retention time."""
+        return value is not None and value.progress is None and wall_ms - value.changed_ms >= self._retention_ms
 
 
 def _check_epoch(value: StateValue | None, leader_epoch: int) -> None:

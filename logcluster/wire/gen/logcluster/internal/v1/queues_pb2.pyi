@@ -211,6 +211,48 @@ class ListPartitionQueuesResponse(_message.Message):
 Global___ListPartitionQueuesResponse: _TypeAlias = ListPartitionQueuesResponse  # noqa: Y015
 
 @_typing.final
+class PeekQueueProgressRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    QUEUE_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def queue(self) -> Global___QueuePartition: ...
+    def __init__(
+        self,
+        *,
+        queue: Global___QueuePartition | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PeekQueueProgressRequest: _TypeAlias = PeekQueueProgressRequest  # noqa: Y015
+
+@_typing.final
+class PeekQueueProgressResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PROGRESS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def progress(self) -> Global___QueueProgressValue:
+        """Absent: nothing was written yet."""
+
+    def __init__(
+        self,
+        *,
+        progress: Global___QueueProgressValue | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["progress", b"progress"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["progress", b"progress"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PeekQueueProgressResponse: _TypeAlias = PeekQueueProgressResponse  # noqa: Y015
+
+@_typing.final
 class QueueStateValue(_message.Message):
     """What `__queue_state` holds, beside the messages above. Keys are made by wire/queue_records.py; a record without a
     value removes its key.
@@ -261,6 +303,9 @@ class QueueProgressValue(_message.Message):
     REJECTED_OFFSETS_FIELD_NUMBER: _builtins.int
     SESSION_COUNT_FIELD_NUMBER: _builtins.int
     DEAD_LETTERS_FIELD_NUMBER: _builtins.int
+    FIRST_PARTITION_COUNT_FIELD_NUMBER: _builtins.int
+    IDLE_SINCE_MS_FIELD_NUMBER: _builtins.int
+    IDLE_EXPIRED_COUNT_FIELD_NUMBER: _builtins.int
     start_offset: _builtins.int
     """Everything below is finished, but for what has a QueueRecordValue."""
     finished: _builtins.bytes
@@ -269,6 +314,14 @@ class QueueProgressValue(_message.Message):
     """
     session_count: _builtins.int
     """Sessions when this was written; the next leader gives them time to come back."""
+    first_partition_count: _builtins.int
+    """Release 0.2.0 ignores the following fields.
+    How many partitions the topic had when the queue began; 0: unknown.
+    """
+    idle_since_ms: _builtins.int
+    """Wall clock; since when the queue has had no worker. 0: it has one, or the time is unknown."""
+    idle_expired_count: _builtins.int
+    """Records that have expired into the dead letters since then."""
     @_builtins.property
     def rejected_offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The last ones that ended otherwise than accepted; so a worker that asks again is told the truth."""
@@ -285,10 +338,13 @@ class QueueProgressValue(_message.Message):
         rejected_offsets: _abc.Iterable[_builtins.int] | None = ...,
         session_count: _builtins.int = ...,
         dead_letters: Global___DeadLetterBatch | None = ...,
+        first_partition_count: _builtins.int = ...,
+        idle_since_ms: _builtins.int = ...,
+        idle_expired_count: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["dead_letters", b"dead_letters"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead_letters", b"dead_letters", "finished", b"finished", "rejected_offsets", b"rejected_offsets", "session_count", b"session_count", "start_offset", b"start_offset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead_letters", b"dead_letters", "finished", b"finished", "first_partition_count", b"first_partition_count", "idle_expired_count", b"idle_expired_count", "idle_since_ms", b"idle_since_ms", "rejected_offsets", b"rejected_offsets", "session_count", b"session_count", "start_offset", b"start_offset"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -32,6 +32,11 @@ class QueueStateServiceStub:
                 request_serializer=logcluster_dot_internal_dot_v1_dot_queues__pb2.ListPartitionQueuesRequest.SerializeToString,
                 response_deserializer=logcluster_dot_internal_dot_v1_dot_queues__pb2.ListPartitionQueuesResponse.FromString,
                 _registered_method=True)
+        self.PeekQueueProgress = channel.unary_unary(
+                '/logcluster.internal.v1.QueueStateService/PeekQueueProgress',
+                request_serializer=logcluster_dot_internal_dot_v1_dot_queues__pb2.PeekQueueProgressRequest.SerializeToString,
+                response_deserializer=logcluster_dot_internal_dot_v1_dot_queues__pb2.PeekQueueProgressResponse.FromString,
+                _registered_method=True)
 
 
 class QueueStateServiceServicer:
@@ -59,6 +64,13 @@ class QueueStateServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PeekQueueProgress(self, request, context):
+        """A queue's progress, without taking the queue over. From feature level 3.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_QueueStateServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -76,6 +88,11 @@ def add_QueueStateServiceServicer_to_server(servicer, server):
                     servicer.ListPartitionQueues,
                     request_deserializer=logcluster_dot_internal_dot_v1_dot_queues__pb2.ListPartitionQueuesRequest.FromString,
                     response_serializer=logcluster_dot_internal_dot_v1_dot_queues__pb2.ListPartitionQueuesResponse.SerializeToString,
+            ),
+            'PeekQueueProgress': grpc.unary_unary_rpc_method_handler(
+                    servicer.PeekQueueProgress,
+                    request_deserializer=logcluster_dot_internal_dot_v1_dot_queues__pb2.PeekQueueProgressRequest.FromString,
+                    response_serializer=logcluster_dot_internal_dot_v1_dot_queues__pb2.PeekQueueProgressResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -160,6 +177,33 @@ class QueueStateService:
             '/logcluster.internal.v1.QueueStateService/ListPartitionQueues',
             logcluster_dot_internal_dot_v1_dot_queues__pb2.ListPartitionQueuesRequest.SerializeToString,
             logcluster_dot_internal_dot_v1_dot_queues__pb2.ListPartitionQueuesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PeekQueueProgress(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.internal.v1.QueueStateService/PeekQueueProgress',
+            logcluster_dot_internal_dot_v1_dot_queues__pb2.PeekQueueProgressRequest.SerializeToString,
+            logcluster_dot_internal_dot_v1_dot_queues__pb2.PeekQueueProgressResponse.FromString,
             options,
             channel_credentials,
             insecure,

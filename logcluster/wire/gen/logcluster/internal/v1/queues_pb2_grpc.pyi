@@ -37,6 +37,8 @@ class QueueStateServiceStub:
     """Answered when it is committed. May be repeated."""
     ListPartitionQueues: _grpc.UnaryUnaryMultiCallable[_queues_pb2.ListPartitionQueuesRequest, _queues_pb2.ListPartitionQueuesResponse]
     """Which groups have worked on a partition, so that nothing they need is deleted behind their back."""
+    PeekQueueProgress: _grpc.UnaryUnaryMultiCallable[_queues_pb2.PeekQueueProgressRequest, _queues_pb2.PeekQueueProgressResponse]
+    """A queue's progress, without taking the queue over. From feature level 3."""
 
 @_typing.type_check_only
 class QueueStateServiceAsyncStub(QueueStateServiceStub):
@@ -49,6 +51,8 @@ class QueueStateServiceAsyncStub(QueueStateServiceStub):
     """Answered when it is committed. May be repeated."""
     ListPartitionQueues: _aio.UnaryUnaryMultiCallable[_queues_pb2.ListPartitionQueuesRequest, _queues_pb2.ListPartitionQueuesResponse]  # type: ignore[assignment]
     """Which groups have worked on a partition, so that nothing they need is deleted behind their back."""
+    PeekQueueProgress: _aio.UnaryUnaryMultiCallable[_queues_pb2.PeekQueueProgressRequest, _queues_pb2.PeekQueueProgressResponse]  # type: ignore[assignment]
+    """A queue's progress, without taking the queue over. From feature level 3."""
 
 class QueueStateServiceServicer(metaclass=_abc_1.ABCMeta):
     """What leaders of partitions ask the brokers that keep the state of queues (`__queue_state`)."""
@@ -76,5 +80,13 @@ class QueueStateServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_queues_pb2.ListPartitionQueuesResponse, _abc.Awaitable[_queues_pb2.ListPartitionQueuesResponse]]:
         """Which groups have worked on a partition, so that nothing they need is deleted behind their back."""
+
+    @_abc_1.abstractmethod
+    def PeekQueueProgress(
+        self,
+        request: _queues_pb2.PeekQueueProgressRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_queues_pb2.PeekQueueProgressResponse, _abc.Awaitable[_queues_pb2.PeekQueueProgressResponse]]:
+        """A queue's progress, without taking the queue over. From feature level 3."""
 
 def add_QueueStateServiceServicer_to_server(servicer: QueueStateServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -1,0 +1,47 @@
+"""Where a queue begins in a partition that has no state yet.
+
+`latest` skips what was written before the queue began. A partition that was added afterwards has no such records, so it
+begins at its first one. To tell the two apart, the progress of each partition holds the topic's partition count at the
+time when the queue began.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from logcluster.broker.queues.environment import Environment
+from logcluster.broker.queues.state_writer import STATE_TIMEOUT_MS
+from logcluster.core.metadata.feature_levels import QUEUE_BEGINNINGS_LEVEL
+from logcluster.model.queues import QueuePartition, QueuePolicy
+
+PARTITIONS_ASKED_MAX: Final = 4
+"""Any partition that has begun knows the count. More than one is asked in case the first had no leader then."""
+
+
+class Beginning(NamedTuple):
+    """How a queue begins in one partition."""
+
+    is_at_end: bool = False
+    first_partition_count: int = 0
+
+
+async def find_beginning(queue: QueuePartition, policy: QueuePolicy, environment: Environment) -> Beginning:
+    """Decide how a queue without progress begins.
+
+    Raises:
+        LogClusterError: the state of the other partitions cannot be read now.
+    Cancellation: atomic.
+    """
+    image = environment.image()
+    topic = image.topics.get(queue.topic_id)
+    count = max(queue.partition + 1, 0 if topic is None else len(topic.partitions))
+    if policy.start == "earliest":
+        return Beginning(is_at_end=False, first_partition_count=count)
+    if image.feature_level >= QUEUE_BEGINNINGS_LEVEL:
+        for partition in range(min(queue.partition, PARTITIONS_ASKED_MAX)):
+            other = queue._replace(partition=partition)
+            progress = await environment.states.progress_of(other, timeout_ms=STATE_TIMEOUT_MS)
+            if progress is not None:
+                # The count is 0 for a queue that began under release 0.2.0: then no record is skipped.
+                count = min(count, progress.first_partition_count)
+    return Beginning(is_at_end=queue.partition < count, first_partition_count=count)

@@ -1,0 +1,95 @@
+"""Finds out why a queue makes no progress in a partition, and reports when that begins and ends."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable
+from typing import Final
+
+from logcluster.broker.queues.partition_queue import PartitionQueue
+from logcluster.core.queues.pace import KEPT_COUNT_MAX
+from logcluster.model.queues import QueueStall
+from logcluster.runtime.event_log import get_logger
+
+log = get_logger("queues")
+
+CHECKS_MIN: Final = 3
+"""A stall is reported when so many checks in a row have found it: a leader change causes short ones."""
+_CLUSTER_HINT: Final = "`logcluster partition ls --unhealthy` shows partitions that lack replicas"
+
+
+def find_stall(queue: PartitionQueue, now_ms: int) -> QueueStall | None:
+    """What holds the queue up at this moment. Of several reasons, the one that may cause the others."""
+    found = _find_fault(queue) or _find_limit(queue, now_ms)
+    return None if found is None else QueueStall(queue.name.group, queue.topic, queue.name.partition, *found)
+
+
+def _find_fault(queue: PartitionQueue) -> tuple[str, str, str] | None:
+    if (error := queue.state_failure) is not None:
+        return "state-unavailable", f"the queue's state cannot be read or written: {error.message}", _CLUSTER_HINT
+    if (error := queue.reader.failure or queue.reader.redelivery_failure) is not None:
+        hint = error.hint or "see the log of the partition's leader; the read is retried"
+        return "read-failed", f"records cannot be read: {error.message}", hint
+    if (error := queue.dead_letter_failure) is not None:
+        return "dead-letters", f"dead letters cannot be written: {error.message}", error.hint or _CLUSTER_HINT
+    return None
+
+
+def _find_limit(queue: PartitionQueue, now_ms: int) -> tuple[str, str, str] | None:
+    core = queue.core
+    if core is None:
+        return None
+    core.end_offset = queue.leadership.replica.last_stable_offset
+    if (offset := core.blocked_offset) is not None:
+        message = f"the record at offset {offset} has failed, and queue.end.action is block"
+        return "blocked", message, _decide_hint(queue)
+    if core.is_at_retry_limit:
+        message = (
+            f"no new records are delivered: the limit of {KEPT_COUNT_MAX:,} records that wait for a retry, "
+            "for their key or for the dead letters is reached"
+        )
+        return "retry-limit", message, f"delivery resumes when some of them finish; {_decide_hint(queue)}"
+    if core.is_at_in_flight_limit(now_ms):
+        count = core.policy.in_flight_count_max
+        message = f"the limit of {count:,} records in flight is reached, and workers have accepted none for a while"
+        return "in-flight-limit", message, "let the workers settle their records, or raise queue.in.flight.max"
+    return None
+
+
+def _decide_hint(queue: PartitionQueue) -> str:
+    peek = f"logcluster queue peek {shlex.quote(queue.name.group)} {queue.topic} -p {queue.name.partition}"
+    return f"`{peek}` shows why; `logcluster queue retry`, `drop` or `dead-letter` decides"
+
+
+class StallWatch:
+    """The lasting stalls of one group's queues on this broker."""
+
+    def __init__(self) -> None:
+        self._counts: dict[PartitionQueue, int] = {}
+        self._reported: dict[PartitionQueue, QueueStall] = {}
+
+    def check(self, queues: Iterable[PartitionQueue], now_ms: int) -> tuple[QueueStall, ...]:
+        """Look at every queue once; returns the stalls that have lasted."""
+        counts: dict[PartitionQueue, int] = {}
+        reported: dict[PartitionQueue, QueueStall] = {}
+        for queue in queues:
+            stall, before = find_stall(queue, now_ms), self._reported.get(queue)
+            if stall is None:
+                if before is not None:
+                    log.info("queue_stall_ended", group=before.group, partition=f"{before.topic}-{before.partition}")
+                continue
+            counts[queue] = self._counts.get(queue, 0) + 1
+            if counts[queue] < CHECKS_MIN:
+                continue
+            reported[queue] = stall
+            if before is None or before.reason != stall.reason:
+                log.warning(
+                    "queue_stalled",
+                    group=stall.group,
+                    partition=f"{stall.topic}-{stall.partition}",
+                    reason=stall.reason,
+                    error=stall.message,
+                    hint=stall.hint,
+                )
+        self._counts, self._reported = counts, reported
+        return tuple(reported.values())

@@ -1,0 +1,55 @@
+"""Decides when a queue without workers counts as abandoned.
+
+Records that expire become dead letters, and a dead-letter topic keeps them for ever. For a queue that is no longer
+used, that would be a permanent copy of the whole topic. So an abandoned queue drops expired records that never failed.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from logcluster.model.queues import QueueProgress
+
+IDLE_MS_MAX: Final = 7 * 24 * 3_600 * 1_000
+
+
+class Idleness:
+    """How long a queue has been without workers or paused, and how many records have expired meanwhile.
+
+    Args:
+        idle_ms_max: after this time the queue is abandoned.
+
+    Attributes:
+        since_ms, expired_count: see `QueueProgress`.
+        is_changed: since it was written.
+    """
+
+    __slots__ = ("_idle_ms_max", "expired_count", "is_changed", "since_ms")
+
+    def __init__(self, progress: QueueProgress, idle_ms_max: int) -> None:
+        self._idle_ms_max = idle_ms_max
+        self.since_ms = progress.idle_since_ms
+        self.expired_count = progress.idle_expired_count
+        self.is_changed = False
+
+    def begin(self, wall_ms: int) -> None:
+        """The queue is idle now; it may have been before."""
+        if not self.since_ms:
+            self.since_ms, self.is_changed = wall_ms, True
+
+    def end(self) -> None:
+        """A worker can take records."""
+        if self.since_ms:
+            self.since_ms, self.expired_count, self.is_changed = 0, 0, True
+
+    def on_expired(self) -> None:
+        """A record has expired into the dead letters."""
+        if self.since_ms:
+            self.expired_count += 1
+            self.is_changed = True
+
+    def is_abandoned(self, wall_ms: int, expired_count_max: int) -> bool:
+        """Whether the queue has been idle for too long, or has dead-lettered too many records while idle."""
+        if not self.since_ms:
+            return False
+        return wall_ms - self.since_ms >= self._idle_ms_max or self.expired_count >= expired_count_max
