@@ -66,6 +66,7 @@ class LeaderState:
         "_outsiders",
         "_pending",
         "_remotes",
+        "committing_replicas",
         "epoch_start_offset",
         "has_full_member",
         "high_watermark",
@@ -99,6 +100,8 @@ class LeaderState:
         self.is_recovering = registration.is_recovering
         self.replicas = registration.replicas
         self.in_sync_replicas = registration.in_sync_replicas
+        self.committing_replicas = registration.in_sync_replicas
+        """The in-sync replicas when the high watermark last moved; they may change again in the same turn."""
         self.epoch_start_offset = log_end_offset
         self.log_end_offset = log_end_offset
         self.reported_offset = reported_offset
@@ -307,6 +310,7 @@ class LeaderState:
         if self._pending is not None:
             probe("replication.high_watermark.moved_under_maximal_set")
         self.high_watermark = candidate
+        self.committing_replicas = self.in_sync_replicas
         return True
 
     def _is_eligible(self, remote: ReplicaProgress) -> bool:

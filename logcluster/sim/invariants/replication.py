@@ -168,11 +168,12 @@ class Replication:
         high_watermark = partition.high_watermark
         required = leader.effective_min_in_sync_replicas
         members = leader.in_sync_replicas
-        if len(members) < required:
+        if len(leader.committing_replicas) < required:
             context.report(
                 "min-isr-violation",
                 (history.key, leader.leader_epoch),
-                f"{history.name}: {watch.name} commits {high_watermark} with in-sync set {members}, minimum {required}",
+                f"{history.name}: {watch.name} commits {high_watermark} with in-sync set "
+                f"{leader.committing_replicas}, minimum {required}",
             )
         if not history.holders_required or required < history.holders_required:
             history.holders_required = required

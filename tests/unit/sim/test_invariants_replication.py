@@ -166,11 +166,22 @@ def test_a_commitment_below_the_minimum() -> None:
     async def act(scene: Scene) -> None:
         leader = scene.replica(scene.leader).leader
         assert leader is not None
-        leader.in_sync_replicas = (scene.leader.node_id,)
+        leader.in_sync_replicas = leader.committing_replicas = (scene.leader.node_id,)
         scene.forget_seen_high_watermark(scene.leader)
         scene.look(scene.leader)
 
     assert found(act) == ["min-isr-violation"]
+
+
+def test_the_in_sync_set_may_shrink_in_the_turn_of_a_commit() -> None:
+    async def act(scene: Scene) -> None:
+        leader = scene.replica(scene.leader).leader
+        assert leader is not None
+        leader.in_sync_replicas = (scene.leader.node_id,)
+        scene.forget_seen_high_watermark(scene.leader)
+        scene.look(scene.leader)
+
+    assert found(act) == []
 
 
 def test_one_replica_is_enough_where_there_is_only_one() -> None:
