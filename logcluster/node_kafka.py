@@ -181,13 +181,12 @@ def _groups(
         *GroupOffsetRequests(
             groups, allows_negative=lambda: brokers.image.feature_level >= NEGATIVE_OFFSETS_LEVEL
         ).served(),
-        *GroupAdminRequests(groups, shares, access=access).served(),
+        *GroupAdminRequests(groups, shares).served(),
         *ClassicGroupRequests(groups).served(),
         *ConsumerGroupRequests(
             groups,
             new_member_id=lambda: str(to_uuid(coordinators.random_id())),
             session_timeout_ms=_session_timeout_ms(section),
-            access=access,
         ).served(),
         *ShareGroupRequests(shares, brokers).served(),
     )

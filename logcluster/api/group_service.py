@@ -91,7 +91,9 @@ class GroupServicer(groups_pb2_grpc.GroupServiceServicer):
         """Read committed offsets. Cancellation: atomic."""
         _check_partitions(request.topics)
         fetch = messages.fetch_from_message(request)
-        found = await self._groups.fetch(caller_of(context), fetch, timeout_ms=remaining_ms(context))
+        found = await self._groups.fetch(
+            caller_of(context), fetch, refuses_if_hidden=True, timeout_ms=remaining_ms(context)
+        )
         return pb.FetchOffsetsResponse(offsets=[messages.offset_to_message(item) for item in found])
 
     async def DeleteOffsets(  # noqa: N802

@@ -182,11 +182,11 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
         self, request: pb.DescribeQueueRequest, context: Context
     ) -> pb.DescribeQueueResponse:
         """Show a queue; errors are per partition. Cancellation: atomic."""
-        found = await self._requests.describe(
+        partitions, sessions = await self._requests.describe(
             caller_of(context), request.group, request.topics, timeout_ms=remaining_ms(context)
         )
         return pb.DescribeQueueResponse(
-            partitions=[self._describe(item) for item in found.partitions],
+            partitions=[self._describe(item) for item in partitions],
             sessions=[
                 pb.QueueSessionDescription(
                     session_id=session.session_id,
@@ -195,7 +195,7 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
                     in_flight_count=session.in_flight_count,
                     order=ORDER_NUMBERS[session.order],
                 )
-                for session in found.sessions
+                for session in sessions
             ],
         )
 
@@ -261,16 +261,20 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
 
     async def ListQueues(self, request: pb.ListQueuesRequest, context: Context) -> pb.ListQueuesResponse:  # noqa: N802
         """List the queues whose state this broker keeps and the caller may see. Cancellation: atomic."""
-        listings, loading, groups_with_workers = await self._requests.list_queues(caller_of(context))
+        if request.group:
+            found = await self._requests.list_group(caller_of(context), request.group, request.topics)
+        else:
+            found = await self._requests.list_queues(caller_of(context))
         return pb.ListQueuesResponse(
             queues=[
                 pb.QueueListing(
                     group=listing.group, topic=listing.topic, topic_id=listing.topic_id, partitions=listing.partitions
                 )
-                for listing in listings
+                for listing in found.queues
             ],
-            loading_partitions=loading,
-            groups_with_workers=groups_with_workers,
+            loading_partitions=found.loading,
+            groups_with_workers=found.groups_with_workers,
+            hidden_partition_count=found.hidden_partition_count,
         )
 
     async def DeleteQueue(  # noqa: N802

@@ -134,7 +134,7 @@ class TransactionServicer(PreparedTransactionMethods):
         for transactional_id in request.transactional_ids:
             try:
                 found = await self._requests.describe(
-                    caller_of(context), transactional_id, timeout_ms=remaining_ms(context)
+                    caller_of(context), transactional_id, refuses_if_hidden=True, timeout_ms=remaining_ms(context)
                 )
                 answers.append(self._description(found))
             except LogClusterError as error:
@@ -172,6 +172,7 @@ class TransactionServicer(PreparedTransactionMethods):
             last_outcome=description.last_outcome,
             last_reason=description.last_reason,
             coordinator_id=self._coordinator_id,
+            hidden_count=found.hidden_count,
         )
 
     async def AbortTransaction(  # noqa: N802

@@ -99,6 +99,7 @@ def group_json(facts: GroupFacts) -> dict[str, object]:
         "coordinator_id": facts.coordinator_id,
         "kind": facts.kind,
         "protocol_type": facts.protocol_type,
+        "hidden_topics": facts.hidden_topic_count,
         "members": [member_json(member) for member in facts.members],
     }
 
@@ -142,7 +143,12 @@ def group_line(facts: GroupFacts) -> str:
     return (
         f"{facts.group}   {facts.state}{kind}   {count_text(len(facts.members), 'member')}   {epochs}   "
         f"{facts.assignor}   coordinator {facts.coordinator_id}"
+        + (f"   {_hidden_text(facts.hidden_topic_count)}" if facts.hidden_topic_count else "")
     )
+
+
+def _hidden_text(count: int) -> str:
+    return f"without {count_text(count, 'topic')} that you may not describe"
 
 
 def member_name(member_id: str, instance_id: str | None = None, client_id: str = "") -> str:
@@ -210,6 +216,7 @@ def total_json(total: LagTotal, trend: LagTrend | None = None) -> dict[str, obje
         "lag_records": total.records,
         "lag_seconds": total.seconds,
         "unknown_partitions": total.unknown_count,
+        "hidden_topics": total.hidden_topic_count,
     }
     return row if trend is None else row | trend_json(trend)
 
@@ -256,6 +263,8 @@ def total_line(total: LagTotal, report: LagReport | None = None) -> str:
                      else f"{trend.direction}, never clears at this pace")  # fmt: skip
     if report is not None and 0 < report.stalled_count < len(report.lags):
         parts.append(f"{count_text(report.stalled_count, 'partition')} stalled")
+    if total.hidden_topic_count:
+        parts.append(_hidden_text(total.hidden_topic_count))
     if total.unknown_count:
         parts.append(f"{count_text(total.unknown_count, 'partition')} not known")
     return "; ".join(parts)

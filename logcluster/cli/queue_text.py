@@ -52,6 +52,7 @@ def total_json(facts: QueueFacts, *, now_ms: int) -> dict[str, object]:
         "oldest_seconds": None if oldest_ms is None else oldest_ms / 1000,
         "blocked_partitions": len(facts.blocked),
         "unknown_partitions": len(facts.failures),
+        "hidden_partitions": facts.hidden_partition_count,
         "workers": len(facts.sessions),
     }
 
@@ -72,6 +73,8 @@ def total_line(facts: QueueFacts, *, now_ms: int) -> str:
     parts += blocked[:_BLOCKED_SHOWN_MAX]
     if len(blocked) > _BLOCKED_SHOWN_MAX:
         parts.append(f"{len(blocked) - _BLOCKED_SHOWN_MAX} more blocked")
+    if facts.hidden_partition_count:
+        parts.append(f"without {count_text(facts.hidden_partition_count, 'partition')} that you may not describe")
     if facts.failures:
         parts.append(f"{count_text(len(facts.failures), 'partition')} not known")
     return "; ".join(parts)

@@ -13,11 +13,12 @@ from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, n
 from logcluster.cli.connection import client_within
 from logcluster.cli.group_text import count_text, partitions_text, span_text, time_text
 from logcluster.cli.output import confirm, done, note, print_facts, print_json, print_rows
-from logcluster.model.errors import TransactionalIdNotFound
+from logcluster.model.errors import GroupAuthorizationFailed, TopicAuthorizationFailed, TransactionalIdNotFound
 from logcluster.model.transactions import is_token
 from logcluster.runtime.clock import SystemClock
 
 if TYPE_CHECKING:
+    from logcluster.client.client import Client
     from logcluster.client.records import ConsumerRecord
     from logcluster.client.transaction_admin import TransactionFacts, TransactionListing
     from logcluster.client.transactions.prepared import PreparedFacts, PreparedTransaction
@@ -128,7 +129,7 @@ async def abort(
         return
     if not yes and not settings.is_json and sys.stdin.isatty():
         async with client_within(settings) as client:
-            (facts,) = await client.admin.transactions.describe(transactional_id)
+            facts = await _state_of(client, transactional_id)
         if facts.state == ABORTABLE:
             epoch = facts.producer_epoch if epoch is None else epoch
             open_for = span_text(facts.open_ms)
@@ -141,6 +142,17 @@ async def abort(
         {"transactional_id": transactional_id, "aborted": True},
         f"aborted the transaction of {transactional_id}",
     )
+
+
+async def _state_of(client: Client, transactional_id: str) -> TransactionFacts | TransactionListing:
+    """An operator may abort a transaction without the right to see what it wrote to."""
+    try:
+        return (await client.admin.transactions.describe(transactional_id))[0]
+    except (TopicAuthorizationFailed, GroupAuthorizationFailed):
+        for listing in await client.admin.transactions.list():
+            if listing.transactional_id == transactional_id:
+                return listing
+        raise
 
 
 async def _describe_prepared(settings: Settings, token: str) -> bool:
@@ -246,6 +258,7 @@ def facts_json(facts: TransactionFacts) -> dict[str, object]:
         "queues": [
             {"group": queue.group, "topic": queue.topic or None, "partition": queue.partition} for queue in facts.queues
         ],
+        "hidden_participants": facts.hidden_count,
         "last_outcome": facts.last_outcome,
         "last_reason": facts.last_reason or None,
     }
@@ -264,6 +277,8 @@ def facts_text(facts: TransactionFacts) -> dict[str, object]:
             shown["queues"] = [
                 f"{queue.group} on {queue.topic or '(deleted)'}-{queue.partition}" for queue in facts.queues
             ]
+    if facts.hidden_count:
+        shown["hidden"] = f"{count_text(facts.hidden_count, 'participant')} that you may not describe"
     shown["timeout"] = span_text(facts.timeout_ms)
     shown["producer"] = f"{facts.producer_id}, epoch {facts.producer_epoch}"
     shown["coordinator_id"] = facts.coordinator_id

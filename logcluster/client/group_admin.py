@@ -36,6 +36,7 @@ from logcluster.model.errors import (
     InvalidRequest,
     LogClusterError,
     NonEmptyGroup,
+    TopicAuthorizationFailed,
 )
 from logcluster.model.ids import TopicPartition
 from logcluster.wire.gen.logcluster.v1 import groups_pb2
@@ -85,6 +86,7 @@ class GroupAdmin:
 
         Raises:
             GroupIdNotFound: there is no such group.
+            TopicAuthorizationFailed: the caller may describe none of its topics; see also `hidden_topic_count`.
         """
         found = []
         for group in groups:
@@ -131,7 +133,10 @@ class GroupAdmin:
     async def offsets(self, group: str) -> dict[TopicPartition, CommittedOffset]:
         """All committed offsets, except of deleted topics; none for a group that does not exist.
 
-        Never older than what was acknowledged before the call.
+        Never older than what was acknowledged before the call. Topics that the caller may not describe are left out.
+
+        Raises:
+            TopicAuthorizationFailed: that would be all of them.
         """
         request = groups_pb2.FetchOffsetsRequest(group=group, member_epoch=_NO_MEMBER_EPOCH)
         response = await self._ask(group, "FetchOffsets", request, lambda answer: answer.offsets)
@@ -220,6 +225,7 @@ class GroupAdmin:
         Raises:
             NonEmptyGroup: the group has members; nothing was changed. With `dry_run`, too.
             GroupIdNotFound: there is no such group, and `topics` names none.
+            TopicAuthorizationFailed: `topics` names none, and the group uses some that the caller may not describe.
             UnknownTopicOrPartition, LeaderNotAvailable, InvalidRequest: nothing was changed.
         Cancellation: the offsets may be set.
         """
@@ -244,7 +250,7 @@ class GroupAdmin:
     async def _offsets_without_members(self, group: str, *, must_exist: bool) -> Sequence[CommittedOffset]:
         try:
             (facts,) = await self.describe(group)
-        except GroupIdNotFound:
+        except (GroupIdNotFound, TopicAuthorizationFailed):  # it has no offsets of topics that the caller could name
             if must_exist:
                 raise
             return ()
@@ -254,13 +260,22 @@ class GroupAdmin:
                 group=group,
                 member_count=len(facts.members),
             )
+        if must_exist and facts.hidden_topic_count:
+            raise TopicAuthorizationFailed(
+                f"group {group!r} also uses topics that you may not describe; nothing was changed",
+                hint="name the topics to reset",
+                group=group,
+            )
         return facts.offsets
 
     async def lag(self, group: str) -> builtins.list[PartitionLag]:
         """How far the group is behind, in order of topic and partition: all it has committed or is assigned.
 
+        Topics that the caller may not describe are left out, and counted in `hidden_topic_count`.
+
         Raises:
             GroupIdNotFound: there is no such group.
+            TopicAuthorizationFailed: that would be all of them.
         """
         (facts,) = await self.describe(group)
         return await group_lags(self._context, facts)

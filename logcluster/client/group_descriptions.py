@@ -115,6 +115,8 @@ class GroupFacts:
     """As in `GroupListing`."""
     protocol_type: str = "consumer"
     """As in `GroupListing`."""
+    hidden_topic_count: int = 0
+    """Topics that are missing from members and offsets because the caller may not describe them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -192,6 +194,7 @@ def group_facts(description: groups_pb2.GroupDescription) -> GroupFacts:
         offsets=committed_offsets(description.offsets),
         kind=description.kind or "consumer",
         protocol_type=description.protocol_type or "consumer",
+        hidden_topic_count=description.hidden_topic_count,
     )
 
 

@@ -7,6 +7,7 @@ out: they say nothing about the one that has the name now.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 
 from logcluster.client.context import Context
 from logcluster.client.group_descriptions import CommittedOffset, GroupFacts, OffsetChange, ResetPoint
@@ -53,6 +54,8 @@ async def group_lags(context: Context, facts: GroupFacts) -> list[PartitionLag]:
                 member_id=readers.get(name),
             )
         )
+    if facts.hidden_topic_count:
+        return [replace(lag, hidden_topic_count=facts.hidden_topic_count) for lag in lags]
     return lags
 
 

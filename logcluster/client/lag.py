@@ -40,6 +40,8 @@ class PartitionLag:
     """Age of the first unread record; 0 when there is none, None when it cannot be known."""
     member_id: str | None = None
     """Who reads the partition."""
+    hidden_topic_count: int = 0
+    """Other topics of the group whose lag is not reported because the caller may not describe them."""
 
     @property
     def is_behind_log_start(self) -> bool:
@@ -59,6 +61,8 @@ class LagTotal:
     """The largest one."""
     unknown_count: int
     """Partitions whose lag is not known."""
+    hidden_topic_count: int = 0
+    """Topics that are not in the sums because the caller may not describe them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -158,8 +162,9 @@ def total_lag(lags: Iterable[PartitionLag]) -> LagTotal:
     """Sum up partitions; one whose time is not known, but whose records are, does not count for the time."""
     known: list[int] = []
     seconds: list[float] = []
-    unknown_count = 0
+    unknown_count = hidden_count = 0
     for lag in lags:
+        hidden_count = max(hidden_count, lag.hidden_topic_count)
         if lag.records is None:
             unknown_count += 1
         else:
@@ -167,7 +172,10 @@ def total_lag(lags: Iterable[PartitionLag]) -> LagTotal:
         if lag.seconds is not None:
             seconds.append(lag.seconds)
     return LagTotal(
-        records=sum(known) if known else None, seconds=max(seconds, default=None), unknown_count=unknown_count
+        records=sum(known) if known else None,
+        seconds=max(seconds, default=None),
+        unknown_count=unknown_count,
+        hidden_topic_count=hidden_count,
     )
 
 

@@ -77,6 +77,8 @@ class QueueFacts:
     sessions: tuple[QueueSessionFacts, ...]
     failures: Mapping[TopicPartition, LogClusterError] = field(default_factory=dict)
     """Partitions with a queue of which nobody could say how it is; they are in no sum."""
+    hidden_partition_count: int = 0
+    """Partitions that are left out, also of the sums, because the caller may not describe their topics."""
 
     @property
     def depth(self) -> int:

@@ -41,7 +41,10 @@ class ScheduleAdmin:
             LogClusterError: there is no such topic, or a coordinator did not answer.
         """
         partitions = await self._partitions(topic, None)
-        return {partition: (await self._page(topic, partition, None, 1)).count for partition in partitions}
+        return {
+            partition: (await self._page(topic, partition, None, 1, with_records=False)).count
+            for partition in partitions
+        }
 
     async def list(self, topic: str, *, partition: int | None = None) -> AsyncIterator[ScheduleListing]:
         """What waits for a topic: one partition after the other, and in each in order of time.
@@ -81,13 +84,13 @@ class ScheduleAdmin:
         return range(partition, partition + 1)
 
     async def _page(
-        self, topic: str, partition: int, after: pb.ScheduleKey | None, count_max: int
+        self, topic: str, partition: int, after: pb.ScheduleKey | None, count_max: int, *, with_records: bool = True
     ) -> pb.ListSchedulesResponse:
         request = pb.ListSchedulesRequest(
             partition=pb.SchedulePartition(topic=topic, partition=partition),
             after=after,
             max_records=count_max,
-            with_records=True,
+            with_records=with_records,
         )
         answer: pb.ListSchedulesResponse = await self._coordinators.call(
             f"{topic}-{partition}", lambda schedules: schedules.ListSchedules, request

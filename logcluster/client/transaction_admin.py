@@ -71,6 +71,8 @@ class TransactionFacts:
     last_reason: str
     """Why it was aborted, when its producer did not ask for it."""
     coordinator_id: int
+    hidden_count: int = 0
+    """Partitions, groups and queues that are left out because the caller may not describe them."""
 
 
 class TransactionAdmin:
@@ -135,6 +137,7 @@ class TransactionAdmin:
 
         Raises:
             TransactionalIdNotFound: nobody uses the id.
+            TopicAuthorizationFailed, GroupAuthorizationFailed: the caller may describe none of its participants.
         """
         found = []
         for transactional_id in transactional_ids:
@@ -193,4 +196,5 @@ def transaction_facts(item: pb.TransactionDescription) -> TransactionFacts:
         last_outcome=item.last_outcome or None,
         last_reason=item.last_reason,
         coordinator_id=item.coordinator_id,
+        hidden_count=item.hidden_count,
     )

@@ -41,6 +41,7 @@ class BlockingGroupAdmin(Blocking, of=_GroupAdmin):
 
         Raises:
             GroupIdNotFound: there is no such group.
+            TopicAuthorizationFailed: the caller may describe none of its topics; see also `hidden_topic_count`.
         """
         return self._wait(self._target.describe(*groups))
 
@@ -69,7 +70,10 @@ class BlockingGroupAdmin(Blocking, of=_GroupAdmin):
     def offsets(self, group: str) -> dict[TopicPartition, CommittedOffset]:
         """All committed offsets, except of deleted topics; none for a group that does not exist.
 
-        Never older than what was acknowledged before the call.
+        Never older than what was acknowledged before the call. Topics that the caller may not describe are left out.
+
+        Raises:
+            TopicAuthorizationFailed: that would be all of them.
         """
         return self._wait(self._target.offsets(group))
 
@@ -123,6 +127,7 @@ class BlockingGroupAdmin(Blocking, of=_GroupAdmin):
         Raises:
             NonEmptyGroup: the group has members; nothing was changed. With `dry_run`, too.
             GroupIdNotFound: there is no such group, and `topics` names none.
+            TopicAuthorizationFailed: `topics` names none, and the group uses some that the caller may not describe.
             UnknownTopicOrPartition, LeaderNotAvailable, InvalidRequest: nothing was changed.
         Ctrl-C: the offsets may be set.
         """
@@ -131,7 +136,10 @@ class BlockingGroupAdmin(Blocking, of=_GroupAdmin):
     def lag(self, group: str) -> builtins.list[PartitionLag]:
         """How far the group is behind, in order of topic and partition: all it has committed or is assigned.
 
+        Topics that the caller may not describe are left out, and counted in `hidden_topic_count`.
+
         Raises:
             GroupIdNotFound: there is no such group.
+            TopicAuthorizationFailed: that would be all of them.
         """
         return self._wait(self._target.lag(group))

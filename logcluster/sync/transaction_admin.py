@@ -45,6 +45,7 @@ class BlockingTransactionAdmin(Blocking, of=_TransactionAdmin):
 
         Raises:
             TransactionalIdNotFound: nobody uses the id.
+            TopicAuthorizationFailed, GroupAuthorizationFailed: the caller may describe none of its participants.
         """
         return self._wait(self._target.describe(*transactional_ids))
 

@@ -289,6 +289,7 @@ def description_to_message(group: GroupDescription, *, coordinator_id: int) -> p
         offsets=[offset_to_message(item) for item in group.offsets],
         kind=group.kind,
         protocol_type=CONSUMER if classic is None else classic.protocol_type,
+        hidden_topic_count=group.hidden_topic_count,
     )
 
 

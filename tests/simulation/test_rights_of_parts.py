@@ -94,6 +94,7 @@ def test_topics_are_judged_when_only_their_ids_are_given() -> None:
         offsets = [{"topic_id": ids[name], "partition": 0} for name in ("secret", "orders")]
         _, committed = await broker.call(f"{GROUPS}/CommitOffsets", ALICE, group="g", offsets=offsets)
         assert codes(committed.results) == [REFUSED, 0]
+        assert "secret" not in str(committed)
 
     play(script, allow(AclOperation.READ, GROUP, "g"), allow(AclOperation.READ, TOPIC, "orders"))
 
@@ -108,8 +109,49 @@ def test_a_description_of_a_group_tells_nothing_of_topics_that_one_may_not_see()
         assert str(everything).count("secret") > 1
         assert "secret" not in str(something)
         assert "orders" in str(something.groups[0].members)
+        assert (everything.groups[0].hidden_topic_count, something.groups[0].hidden_topic_count) == (0, 1)
 
     play(script, allow(AclOperation.DESCRIBE, GROUP, "g"), allow(AclOperation.DESCRIBE, TOPIC, "orders"))
+
+
+def test_a_group_whose_topics_are_all_hidden_is_refused_and_not_shown_as_empty() -> None:
+    async def script(broker: JudgedBroker) -> None:
+        await broker.call(f"{GROUPS}/CommitOffsets", ROOT, group="g", offsets=BOTH[1:])
+        for method, fields in (("DescribeGroups", {"groups": ["g"]}), ("FetchOffsets", {"group": "g"})):
+            found, response = await broker.call(f"{GROUPS}/{method}", ALICE, **fields)
+            assert found == {REFUSED}
+            assert "secret" not in str(response)
+
+    play(script, allow(AclOperation.DESCRIBE, GROUP, "g"))
+
+
+def test_events_name_only_topics_that_the_caller_may_describe() -> None:
+    async def script(broker: JudgedBroker) -> None:
+        member = user("member")
+        reads = allow(AclOperation.READ, TOPIC, "secret").acl._replace(principal="User:member")
+        others = [reads._replace(resource_name="orders"), reads._replace(resource_type=GROUP, resource_name="g")]
+        broker.publish([AclRecord(acl=others[1])])
+        heartbeat = {"group": "g", "member_id": "m", "subscription": {"topic_regex": ".*"}}
+        assert not (await broker.call(f"{GROUPS}/Heartbeat", member, **heartbeat))[0]
+        for records in ([AclRecord(acl=reads), AclRecord(acl=others[0])], [AclRecord(acl=reads, is_removed=True)]):
+            broker.publish(records)
+            await asyncio.sleep(2)
+        everything = str((await broker.call(f"{GROUPS}/ListGroupEvents", ROOT, group="g"))[1])
+        something = str((await broker.call(f"{GROUPS}/ListGroupEvents", ALICE, group="g"))[1])
+        assert "secret is new" in everything and "secret is gone" in everything
+        assert "secret" not in something
+        assert "orders is new" in something
+
+    play(script, allow(AclOperation.DESCRIBE, GROUP, "g"), allow(AclOperation.DESCRIBE, TOPIC, "orders"))
+
+
+def test_replicas_of_a_hidden_topic_are_refused_when_it_is_named() -> None:
+    async def script(broker: JudgedBroker) -> None:
+        assert (await broker.call(f"{ADMIN}/DescribeReplicas", ALICE, topics=["secret"]))[0] == {REFUSED}
+        _, shown = await broker.call(f"{ADMIN}/DescribeReplicas", ALICE)
+        assert [replica.topic for replica in shown.replicas] == ["orders"]
+
+    play(script, allow(AclOperation.DESCRIBE, TOPIC, "orders"))
 
 
 def test_dead_letters_go_where_who_says_so_may_write() -> None:

@@ -13,11 +13,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
-from logcluster.api.kafka.authorized_operations import NOT_ASKED, bits, on_group
+from logcluster.api.kafka.authorized_operations import NOT_ASKED, bits
 from logcluster.api.kafka.codec.messages import MessageApi, from_uuid, to_uuid
 from logcluster.api.kafka.errors import coordinator_error_code
 from logcluster.api.kafka.requests import REQUEST_TIMEOUT_MS, Presence, Request, Served
-from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.groups import GroupRequests, check_count
 from logcluster.core.coordinators.groups.requests import (
     JOIN_EPOCH,
@@ -70,9 +69,7 @@ class ConsumerGroupRequests:
         *,
         new_member_id: Callable[[], str],
         session_timeout_ms: int = SESSION_TIMEOUT_MS,
-        access: Access | None = None,
     ) -> None:
-        self._access = access or Access()
         self._groups = groups
         self._new_member_id = new_member_id
         self._session_timeout_ms = session_timeout_ms
@@ -164,7 +161,9 @@ class ConsumerGroupRequests:
     async def _describe(self, group: str, request: Any, caller: Caller) -> Any:
         try:
             check_count(len(request.group_ids), GROUPS_PER_REQUEST_MAX, "groups")
-            found = await self._groups.describe(caller, group, timeout_ms=REQUEST_TIMEOUT_MS)
+            found = await self._groups.describe_members(
+                caller, group, refuses_if_hidden=True, timeout_ms=REQUEST_TIMEOUT_MS
+            )
             if found.kind != "consumer":
                 raise GroupIdNotFound(f"group {group!r} is not a consumer group", group=group)
         except LogClusterError as error:
@@ -176,7 +175,7 @@ class ConsumerGroupRequests:
             assignment_epoch=found.assignment_epoch,
             assignor_name=found.assignor,
             members=[_member(member, found) for member in found.members],
-            authorized_operations=bits(on_group(self._access, caller, group))
+            authorized_operations=bits(self._groups.allowed_operations(caller, group))
             if request.include_authorized_operations
             else NOT_ASKED,
         )

@@ -9,14 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final
 
-from logcluster.api.kafka.authorized_operations import on_group
 from logcluster.api.kafka.codec import consumer_protocol
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.errors import coordinator_error_code
 from logcluster.api.kafka.requests import REQUEST_TIMEOUT_MS, Served
-from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.groups import GroupRequests, check_count
 from logcluster.broker.requests.share_groups import ShareGroupAdmin
+from logcluster.core.coordinators.groups.classic_requests import ClassicMemberDescription
 from logcluster.core.coordinators.groups.requests import GroupDescription, GroupListing, MemberDescription
 from logcluster.model.caller import Caller
 from logcluster.model.errors import CoordinatorLoadInProgress, GroupIdNotFound, LogClusterError
@@ -50,8 +49,7 @@ _Member: Final = _Group.DescribedGroupMember
 class GroupAdminRequests:
     """Answers for groups that this broker coordinates."""
 
-    def __init__(self, groups: GroupRequests, shares: ShareGroupAdmin, *, access: Access | None = None) -> None:
-        self._access = access or Access()
+    def __init__(self, groups: GroupRequests, shares: ShareGroupAdmin) -> None:
         self._groups = groups
         self._shares = shares
 
@@ -101,9 +99,9 @@ class GroupAdminRequests:
         for group in request.groups:
             try:
                 check_count(len(request.groups), GROUPS_PER_REQUEST_MAX, "groups")
-                shown = _described(await self._groups.describe(caller, group, timeout_ms=REQUEST_TIMEOUT_MS))
+                shown = _described(await self._groups.describe_members(caller, group, timeout_ms=REQUEST_TIMEOUT_MS))
                 if request.include_authorized_operations:
-                    shown.authorized_operations = on_group(self._access, caller, group)
+                    shown.authorized_operations = self._groups.allowed_operations(caller, group)
             except GroupIdNotFound as error:
                 code = error.code if request.version >= NOT_FOUND_FROM else 0
                 shown = _Group(group_id=group, group_state=DEAD, error_code=code, error_message=error.message)
@@ -153,17 +151,27 @@ def _described(group: GroupDescription) -> Any:
         group_state=_CLASSIC_STATES[classic.state],
         protocol_type=classic.protocol_type,
         protocol_data=classic.protocol,
-        members=[
-            _Member(
-                member_id=member.member_id,
-                group_instance_id=member.instance_id,
-                client_id=member.client_id,
-                client_host=member.client_host,
-                member_metadata=member.metadata,
-                member_assignment=member.assignment,
-            )
-            for member in classic.members
-        ],
+        members=[_classic(member, is_filtered=bool(group.hidden_topic_count)) for member in classic.members],
+    )
+
+
+def _classic(member: ClassicMemberDescription, *, is_filtered: bool) -> Any:
+    """A consumer's bytes are encoded anew if topics were removed from them."""
+    metadata, assignment = member.metadata, member.assignment
+    if is_filtered and member.topics is not None:
+        metadata = consumer_protocol.subscription(member.topics)
+    if is_filtered and member.partitions is not None:
+        assigned: dict[str, list[int]] = {}
+        for topic, partition in member.partitions:
+            assigned.setdefault(topic, []).append(partition)
+        assignment = consumer_protocol.assignment(assigned)
+    return _Member(
+        member_id=member.member_id,
+        group_instance_id=member.instance_id,
+        client_id=member.client_id,
+        client_host=member.client_host,
+        member_metadata=metadata,
+        member_assignment=assignment,
     )
 
 

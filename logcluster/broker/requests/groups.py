@@ -12,6 +12,13 @@ from typing import Protocol, TypeVar
 from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
+from logcluster.broker.requests.visibility import (
+    hidden_topics_error,
+    refusal_by_id,
+    topics_of,
+    visible_events,
+    visible_group,
+)
 from logcluster.core.coordinators.groups.classic_requests import (
     ClassicHeartbeat,
     JoinGroup,
@@ -35,8 +42,15 @@ from logcluster.core.coordinators.groups.requests import (
     HeartbeatResult,
 )
 from logcluster.model.caller import Caller
-from logcluster.model.errors import InvalidRequest, LogClusterError, NotCoordinator
+from logcluster.model.errors import (
+    InvalidRequest,
+    LogClusterError,
+    NotCoordinator,
+    TopicAuthorizationFailed,
+    UnstableOffsetCommit,
+)
 from logcluster.model.ids import TopicId
+from logcluster.model.rights import AclOperation, ResourceType
 
 Answer = TypeVar("Answer")
 
@@ -126,7 +140,7 @@ class GroupForwarder(Protocol):
 
 
 class GroupRequests:
-    """See the top of the file. Every method raises what `Access.check` and the host's method of its name do.
+    """Authorizes and runs group requests. Every method raises what `Access.check` and the host's method raise.
 
     Args:
         forwarder: for members that do not look for another coordinator when they leave, or before they commit; None:
@@ -214,12 +228,13 @@ class GroupRequests:
             caller, Operation.READ_TOPIC, [(item.topic, item.topic_id, item.partition) for item in request.items]
         )
         if not any(refusals):
-            return await self._commit_allowed(request, timeout_ms=timeout_ms)
+            result = await self._commit_allowed(request, timeout_ms=timeout_ms)
+            return self._results(caller, result.errors) if any(result.errors) else result
         allowed = tuple([item for item, refusal in zip(request.items, refusals, strict=True) if refusal is None])
         result = CommitResult(errors=())
         if allowed:
             result = await self._commit_allowed(replace(request, items=allowed), timeout_ms=timeout_ms)
-        return CommitResult(errors=_merged(refusals, result.errors))
+        return self._results(caller, _merged(refusals, result.errors))
 
     async def _commit_allowed(self, request: CommitOffsets, *, timeout_ms: int) -> CommitResult:
         try:
@@ -232,17 +247,28 @@ class GroupRequests:
                 raise  # the native call that forwards a commit accepts no negative offsets
         return await self._forwarder.commit(request, timeout_ms=timeout_ms)
 
-    async def fetch(self, caller: Caller, request: FetchOffsets, *, timeout_ms: int) -> tuple[FetchedOffset, ...]:
-        """Read offsets. Cancellation: atomic."""
+    async def fetch(
+        self, caller: Caller, request: FetchOffsets, *, refuses_if_hidden: bool = False, timeout_ms: int
+    ) -> tuple[FetchedOffset, ...]:
+        """Read offsets; a request for all gets those of the topics that the caller may describe. Cancellation: atomic.
+
+        Args:
+            refuses_if_hidden: fail if the group has offsets and all are hidden. Kafka's protocol has an empty result.
+        """
         self._access.check(caller, Operation.DESCRIBE_GROUP, request.group)
         if request.partitions is None:
-            found = await self._host.fetch(request, timeout_ms=timeout_ms)
-            return tuple([item for item in found if self._access.may(caller, Operation.DESCRIBE_TOPIC, item.topic)])
+            found = await self._fetch(caller, request, timeout_ms=timeout_ms)
+            shown = tuple([item for item in found if self._access.may(caller, Operation.DESCRIBE_TOPIC, item.topic)])
+            if refuses_if_hidden and found and not shown:
+                raise hidden_topics_error(caller, f"group {request.group!r}")
+            return shown
         refusals = self._refusals(caller, Operation.DESCRIBE_TOPIC, request.partitions)
         if not any(refusals):
-            return await self._host.fetch(request, timeout_ms=timeout_ms)
+            return await self._fetch(caller, request, timeout_ms=timeout_ms)
         allowed = tuple([item for item, refusal in zip(request.partitions, refusals, strict=True) if refusal is None])
-        found = await self._host.fetch(replace(request, partitions=allowed), timeout_ms=timeout_ms) if allowed else ()
+        found = (
+            await self._fetch(caller, replace(request, partitions=allowed), timeout_ms=timeout_ms) if allowed else ()
+        )
         refused = [
             None
             if error is None
@@ -250,6 +276,22 @@ class GroupRequests:
             for (topic, topic_id, partition), error in zip(request.partitions, refusals, strict=True)
         ]
         return _merged(refused, found)
+
+    async def _fetch(self, caller: Caller, request: FetchOffsets, *, timeout_ms: int) -> tuple[FetchedOffset, ...]:
+        found = await self._host.fetch(request, timeout_ms=timeout_ms)
+        return tuple(
+            [item if item.error is None else replace(item, error=self._shown(caller, item.error)) for item in found]
+        )
+
+    def _shown(self, caller: Caller, error: LogClusterError) -> LogClusterError:
+        """The error of an offset, without the name of a transaction that the caller may not describe."""
+        name = error.facts.get("transactional_id") if isinstance(error, UnstableOffsetCommit) else None
+        if name is None or self._access.may(caller, Operation.DESCRIBE_TRANSACTIONAL_ID, str(name)):
+            return error
+        return UnstableOffsetCommit("the offset waits for the end of a transaction")
+
+    def _results(self, caller: Caller, errors: Sequence[LogClusterError | None]) -> CommitResult:
+        return CommitResult(errors=tuple([None if error is None else self._shown(caller, error) for error in errors]))
 
     async def delete_offsets(self, caller: Caller, request: DeleteOffsets, *, timeout_ms: int) -> CommitResult:
         """Forget offsets. Cancellation: they may be forgotten."""
@@ -260,7 +302,7 @@ class GroupRequests:
         if allowed or not refusals:
             with audited(caller, "delete_offsets", request.group):
                 result = await self._host.delete_offsets(replace(request, partitions=allowed), timeout_ms=timeout_ms)
-        return CommitResult(errors=_merged(refusals, result.errors))
+        return self._results(caller, _merged(refusals, result.errors))
 
     async def list_groups(self, caller: Caller) -> tuple[list[GroupListing], list[int]]:
         """Groups here that the caller may see, and shards that cannot answer yet. Cancellation: atomic."""
@@ -269,10 +311,39 @@ class GroupRequests:
         return [listing for listing in listings if may_see_group(self._access, caller, listing.group)], loading
 
     async def describe(self, caller: Caller, group: str, *, timeout_ms: int) -> GroupDescription:
-        """Show a group, without topics that the caller may not see. Cancellation: atomic."""
+        """Describe a group and its offsets, without the topics that the caller may not describe.
+
+        Raises:
+            TopicAuthorizationFailed: the group uses topics, and all are hidden.
+        Cancellation: atomic.
+        """
         self._access.check(caller, Operation.DESCRIBE_GROUP, group)
-        description = await self._host.describe(group, timeout_ms=timeout_ms)
-        return _shown(description, lambda topic: self._access.may(caller, Operation.DESCRIBE_TOPIC, topic))
+        shown = visible_group(await self._host.describe(group, timeout_ms=timeout_ms), self._may_see(caller))
+        if shown.hidden_topic_count and not topics_of(shown):
+            raise hidden_topics_error(caller, f"group {group!r}")
+        return shown
+
+    async def describe_members(
+        self, caller: Caller, group: str, *, refuses_if_hidden: bool = False, timeout_ms: int
+    ) -> GroupDescription:
+        """As `describe`, without offsets, for protocols that cannot mark a description as partial.
+
+        Args:
+            refuses_if_hidden: fail if a member of a consumer group has any hidden topic.
+        """
+        self._access.check(caller, Operation.DESCRIBE_GROUP, group)
+        whole = replace(await self._host.describe(group, timeout_ms=timeout_ms), offsets=())
+        shown = visible_group(whole, self._may_see(caller))
+        if refuses_if_hidden and shown.hidden_topic_count and shown.kind == "consumer":
+            raise hidden_topics_error(caller, f"group {group!r}")
+        return shown
+
+    def allowed_operations(self, caller: Caller, group: str) -> frozenset[AclOperation]:
+        """What the caller may do with a group."""
+        return self._access.allowed_operations(caller, ResourceType.GROUP, group)
+
+    def _may_see(self, caller: Caller) -> Callable[[str], bool]:
+        return lambda topic: self._access.may(caller, Operation.DESCRIBE_TOPIC, topic)
 
     async def delete(self, caller: Caller, group: str, *, timeout_ms: int) -> None:
         """Forget a group without members. Cancellation: it may be forgotten."""
@@ -285,7 +356,8 @@ class GroupRequests:
     ) -> GroupEvents:
         """What happened in a group. Cancellation: atomic."""
         self._access.check(caller, Operation.DESCRIBE_GROUP, group)
-        return await self._host.events(group, after_sequence, count_max, timeout_ms=timeout_ms)
+        events = await self._host.events(group, after_sequence, count_max, timeout_ms=timeout_ms)
+        return visible_events(events, self._may_see(caller))
 
     def _refusals(
         self, caller: Caller, operation: Operation, items: Iterable[tuple[str, TopicId | None, int]]
@@ -306,6 +378,8 @@ class GroupRequests:
         if name:  # otherwise there is no such topic, as the answer will say
             try:
                 self._access.check(caller, operation, name)
+            except TopicAuthorizationFailed as error:
+                return error if topic or topic_id is None else refusal_by_id(caller, topic_id)
             except LogClusterError as error:
                 return error
         return None
@@ -320,34 +394,6 @@ def _merged(refused: Sequence[Answer | None], answered: Iterable[Answer]) -> tup
     """The answers in the order of what was asked: what was refused here, and the others."""
     answers = iter(answered)
     return tuple([next(answers) if refusal is None else refusal for refusal in refused])
-
-
-def _shown(description: GroupDescription, may_see: Callable[[str], bool]) -> GroupDescription:
-    """The description, without the topics that may not be seen."""
-    named = {*description.topic_names.values(), *(item.topic for item in description.offsets)}
-    named.update(topic for member in description.members for topic in member.value.topics)
-    hidden = {topic for topic in named if not may_see(topic)}
-    if not hidden:
-        return description
-    hidden_ids = {topic_id for topic_id, name in description.topic_names.items() if name in hidden}
-    return replace(
-        description,
-        topic_names={topic_id: name for topic_id, name in description.topic_names.items() if name not in hidden},
-        offsets=tuple([item for item in description.offsets if item.topic not in hidden]),
-        members=tuple(
-            [
-                replace(
-                    member,
-                    value=replace(
-                        member.value, topics=tuple([name for name in member.value.topics if name not in hidden])
-                    ),
-                    assigned=frozenset([item for item in member.assigned if item.topic_id not in hidden_ids]),
-                    target=frozenset([item for item in member.target if item.topic_id not in hidden_ids]),
-                )
-                for member in description.members
-            ]
-        ),
-    )
 
 
 def check_count(count: int, count_max: int, what: str) -> None:

@@ -22,6 +22,9 @@ from logcluster.broker.requests.groups import may_see_group
 from logcluster.broker.requests.partitions import NamesPartition
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.typed_records import Unpacker
+from logcluster.broker.requests.visibility import (
+    hidden_topics_error,
+)
 from logcluster.core.queues.deliveries import Refusal, Settlement
 from logcluster.core.queues.queue_partition import Decision
 from logcluster.model.caller import Caller
@@ -51,24 +54,14 @@ class Acquisition(NamedTuple):
     throttle_ms: int = 0
 
 
-class VisibleQueue(NamedTuple):
-    """A group's queues on this broker as one caller may see them.
-
-    Attributes:
-        hidden_count: partitions that were left out because the caller may not describe their topics.
-    """
-
-    partitions: list[DescribedPartition]
-    sessions: list[DescribedSession]
-    hidden_count: int
-
-
 class QueueList(NamedTuple):
     """The queues whose state this broker stores, the shards still loading, and the groups with workers here."""
 
     queues: list[QueueListing]
     loading: list[int]
     groups_with_workers: list[str]
+    hidden_partition_count: int = 0
+    """Of the group that was asked for: partitions left out because the caller may not describe their topics."""
 
 
 class QueueRequests:
@@ -114,14 +107,23 @@ class QueueRequests:
             self._queues, self._answers, self._access, self._quotas, _Asker(caller, group, session_id, transaction)
         )
 
-    async def describe(self, caller: Caller, group: str, topics: Sequence[str], *, timeout_ms: int) -> VisibleQueue:
-        """Describe the queues of these topics, or of all. Cancellation: atomic."""
+    async def describe(
+        self, caller: Caller, group: str, topics: Sequence[str], *, timeout_ms: int
+    ) -> tuple[list[DescribedPartition], list[DescribedSession]]:
+        """Describe the queues of these topics, or of all that the caller may describe.
+
+        Raises:
+            TopicAuthorizationFailed: the group has queues here, and all are hidden.
+        Cancellation: atomic.
+        """
         self._access.check(caller, Operation.DESCRIBE_GROUP, group)
         for topic in topics:
             self._access.check(caller, Operation.DESCRIBE_TOPIC, topic)
         found, sessions = await self._inspector.describe(group, list(dict.fromkeys(topics)), timeout_ms=timeout_ms)
         shown = [item for item in found if self._access.may(caller, Operation.DESCRIBE_TOPIC, item.topic)]
-        return VisibleQueue(shown, sessions, len(found) - len(shown))
+        if found and not shown:
+            raise hidden_topics_error(caller, f"group {group!r}")
+        return shown, sessions
 
     async def peek(
         self, caller: Caller, group: str, item: NamesPartition, from_offset: int, count_max: int, *, timeout_ms: int
@@ -178,6 +180,24 @@ class QueueRequests:
                 if group.sessions.by_id and may_see_group(access, caller, group.group)
             ],
         )
+
+    async def list_group(self, caller: Caller, group: str, topics: Sequence[str]) -> QueueList:
+        """As `list_queues`, for one group and these topics (none: all), which the caller must be allowed to see."""
+        self._access.check(caller, Operation.DESCRIBE_GROUP, group)
+        for topic in topics:
+            self._access.check(caller, Operation.DESCRIBE_TOPIC, topic)
+        listings, loading = await self._kept.list_queues()
+        wanted = frozenset(topics)
+        shown: list[QueueListing] = []
+        hidden_count = 0
+        for listing in listings:
+            if listing.group == group and (not wanted or listing.topic in wanted):
+                if self._access.may(caller, Operation.DESCRIBE_TOPIC, listing.topic):
+                    shown.append(listing)
+                else:
+                    hidden_count += len(listing.partitions)
+        awake = self._queues.awake(group)
+        return QueueList(shown, loading, [group] if awake is not None and awake.sessions.by_id else [], hidden_count)
 
     async def delete(self, caller: Caller, group: str, topics: Sequence[str], *, timeout_ms: int) -> int:
         """Delete the stored state for these topics, or for all; returns the number of partitions.

@@ -10,9 +10,12 @@ from logcluster.broker.queues.all_queues import AllQueues, GroupFacts, QueuedPar
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
 from logcluster.broker.requests.groups import may_see_group
+from logcluster.broker.requests.visibility import (
+    hidden_topics_error,
+)
 from logcluster.core.coordinators.groups.share_groups import ShareHeartbeat, ShareHeartbeatResult, ShareMember
 from logcluster.model.caller import Caller
-from logcluster.model.errors import GroupIdNotFound, LogClusterError, TopicAuthorizationFailed
+from logcluster.model.errors import GroupIdNotFound, LogClusterError
 from logcluster.model.ids import TopicPartition
 from logcluster.model.rights import AclOperation, ResourceType
 
@@ -79,7 +82,7 @@ class ShareGroupAdmin:
         members = self._members.members(group)
         topics = {topic for member in members for topic in member.topics}
         if not all(self._access.may(caller, Operation.DESCRIBE_TOPIC, topic) for topic in topics):
-            raise hidden_topics_error(caller, group)
+            raise hidden_topics_error(caller, f"group {group!r}")
         facts = await self._facts(group, timeout_ms=timeout_ms, is_known=bool(members))
         known = {member.member_id for member in members}
         return ShareGroupDescription(members, [one for one in facts.workers if one.session_id not in known])
@@ -124,12 +127,3 @@ class ShareGroupAdmin:
         with audited(caller, "delete_group", group):
             if not await self._queues.delete(group, timeout_ms=timeout_ms):
                 raise GroupIdNotFound(f"there is no group {group!r}", group=group)
-
-
-def hidden_topics_error(caller: Caller, group: str) -> TopicAuthorizationFailed:
-    """The refusal of a description that would be incomplete; it does not name the topics."""
-    return TopicAuthorizationFailed(
-        f"group {group!r} uses topics that {caller.principal} may not describe",
-        principal=caller.principal,
-        operation="DESCRIBE",
-    )

@@ -24,6 +24,7 @@ from logcluster.core.coordinators.transactions.requests import (
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
+    GroupAuthorizationFailed,
     InvalidRequest,
     LogClusterError,
     TopicAuthorizationFailed,
@@ -231,8 +232,14 @@ class TransactionRequests:
         may, operation = self._access.may, Operation.DESCRIBE_TRANSACTIONAL_ID
         return [listing for listing in listings if may(caller, operation, listing.transactional_id)], loading
 
-    async def describe(self, caller: Caller, transactional_id: str, *, timeout_ms: int) -> VisibleTransaction:
-        """Describe an id, without the topics and groups that the caller may not see. Cancellation: atomic."""
+    async def describe(
+        self, caller: Caller, transactional_id: str, *, refuses_if_hidden: bool = False, timeout_ms: int
+    ) -> VisibleTransaction:
+        """Describe an id, without the topics and groups that the caller may not see. Cancellation: atomic.
+
+        Args:
+            refuses_if_hidden: fail if the transaction has participants and all are hidden. Kafka's protocol filters.
+        """
         self._access.check(caller, Operation.DESCRIBE_TRANSACTIONAL_ID, transactional_id)
         whole = await self._host.describe(transactional_id, timeout_ms=timeout_ms)
         topics = self._image().topics
@@ -249,6 +256,13 @@ class TransactionRequests:
             groups=tuple(filter(may_see, whole.groups)),
             queues=tuple(item for item in whole.queues if item.topic_id not in hidden and may_see(item.group)),
         )
+        if refuses_if_hidden and _participant_count(whole) and not _participant_count(shown):
+            raise (TopicAuthorizationFailed if hidden else GroupAuthorizationFailed)(
+                f"the transaction of {transactional_id!r} uses only {'topics' if hidden else 'groups'}"
+                f" that {caller.principal} may not describe",
+                principal=caller.principal,
+                operation="DESCRIBE",
+            )
         return VisibleTransaction(
             shown,
             {topic_id: name for topic_id, name in names.items() if topic_id not in hidden},

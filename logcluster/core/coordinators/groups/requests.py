@@ -219,6 +219,8 @@ class GroupDescription:
     kind: GroupKind = "consumer"
     classic: ClassicDescription | None = None
     """Of a classic group; the members are there."""
+    hidden_topic_count: int = 0
+    """Topics that were left out because the caller may not describe them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

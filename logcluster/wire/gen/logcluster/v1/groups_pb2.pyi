@@ -765,6 +765,7 @@ class GroupDescription(_message.Message):
     OFFSETS_FIELD_NUMBER: _builtins.int
     KIND_FIELD_NUMBER: _builtins.int
     PROTOCOL_TYPE_FIELD_NUMBER: _builtins.int
+    HIDDEN_TOPIC_COUNT_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     state: _builtins.str
     group_epoch: _builtins.int
@@ -774,6 +775,8 @@ class GroupDescription(_message.Message):
     kind: _builtins.str
     """As in GroupListing."""
     protocol_type: _builtins.str
+    hidden_topic_count: _builtins.int
+    """Topics that were left out because the caller may not describe them. If that would be all, `error` is set instead."""
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MemberDescription]: ...
     @_builtins.property
@@ -796,10 +799,11 @@ class GroupDescription(_message.Message):
         offsets: _abc.Iterable[Global___CommittedOffset] | None = ...,
         kind: _builtins.str = ...,
         protocol_type: _builtins.str = ...,
+        hidden_topic_count: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment_epoch", b"assignment_epoch", "assignor", b"assignor", "coordinator_id", b"coordinator_id", "error", b"error", "group", b"group", "group_epoch", b"group_epoch", "kind", b"kind", "members", b"members", "offsets", b"offsets", "protocol_type", b"protocol_type", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment_epoch", b"assignment_epoch", "assignor", b"assignor", "coordinator_id", b"coordinator_id", "error", b"error", "group", b"group", "group_epoch", b"group_epoch", "hidden_topic_count", b"hidden_topic_count", "kind", b"kind", "members", b"members", "offsets", b"offsets", "protocol_type", b"protocol_type", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

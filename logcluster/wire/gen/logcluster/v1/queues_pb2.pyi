@@ -848,12 +848,23 @@ Global___DecideRecordsResponse: _TypeAlias = DecideRecordsResponse  # noqa: Y015
 class ListQueuesRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    GROUP_FIELD_NUMBER: _builtins.int
+    TOPICS_FIELD_NUMBER: _builtins.int
+    group: _builtins.str
+    """Only this group's queues; the call fails if the caller may not describe the group. Empty: those of all groups."""
+    @_builtins.property
+    def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """With `group`: only the queues on these topics; the call fails if the caller may not describe one. Empty: on all."""
+
     def __init__(
         self,
+        *,
+        group: _builtins.str = ...,
+        topics: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -866,6 +877,9 @@ class ListQueuesResponse(_message.Message):
     QUEUES_FIELD_NUMBER: _builtins.int
     LOADING_PARTITIONS_FIELD_NUMBER: _builtins.int
     GROUPS_WITH_WORKERS_FIELD_NUMBER: _builtins.int
+    HIDDEN_PARTITION_COUNT_FIELD_NUMBER: _builtins.int
+    hidden_partition_count: _builtins.int
+    """With `group`: its partitions that were left out because the caller may not describe their topics."""
     @_builtins.property
     def queues(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueListing]: ...
     @_builtins.property
@@ -882,10 +896,11 @@ class ListQueuesResponse(_message.Message):
         queues: _abc.Iterable[Global___QueueListing] | None = ...,
         loading_partitions: _abc.Iterable[_builtins.int] | None = ...,
         groups_with_workers: _abc.Iterable[_builtins.str] | None = ...,
+        hidden_partition_count: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["groups_with_workers", b"groups_with_workers", "loading_partitions", b"loading_partitions", "queues", b"queues"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["groups_with_workers", b"groups_with_workers", "hidden_partition_count", b"hidden_partition_count", "loading_partitions", b"loading_partitions", "queues", b"queues"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

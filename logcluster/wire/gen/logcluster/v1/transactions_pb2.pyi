@@ -428,6 +428,7 @@ class TransactionDescription(_message.Message):
     ERROR_FIELD_NUMBER: _builtins.int
     OPEN_MS_FIELD_NUMBER: _builtins.int
     QUEUES_FIELD_NUMBER: _builtins.int
+    HIDDEN_COUNT_FIELD_NUMBER: _builtins.int
     transactional_id: _builtins.str
     state: _builtins.str
     producer_id: _builtins.int
@@ -440,6 +441,10 @@ class TransactionDescription(_message.Message):
     """For people: why it was aborted, when the producer did not ask for it."""
     coordinator_id: _builtins.int
     open_ms: _builtins.int
+    hidden_count: _builtins.int
+    """Partitions, groups and queues that were left out because the caller may not describe them. If that would be all,
+    `error` is set instead.
+    """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___TransactionPartition]:
         """What the open transaction has written to; while it is being committed or aborted, what has not been told yet."""
@@ -469,10 +474,11 @@ class TransactionDescription(_message.Message):
         error: _errors_pb2.ErrorDetail | None = ...,
         open_ms: _builtins.int = ...,
         queues: _abc.Iterable[Global___TransactionQueue] | None = ...,
+        hidden_count: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["coordinator_id", b"coordinator_id", "error", b"error", "groups", b"groups", "last_outcome", b"last_outcome", "last_reason", b"last_reason", "open_ms", b"open_ms", "partitions", b"partitions", "producer_epoch", b"producer_epoch", "producer_id", b"producer_id", "queues", b"queues", "started_ms", b"started_ms", "state", b"state", "timeout_ms", b"timeout_ms", "transactional_id", b"transactional_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["coordinator_id", b"coordinator_id", "error", b"error", "groups", b"groups", "hidden_count", b"hidden_count", "last_outcome", b"last_outcome", "last_reason", b"last_reason", "open_ms", b"open_ms", "partitions", b"partitions", "producer_epoch", b"producer_epoch", "producer_id", b"producer_id", "queues", b"queues", "started_ms", b"started_ms", "state", b"state", "timeout_ms", b"timeout_ms", "transactional_id", b"transactional_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
