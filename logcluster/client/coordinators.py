@@ -92,6 +92,7 @@ class Coordinators(ABC):
         timeout_ms: int | None = None,
         first_error: Callable[[Any], LogClusterError | None] | None = None,
         on_failure: Callable[[LogClusterError], None] | None = None,
+        is_worth_it: Callable[[LogClusterError], bool] = lambda error: error.retriable,
     ) -> Any:
         """Call the coordinator until it answers, or time is over.
 
@@ -99,6 +100,7 @@ class Coordinators(ABC):
             timeout_ms: for everything; None: the client's request timeout.
             first_error: an error in the answer that stands for the whole of it; one that passes is tried again.
             on_failure: told of every failed attempt.
+            is_worth_it: whether an error is followed by another attempt.
 
         Raises:
             LogClusterError: the coordinator's refusal, or the last failure.
@@ -128,6 +130,7 @@ class Coordinators(ABC):
             policy=context.policy,
             timeout_ms=context.options.request_timeout_ms if timeout_ms is None else timeout_ms,
             on_failure=failed,
+            is_worth_it=is_worth_it,
         )
 
     def note(self, key: str, error: LogClusterError) -> None:

@@ -16,7 +16,7 @@ from logcluster.client.futures import RecordFuture, wait_for_end
 from logcluster.client.partitioner import key_hash
 from logcluster.client.records import Headers, ScheduleAck
 from logcluster.client.schedules.calls import ID_SIZE_BYTES, ScheduleCoordinators, ScheduleId
-from logcluster.model.errors import LogClusterError, RequestError, UnknownTopicOrPartition
+from logcluster.model.errors import LogClusterError, RequestError, StorageQuotaExceeded, UnknownTopicOrPartition
 from logcluster.model.limits import SCHEDULED_SIZE_BYTES_MAX, SCHEDULES_PER_REQUEST_MAX
 from logcluster.record.compression import Compression
 from logcluster.runtime.scope import TaskScope
@@ -24,6 +24,7 @@ from logcluster.wire.gen.logcluster.v1 import record_pb2, schedules_pb2 as pb
 
 TIMEOUT_MS_MAX: Final = 5 * 60 * 1000
 """A record is sent again for no longer than its coordinator remembers it after its end."""
+_RANDOM_BITS: Final = 80
 
 
 class ScheduleFuture(RecordFuture):
@@ -68,6 +69,7 @@ class Scheduler:
         self._unrouted: dict[str, list[_Scheduled]] = {}
         self._waiting: dict[tuple[str, int], list[_Scheduled]] = {}
         self._unresolved: dict[Batch, None] = {}
+        self._last_id = 0
 
     def add(
         self,
@@ -98,7 +100,7 @@ class Scheduler:
         batch.append(0, key, value, headers)  # refuses what is no record
         batch.origin = context.origin
         batch.buffered_size_bytes = size_bytes
-        schedule_id = context.generator.randbytes(ID_SIZE_BYTES)
+        schedule_id = self._next_id()
         message = pb.ScheduledRecord(
             id=schedule_id,
             deliver_at_ms=deliver_at_ms,
@@ -117,6 +119,15 @@ class Scheduler:
             self._unrouted[topic] = [scheduled]
             self._scope.spawn(self._route(topic), name=f"schedule-{topic}")
         return ScheduleFuture(batch, deliver_at_ms, schedule_id)
+
+    def _next_id(self) -> bytes:
+        """An id above this producer's earlier ones: records with the same time are delivered in order of their ids.
+
+        As a monotonic ULID: 48 bits of time, then 80 random bits, which are counted up unless the clock has advanced.
+        """
+        drawn = self._context.clock.now_ms() << _RANDOM_BITS | self._context.generator.getrandbits(_RANDOM_BITS)
+        self._last_id = drawn if drawn >> _RANDOM_BITS > self._last_id >> _RANDOM_BITS else self._last_id + 1
+        return self._last_id.to_bytes(ID_SIZE_BYTES, "big")
 
     async def flush(self) -> None:
         """Wait until every record has its outcome. Cancellation: atomic."""
@@ -192,6 +203,7 @@ class Scheduler:
                 request,
                 timeout_ms=max(1, deadline_ms - self._context.clock.monotonic_ms()),
                 on_failure=failed,
+                is_worth_it=lambda error: error.retriable and not isinstance(error, StorageQuotaExceeded),
             )
         except LogClusterError as refusal:
             error = refusal

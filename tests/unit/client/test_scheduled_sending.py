@@ -223,3 +223,18 @@ async def test_a_transaction_schedules_nothing() -> None:
             with pytest.raises(errors.InvalidTransactionState, match="cannot come later"):
                 await txn.send("t", b"v", delay_ms=5)
             await txn.send("t", b"v", ttl_ms=5_000)
+
+
+async def test_a_used_up_storage_quota_refuses_a_scheduled_record_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(broker_id: int, request: Any) -> None:
+        cluster.requests.append(len(request.records))
+        raise errors.StorageQuotaExceeded()
+
+    cluster = Cluster()
+    cluster.add_topic("jobs", 1)
+    monkeypatch.setattr(cluster, "_ScheduleRecords", refuse)
+    async with cluster.client() as client, client.producer(delivery_timeout_ms=2_000) as producer:
+        with pytest.raises(errors.StorageQuotaExceeded) as refusal:
+            await producer.send("jobs", b"v", delay_ms=DAY_MS)
+    assert refusal.value.definite
+    assert cluster.requests == [1]
