@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import ClassVar, Final
+
+from logcluster.model.abbreviation import abbreviated
+
+_MESSAGE_LENGTH_MAX: Final = 8_000
+"""Messages quote what callers send, which can have megabytes."""
 
 
 class LogClusterError(Exception):
@@ -22,6 +27,8 @@ class LogClusterError(Exception):
 
     def __init__(self, message: str | None = None, *, hint: str | None = None, **facts: object) -> None:
         self.message = message if message is not None else (type(self).__doc__ or "").strip()
+        if isinstance(message, str):
+            self.message = abbreviated(message, _MESSAGE_LENGTH_MAX)
         self.hint = self.default_hint if hint is None else hint
         self.facts: dict[str, object] = facts
         super().__init__(self.message)

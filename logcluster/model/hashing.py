@@ -7,6 +7,8 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import Final
 
+from logcluster.model.abbreviation import NAME_LENGTH_MAX
+
 _SEED: Final = 0x9747B28C
 _MULTIPLIER: Final = 0x5BD1E995
 _MASK: Final = 0xFFFFFFFF
@@ -32,7 +34,13 @@ def murmur2(key: bytes) -> int:
     return value ^ (value >> 15)
 
 
-@lru_cache(maxsize=4_096)  # asked several times for each call that a coordinator gets
 def partition_of(key: str, partitions: int) -> int:
     """Which of `partitions` shards an entity belongs to."""
-    return (murmur2(key.encode()) & 0x7FFFFFFF) % partitions
+    return (_cached_hash(key) if len(key) <= NAME_LENGTH_MAX else _hash(key)) % partitions
+
+
+def _hash(key: str) -> int:
+    return murmur2(key.encode()) & 0x7FFFFFFF
+
+
+_cached_hash: Final = lru_cache(maxsize=4_096)(_hash)  # asked several times for each call that a coordinator gets

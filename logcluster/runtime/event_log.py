@@ -16,6 +16,11 @@ from __future__ import annotations
 import logging
 from typing import Final
 
+from logcluster.model.abbreviation import abbreviated
+
+TEXT_LENGTH_MAX: Final = 2_000
+"""Of each text in a field; fields quote what callers send."""
+
 FEW: Final = 20
 """Of more events of a kind that happen at once, only their sum is told above DEBUG: a failover may move thousands."""
 
@@ -70,7 +75,20 @@ class EventLogger:
 
     def _tell(self, level: int, event: str, fields: dict[str, object], error: BaseException | None = None) -> None:
         if self._logger.isEnabledFor(level):
+            fields = {name: _shortened(value) for name, value in fields.items()}
             self._logger.log(level, Event(event, fields), exc_info=error, stacklevel=_CALLER)
+
+
+def _shortened(value: object) -> object:
+    if isinstance(value, str):
+        return abbreviated(value, TEXT_LENGTH_MAX)
+    if isinstance(value, dict):
+        return {_shortened(key): _shortened(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_shortened(item) for item in value]
+    if type(value) is tuple:
+        return tuple(_shortened(item) for item in value)
+    return value
 
 
 def get_logger(area: str) -> EventLogger:

@@ -13,6 +13,7 @@ from typing import Final, TypeVar
 
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.rights.authorizer import Authorizer, Decision, Question
+from logcluster.model.abbreviation import NAME_LENGTH_MAX, abbreviated
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.errors import (
     BrokerNotAvailable,
@@ -263,6 +264,8 @@ class Access:
         return _refusal(caller, operation, name)
 
     def _is_allowed(self, caller: Caller, operation: Operation, name: str) -> bool:
+        if len(name) > NAME_LENGTH_MAX:  # no valid name is so long, and the cache would keep it
+            return self._judge(caller, operation, name)
         key = caller, operation, name
         decision = self._decisions.get(key)
         if decision is None:
@@ -346,7 +349,7 @@ def _refusal(caller: Caller, operation: Operation, name: str) -> LogClusterError
             hint="it takes the right to read topic '*', and no rule that denies reading any topic",
         )
     wanted, kind = NEEDS[operation][-1]
-    thing = "the cluster" if kind is _CLUSTER else f"{kind.name.lower().replace('_', ' ')} {name!r}"
+    thing = "the cluster" if kind is _CLUSTER else f"{kind.name.lower().replace('_', ' ')} {abbreviated(name)!r}"
     return _ERRORS[kind](
         f"{caller.principal} may not {wanted.name.lower().replace('_', '-')} {thing}",
         principal=caller.principal,

@@ -10,8 +10,10 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from itertools import islice
 from typing import Final, NamedTuple
 
+from logcluster.model.abbreviation import abbreviated
 from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.clock import Clock
@@ -27,6 +29,8 @@ REFUSALS_INTERVAL_MS: Final = 60_000
 """So often for each caller and operation."""
 REFUSALS_PER_INTERVAL_MAX: Final = 100
 """For all callers together."""
+REFUSED_ITEMS_MAX: Final = 100
+"""Of each list in the event of a refused change; a change that may have been made is logged whole."""
 _PRINCIPAL_LENGTH_MAX: Final = 1_000
 
 
@@ -46,8 +50,8 @@ def tell(caller: Caller, act: Act, outcome: str = DONE, error: object = None) ->
     log.info(
         "change_decided",
         action=act.action,
-        targets=list(act.targets),
-        change=dict(act.change),
+        targets=_first_items(list(act.targets)) if outcome == REFUSED else list(act.targets),
+        change=_first_items(dict(act.change)) if outcome == REFUSED else dict(act.change),
         outcome=outcome,
         error=error if error is None else str(error),
         principal=caller.principal,
@@ -55,6 +59,16 @@ def tell(caller: Caller, act: Act, outcome: str = DONE, error: object = None) ->
         listener=caller.listener,
         client_id=caller.client_id,
     )
+
+
+def _first_items(value: object) -> object:
+    if isinstance(value, dict):
+        shown = {key: _first_items(item) for key, item in islice(value.items(), REFUSED_ITEMS_MAX)}
+        return shown | {"...": f"{len(value) - len(shown):,} more"} if len(value) > len(shown) else shown
+    if isinstance(value, list):
+        items = [_first_items(item) for item in value[:REFUSED_ITEMS_MAX]]
+        return [*items, f"... {len(value) - len(items):,} more"] if len(value) > len(items) else items
+    return value
 
 
 def tell_failure(caller: Caller, act: Act, error: BaseException) -> None:
@@ -87,7 +101,7 @@ class Refusals:
             log.warning(
                 "access_refused",
                 operation=operation,
-                target=name,
+                target=abbreviated(name),
                 principal=caller.principal,
                 address=caller.address,
                 listener=caller.listener,
