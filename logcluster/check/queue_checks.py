@@ -29,7 +29,7 @@ Wrong = tuple[str, str, list[int]]
 ENDING_RULES = {
     "acked-redelivered": "A record was handed out although a worker had been told that it is accepted.",
     "rejected-redelivered": "A record was handed out although a worker had been told that it is rejected.",
-    "ended-twice": "A record was accepted, and ended otherwise, too: each ends exactly one way.",
+    "ended-twice": "A record was accepted, and ended otherwise, too; or an accept overruled a delivery's release.",
 }
 HOLDING_RULES = {
     "double-acquire": "One leader handed a record to two workers as the same delivery.",
@@ -87,6 +87,21 @@ def _wrong_endings(queue: Queue, job: Job, *, remembers: bool) -> Iterator[Wrong
     elif queue.state is not None and ending is not None:
         detail = f"{accepted[0].session} could accept it, and it was given up: {ending.reason}"
         yield "ended-twice", detail, [*accepted[0].events, queue.state.event.index]
+    elif (release := _overruled_release(job)) is not None:
+        detail = f"{release.session} released delivery {release.count}, and could accept it afterwards"
+        yield "ended-twice", detail, [*release.events, *accepted[0].events]
+
+
+def _overruled_release(job: Job) -> Settlement | None:
+    """A release after which only its own delivery was accepted. Once another accept has counted, all succeed."""
+    accepts = job.may_have("accept")
+    for release in job.settled("release"):
+        if all(
+            (one.session, one.count) == (release.session, release.count) and one.invoke.index > release.events[-1]
+            for one in accepts
+        ):
+            return release
+    return None
 
 
 def check_holding(index: Index, findings: Findings) -> None:

@@ -7,7 +7,7 @@ from typing import Final
 from logcluster.broker.queues.state_writer import StateWriter
 from logcluster.core.coordinators.queues.coordinator import _check_epoch, _check_write
 from logcluster.core.queues.backlog import Backlog
-from logcluster.core.queues.histories import Histories
+from logcluster.core.queues.histories import Histories, History
 from logcluster.core.queues.queue_partition import QueuePartition
 from logcluster.sim.ablations.ablation import Ablation
 from logcluster.sim.ablations.editing import Edit, Patch
@@ -48,6 +48,15 @@ ABLATIONS: Final = (
                 "if lock:",
             )
         ),
+    ),
+    Ablation(
+        name="queue-first-outcome",
+        safeguard="the first outcome of a delivery is stored, and a later accept is refused",
+        promise="P7",
+        source="clients of release 0.2.0: an accept follows every handler that returns",
+        expected=frozenset({"ended-twice"}),
+        dormant="the client sends one outcome for each delivery; the scenario `accepted-after-its-release` sends two",
+        patch=Patch(Edit(History.state, "refused_delivery=self.refused_delivery", "refused_delivery=0")),
     ),
     Ablation(
         name="queue-key-held-by-failed",

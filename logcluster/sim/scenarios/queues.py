@@ -28,10 +28,11 @@ class QueueWorker(Actor):
         self._ordered = ordered
         self._teller = JobTeller(self.ledger, self.voice, GROUP, is_ordered=ordered is not None)
         self._queue: Queue | None = None
+        self._queue_client: Client | None = None
 
     async def _use(self, client: Client) -> None:
         async with client.queue(self._topic, group=GROUP, ordered=self._ordered, prefetch=1) as queue:
-            self._queue = queue
+            self._queue, self._queue_client = queue, client
             await self._stay()
 
     @property
@@ -72,6 +73,12 @@ class QueueWorker(Actor):
             await self.process.block(blocked_ms)
         return await self._teller.settle(self._queue.session_id, delivery, outcome, delay_ms=delay_ms)
 
+    async def accept_directly(self, delivery: Delivery, *, leader_id: int) -> None:
+        """See `JobTeller.accept_directly`."""
+        assert self._queue is not None and self._queue_client is not None, "open it first"
+        accept = self._teller.accept_directly(self._queue_client, self._queue.session_id, delivery, leader_id=leader_id)
+        await self.process.spawn(accept, name="accept")
+
 
 async def _configure(stage: Stage, **config: object) -> None:
     """Give the group settings, which have `_` where the real ones have `.`."""
@@ -108,7 +115,24 @@ async def _released_by_a_former_holder(stage: Stage) -> None:
     await worker.open()
     again = await worker.take()
     await late
-    await worker.settle(again, "accept")
+    sleeper.kill()
+    # Without the safeguard the release has ended this delivery, so only the next one can be accepted.
+    while not await worker.settle(again, "accept") or again.offset != delivery.offset:
+        again = await worker.take()
+
+
+async def _accepted_after_its_release(stage: Stage) -> None:
+    leader, successor = stage.others()[:2]
+    await stage.create_topic("orders", [leader, successor])
+    writer = await stage.writer()
+    await stage.send(writer, "orders")
+    worker = QueueWorker(stage, "worker", "orders")
+    await worker.open()
+    delivery = await worker.take()
+    await worker.settle(delivery, "release", delay_ms=TAKE_TIMEOUT_MS // 2)
+    await _lead(stage, successor, instead_of=leader)
+    await stage.sleep(500)
+    await worker.accept_directly(delivery, leader_id=successor)
 
 
 async def _written_by_a_former_leader(stage: Stage) -> None:
@@ -177,6 +201,16 @@ SCENARIOS: Final = (
         expected=frozenset({"non-holder-settled"}),
         play=_released_by_a_former_holder,
         options=ONE_KEEPER,
+    ),
+    Scenario(
+        name="accepted-after-its-release",
+        title="A worker releases a record, and its automatic accept reaches the next leader",
+        source="clients of release 0.2.0: an accept follows every handler that returns",
+        safeguard="the first outcome of a delivery is stored, and a later accept is refused",
+        ablation="queue-first-outcome",
+        expected=frozenset({"ended-twice"}),
+        play=_accepted_after_its_release,
+        options=StageOptions(settings={"queues.partitions": 1}),
     ),
     Scenario(
         name="queue-written-by-a-former-leader",

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, Literal
 
 from logcluster.client.client import Client
+from logcluster.client.connections import call
 from logcluster.client.queue.delivery import Delivery
 from logcluster.client.queue.leases import Lease
 from logcluster.client.queue.queue import Queue
@@ -23,6 +24,8 @@ from logcluster.sim.workload.actor import Actor
 from logcluster.sim.workload.consuming import read_value
 from logcluster.sim.workload.ledger import Ledger, Speaker
 from logcluster.sim.workload.queue_options import QueueOptions, QueueWorkerOptions
+from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
+from logcluster.wire.status import error_from_detail
 
 if TYPE_CHECKING:
     from logcluster.broker.queues.partition_queue import PartitionQueue
@@ -113,6 +116,26 @@ class JobTeller:
             return False
         voice.ok(operation, value, leader_epoch=lease.settled_epoch)
         return True
+
+    async def accept_directly(self, client: Client, session: str, delivery: Delivery, *, leader_id: int) -> None:
+        """Send an accept whatever was said of the delivery before, as clients of release 0.2.0 do."""
+        value = {f"{delivery.topic}-{delivery.partition}": [delivery.offset]}
+        count, voice = delivery.delivery_count, self._voice
+        operation = voice.invoke(
+            "settle", value, group=self._group, session=session, kind="accept", delivery_count=count
+        )
+        request = pb.SettleRecordsRequest(group=self._group, session_id=session)
+        request.partitions.add(topic=delivery.topic, partition=delivery.partition).settlements.add(
+            offsets=[delivery.offset], delivery_count=count, kind=pb.SETTLEMENT_KIND_ACCEPT
+        )
+        stub = client._open().connections.stubs(leader_id).queues
+        [result] = (await call(stub.SettleRecords, request, timeout_ms=LATE_MS)).partitions
+        if result.refused or result.HasField("error"):
+            voice.failed(
+                operation, value, error_from_detail(result.refused[0].error if result.refused else result.error)
+            )
+        else:
+            voice.ok(operation, value, leader_epoch=result.leader_epoch)
 
 
 class QueueActor(Actor):

@@ -73,6 +73,12 @@ def test_a_record_ends_twice() -> None:
     assert made.over((0, "rejected", 1), (0, "rejected", 1)).names() == ["ended-twice"]
 
 
+def test_an_accept_overrules_the_release_of_its_delivery() -> None:
+    assert queue(1).give("a", 0).say("a", "release", 0).say("a", "accept", 0).names() == ["ended-twice"]
+    made = queue(1).give("a", 0).say("a", "release", 0).give("b", 0, 2, failures=1).say("b", "accept", 0, 2)
+    assert made.say("a", "accept", 0).names() == []
+
+
 def test_a_queue_forgets_after_some_hundred_records_that_they_were_not_accepted() -> None:
     made = queue(202)
     for offset in range(202):

@@ -88,6 +88,18 @@ def test_a_worker_releases_only_what_it_has() -> None:
     proves("queue-lock-of-session", lambda: not Jobs().say("b", "release"))
 
 
+def test_the_next_leader_refuses_an_accept_after_a_release() -> None:
+    def is_kept() -> bool:
+        jobs = Jobs()
+        jobs.say("a", "release")
+        change = jobs.write()
+        jobs.stored = StoredQueue(progress=change.progress, records=change.records)
+        jobs.queue = jobs.load()
+        return not jobs.say("a", "accept")
+
+    proves("queue-first-outcome", is_kept)
+
+
 def test_a_failed_record_keeps_its_key() -> None:
     def is_kept() -> bool:
         jobs = Jobs()
