@@ -52,14 +52,16 @@ def acquired_ranges(acquired: Acquired, length_max: int) -> Iterator[AcquiredRan
         yield AcquiredRange(first_offset, last_offset, min(count, DELIVERY_COUNT_MAX))
 
 
-def acknowledged(message: Any) -> dict[TopicIdPartition, Sequence[Any]]:
+def acknowledged(message: Any) -> Mapping[TopicIdPartition, Sequence[Any]]:
     """Partitions of whose records the member says something, and its batches."""
-    return {
-        TopicIdPartition(TopicId(from_uuid(topic.topic_id)), part.partition_index): part.acknowledgement_batches
-        for topic in message.topics
-        for part in topic.partitions
-        if part.acknowledgement_batches
-    }
+    found: dict[TopicIdPartition, list[Any]] = {}
+    for topic in message.topics:
+        for part in topic.partitions:
+            if part.acknowledgement_batches:
+                # A partition may be named twice; its second entry must not replace the first.
+                key = TopicIdPartition(TopicId(from_uuid(topic.topic_id)), part.partition_index)
+                found.setdefault(key, []).extend(part.acknowledgement_batches)
+    return found
 
 
 def settlements(

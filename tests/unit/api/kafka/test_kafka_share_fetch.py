@@ -321,3 +321,31 @@ async def test_share_consumers_and_our_workers_share_a_queue() -> None:
         assert not await broker.settle("w1", 2, kind="reject")
         await broker.pass_time(100)
         assert [letter.value for letter in broker.letters.read()] == [b"c"]
+
+
+@pytest.mark.parametrize("first", [RELEASE, REJECT])
+@in_virtual_time
+async def test_an_accept_does_not_overrule_an_earlier_acknowledgement(first: int) -> None:
+    async with ShareBroker(end_action="block") as broker:
+        broker.produce(b"a")
+        member = Member(broker)
+        assert await member.values() == [b"a"]
+        assert await member.acknowledge((0, 0, [first])) == 0
+        assert await member.acknowledge((0, 0, [ACCEPT])) == InvalidRecordState.code
+        assert [record.failure_count for record in broker.keeper.writes[-1].records] == [1]
+
+
+@in_virtual_time
+async def test_a_second_entry_for_a_partition_does_not_replace_the_first() -> None:
+    async with ShareBroker() as broker:
+        broker.produce(b"a")
+        member = Member(broker)
+        assert await member.values() == [b"a"]
+        kind = SHARE_ACKNOWLEDGE.request.AcknowledgeTopic
+        part = kind.AcknowledgePartition
+        twice = [
+            part(partition_index=0, acknowledgement_batches=[_batch(part.AcknowledgementBatch, (0, 0, [outcome]))])
+            for outcome in (RELEASE, ACCEPT)
+        ]
+        assert await member.acknowledge(topics=[kind(topic_id=TOPIC, partitions=twice)]) == InvalidRequest.code
+        assert await member.acknowledge((0, 0, [RELEASE])) == 0
