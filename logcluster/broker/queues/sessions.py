@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from logcluster.model.caller import Caller
-from logcluster.model.errors import InconsistentQueueOrder, Overloaded, QueueSessionNotFound
+from logcluster.model.errors import GroupMaxSizeReached, InconsistentQueueOrder, QueueSessionNotFound
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.limits import DEADLINE_MS_MAX, QUEUE_SESSIONS_MAX
 from logcluster.model.probes import probe
@@ -136,15 +136,17 @@ class GroupSessions:
         """Begin a session, or go on with it over another stream.
 
         Raises:
-            InconsistentQueueOrder, Overloaded: nothing has changed.
+            GroupMaxSizeReached, InconsistentQueueOrder: nothing has changed.
         """
         if request.order != self.order:
             self._change_order(request)
         session = self.by_id.get(request.session_id)
         if session is None:
             if len(self.by_id) >= QUEUE_SESSIONS_MAX:
-                raise Overloaded(
-                    f"{request.group!r} has {QUEUE_SESSIONS_MAX} workers already", sessions_max=QUEUE_SESSIONS_MAX
+                raise GroupMaxSizeReached(
+                    f"group {request.group!r} has reached the limit of {QUEUE_SESSIONS_MAX} workers",
+                    hint="use fewer workers, each with a higher concurrency",
+                    sessions_max=QUEUE_SESSIONS_MAX,
                 )
             session = self.by_id[request.session_id] = QueueSession(request.session_id, caller, request.topics)
         else:

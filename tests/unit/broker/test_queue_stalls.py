@@ -10,11 +10,11 @@ import pytest
 from coordinator_bench import in_virtual_time
 from queue_broker import MIB, QueueBroker
 
-from logcluster.broker.queues import log_reader
+from logcluster.broker.queues import log_reader, sessions
 from logcluster.broker.queues.group_queues import CHECK_INTERVAL_MS
 from logcluster.broker.queues.stalls import CHECKS_MIN
 from logcluster.core.queues import pace
-from logcluster.model.errors import CoordinatorNotAvailable, NotEnoughReplicas, StorageFailure
+from logcluster.model.errors import CoordinatorNotAvailable, LogClusterError, NotEnoughReplicas, StorageFailure
 
 REPORT_MS = (CHECKS_MIN + 1) * CHECK_INTERVAL_MS
 
@@ -170,3 +170,15 @@ async def test_a_short_stall_is_not_reported(monkeypatch, caplog):
         monkeypatch.undo()
         assert await reasons(bench) == []
     assert "queue_stalled" not in caplog.text
+
+
+@in_virtual_time
+async def test_the_limit_of_workers_is_an_error_that_clients_do_not_retry(monkeypatch):
+    monkeypatch.setattr(sessions, "QUEUE_SESSIONS_MAX", 1)
+    async with QueueBroker() as bench:
+        await bench.join("w1")
+        with pytest.raises(LogClusterError, match="limit of 1 workers") as caught:
+            await bench.join("w2")
+        assert caught.value.definite and not caught.value.retriable
+        bench.queues.end_session("g", "w1")
+        await bench.join("w2")
