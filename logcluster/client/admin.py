@@ -273,10 +273,11 @@ class Admin(RightsAdmin):
     # Records.
 
     async def delete_records(self, before: Mapping[tuple[str, int], int | None]) -> dict[TopicPartition, int]:
-        """Delete all records below an offset (None: all committed ones); returns where each log starts now.
+        """Delete all records below an offset (None: up to the first open transaction); returns each log's new start.
 
         Raises:
             OffsetOutOfRange: an offset lies beyond the high watermark.
+            ConcurrentTransactions: a transaction below an offset stayed open for the whole request timeout.
         """
         names = [TopicPartition(*name) for name in before]
         offsets = {TopicPartition(*name): offset for name, offset in before.items()}

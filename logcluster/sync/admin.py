@@ -168,10 +168,11 @@ class BlockingAdmin(BlockingRightsAdmin, of=_Admin):
         return self._wait(self._target.describe_group_config(group))
 
     def delete_records(self, before: Mapping[tuple[str, int], int | None]) -> dict[TopicPartition, int]:
-        """Delete all records below an offset (None: all committed ones); returns where each log starts now.
+        """Delete all records below an offset (None: up to the first open transaction); returns each log's new start.
 
         Raises:
             OffsetOutOfRange: an offset lies beyond the high watermark.
+            ConcurrentTransactions: a transaction below an offset stayed open for the whole request timeout.
         """
         return self._wait(self._target.delete_records(before))
 

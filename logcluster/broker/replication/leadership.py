@@ -29,6 +29,7 @@ from logcluster.core.replication.leader import LeaderState, disk_full
 from logcluster.core.replication.producer_state import advance_sequence
 from logcluster.model.disk_room import Room
 from logcluster.model.errors import (
+    ConcurrentTransactions,
     CorruptLog,
     Disconnected,
     DiskFull,
@@ -330,15 +331,23 @@ class Leadership(Role[int]):
         raise error
 
     def delete_records(self, before_offset: int | None) -> int:
-        """Hide everything below `before_offset` (None: the high watermark); returns the new log start offset.
+        """Hide everything below `before_offset` (None: the last stable offset); returns the new log start offset.
 
         Raises:
             OffsetOutOfRange: beyond the high watermark.
+            ConcurrentTransactions: it would delete records of an open transaction (P5).
         """
         replica = self.replica
-        offset = replica.high_watermark if before_offset is None else before_offset
+        stable_offset = replica.last_stable_offset
+        offset = stable_offset if before_offset is None else before_offset
         if offset > replica.high_watermark:
             raise OffsetOutOfRange(offset=offset, high_watermark=replica.high_watermark)
+        if offset > stable_offset:
+            raise ConcurrentTransactions(
+                f"offsets from {stable_offset} on cannot be deleted while a transaction is open there",
+                hint=f"delete below {stable_offset}, or wait for the transaction to end; see `logcluster txn ls`",
+                last_stable_offset=stable_offset,
+            )
         probe("broker.records.deleted")
         replica.log.advance_log_start(offset)
         for subscription in self.subscriptions.values():

@@ -231,7 +231,7 @@ class ReplicaUpkeep:
         try:
             log.apply_retention(
                 wall_ms,
-                high_watermark=partition.high_watermark,
+                high_watermark=partition.replica.last_stable_offset,  # an open transaction stays whole (P5)
                 retention_ms=log.config.retention_ms,
                 retention_bytes=log.config.retention_bytes,
                 release=None if release is None else partial(release, partition),
