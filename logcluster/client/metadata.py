@@ -27,6 +27,7 @@ from logcluster.client.metadata_cache import (
     TopicNews,
 )
 from logcluster.model.errors import LogClusterError, ShuttingDown, UnknownServerError, UnknownTopicOrPartition
+from logcluster.model.limits import TOPIC_NAME_LENGTH_MAX
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2
@@ -49,6 +50,11 @@ def _closed() -> LogClusterError:
     return ShuttingDown("the client is closed")
 
 
+def _may_be_topic(name: object) -> bool:
+    """Whether a name can be part of a request; one that cannot would fail the refresh of every topic."""
+    return isinstance(name, str) and 0 < len(name) <= TOPIC_NAME_LENGTH_MAX and name.isascii()
+
+
 def answer_from_wire(response: metadata_pb2.GetMetadataResponse) -> Answer:
     """Read a broker's answer.
 
@@ -56,22 +62,23 @@ def answer_from_wire(response: metadata_pb2.GetMetadataResponse) -> Answer:
         LogClusterError: a topic's error other than that it does not exist.
     """
     answer = routes_from_wire(response)
+    for _, error in answer.refused_topics:
+        raise error
     return replace(answer, topics=tuple(news.read() for news in answer.news), news=())
 
 
 def routes_from_wire(response: metadata_pb2.GetMetadataResponse) -> Answer:
-    """As `answer_from_wire`, but of the topics only the news: who leads what.
-
-    Raises: as `answer_from_wire`.
-    """
+    """As `answer_from_wire`, but of the topics only the news: who leads what. A topic's error affects no other."""
     news: list[TopicNews] = []
     missing: list[str] = []
+    refused: list[tuple[str, LogClusterError]] = []
     for topic in response.topics:
         if topic.HasField("error") and topic.error.code:
             error = error_from_detail(topic.error)
-            if not isinstance(error, UnknownTopicOrPartition):
-                raise error
-            missing.append(topic.name)
+            if isinstance(error, UnknownTopicOrPartition):
+                missing.append(topic.name)
+            else:
+                refused.append((topic.name, error))
             continue
         leaders = [
             (one.partition, Leader(one.leader_id if one.HasField("leader_id") else None, one.leader_epoch))
@@ -100,6 +107,7 @@ def routes_from_wire(response: metadata_pb2.GetMetadataResponse) -> Answer:
         ),
         news=tuple(news),
         missing_topics=tuple(missing),
+        refused_topics=tuple(refused),
     )
 
 
@@ -178,7 +186,7 @@ class Metadata:
 
     def add_topics(self, *names: str) -> None:
         """Ask about these topics, too, from now on."""
-        for name in names:
+        for name in filter(_may_be_topic, names):
             self._topics[name] = None
 
     def request_refresh(self) -> None:
@@ -236,21 +244,27 @@ class Metadata:
 
         Raises:
             UnknownTopicOrPartition: it does not exist after the time to wait for it.
+            TopicAuthorizationFailed: the client may not use it.
             LogClusterError: no broker answered.
         """
         facts = self.cache.topic(name)
         if facts is not None:
             return facts
-        self.add_topics(name)
+        if not _may_be_topic(name):
+            raise UnknownTopicOrPartition(
+                f"topic {name!r:.80} does not exist", hint="a topic name is a `str` of 1 to 249 ASCII characters"
+            )
         deadline_ms = self._clock.monotonic_ms() + self._topic_wait_ms
         while True:
+            self.add_topics(name)  # again, because a concurrent caller that gave up has removed it
             await self.refresh()
             facts = self.cache.topic(name)
             if facts is not None:
                 return facts
-            if self._clock.monotonic_ms() + _TOPIC_POLL_MS > deadline_ms:
+            refusal = self.cache.refusal(name)
+            if refusal is not None or self._clock.monotonic_ms() + _TOPIC_POLL_MS > deadline_ms:
                 self._topics.pop(name, None)
-                raise UnknownTopicOrPartition(f"topic {name!r} does not exist", topic=name)
+                raise refusal or UnknownTopicOrPartition(f"topic {name!r} does not exist", topic=name)
             await self._clock.sleep_ms(_TOPIC_POLL_MS)
 
     async def _run(self) -> None:

@@ -10,9 +10,11 @@ Source: KIP-320 (leader epochs in clients), KIP-516 (topic ids), KIP-951 (leader
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from copy import copy
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint
 from logcluster.model.probes import probe
 
@@ -115,6 +117,8 @@ class Answer:
     """Of topics that are not among `topics`."""
     missing_topics: tuple[str, ...] = ()
     """Asked for and unknown to the broker."""
+    refused_topics: tuple[tuple[str, LogClusterError], ...] = ()
+    """Asked for and not described for another reason, usually a missing right."""
 
 
 class _Topic:
@@ -154,6 +158,7 @@ class MetadataCache:
         self.brokers: Mapping[int, BrokerFacts] = {}
         self._topics: dict[str, _Topic] = {}
         self._missing: dict[str, int] = {}
+        self._refused: dict[str, LogClusterError] = {}
         self._deleted_ids: dict[str, bytes] = {}
         """By name, the topic last deleted through this client."""
 
@@ -168,6 +173,7 @@ class MetadataCache:
         if self.cluster_id is not None and answer.cluster_id != self.cluster_id:
             self._topics.clear()
             self._missing.clear()
+            self._refused.clear()
             self.metadata_offset = -1
         if answer.metadata_offset < self.metadata_offset:
             probe("client.metadata.older_answer_ignored")
@@ -180,12 +186,16 @@ class MetadataCache:
         self._apply_topics(map(TopicNews.of, answer.topics))
         for name in answer.missing_topics:
             self._topics.pop(name, None)
+            self._refused.pop(name, None)
             self._missing[name] = answer.metadata_offset
+        # A refused topic may well exist, so what is known about it stays.
+        self._refused.update(answer.refused_topics)
         return True
 
     def _apply_topics(self, topics: Iterable[TopicNews]) -> None:
         for news in topics:
             self._missing.pop(news.name, None)
+            self._refused.pop(news.name, None)
             if news.topic_id and self._deleted_ids.get(news.name) == news.topic_id:
                 continue
             topic = self._topics.get(news.name)
@@ -238,6 +248,11 @@ class MetadataCache:
     def is_missing(self, name: str) -> bool:
         """Whether the newest answer about the topic said that it does not exist."""
         return name in self._missing
+
+    def refusal(self, name: str) -> LogClusterError | None:
+        """A copy of the error with which the newest response about the topic refused to describe it, if it did."""
+        error = self._refused.get(name)
+        return None if error is None else copy(error)
 
     def is_gone(self, name: str, topic_id: bytes) -> bool:
         """Whether this topic certainly is deleted, whatever has its name now."""
