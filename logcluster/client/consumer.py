@@ -5,13 +5,14 @@ it. Records of a partition come in offset order; partitions take turns batch by 
 been given: leaving a loop and entering another one skips and repeats nothing.
 
 Errors and cancellation: nothing is lost and nothing comes twice; a record is delivered or still to come. An error of
-one partition is raised once, behind the records that are there; the partition then waits for a `seek`, the others go
-on.
+one partition is raised once, behind the records that are there; the others go on. The partition resumes by itself
+if the cause can go away, such as a withdrawn right; otherwise it waits for a `seek`.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
 from types import TracebackType
 from typing import Self, TypeVar
@@ -33,6 +34,8 @@ from logcluster.client.subscription import PartitionState, Subscription
 from logcluster.model.errors import InvalidRequest, LogClusterError, ShuttingDown
 from logcluster.model.ids import TopicPartition
 from logcluster.runtime.scope import TaskScope
+
+logger = logging.getLogger("logcluster.client")
 
 Taken = TypeVar("Taken", list[ConsumerRecord], RecordColumns)
 
@@ -323,10 +326,11 @@ class Consumer:
                 continue
             if self._source.is_finished:
                 return False
-            if fetcher.failure is not None or self._scope.is_closed:
+            if fetcher.failure is not None or fetcher.interruption is not None or self._scope.is_closed:
                 if has_some:
                     return False
-                raise fetcher.failure or ShuttingDown("the consumer is closed")
+                interruption, fetcher.interruption = fetcher.interruption, None
+                raise fetcher.failure or interruption or ShuttingDown("the consumer is closed")
             if self._is_late(deadline_ms):
                 return True
             await self._wait(fetcher, deadline_ms)
@@ -364,6 +368,9 @@ class Consumer:
             if self._fetcher is not None and self._fetcher.goes_on_elsewhere(state, chunk.error):
                 self._deliveries.left_place(state, is_gone=True)
                 return
+            if state.is_waiting_for_seek:
+                logger.warning("%s is not read until the next seek: %s", state.name, chunk.error.message)
+            state.raised_error = type(chunk.error)
             raise chunk.error
         try:
             opened = chunk.next_batch()

@@ -5,8 +5,9 @@ it, for partitions that were busy with something else, wait for a moment; if not
 
 `pump` launches requests; an answer becomes chunks in the order it names the partitions, and pumps again, so the next
 request is on its way while the user works through the last answer. Errors that pass are retried here with a fresh
-leader; others take the records' place in the queue, so that the user meets them in order. A bug in a task or a
-callback ends all fetching, and the user is told after the records that are there already.
+leader; others take the records' place in the queue, so that the user meets them in order. If the cause
+can go away by itself (a withdrawn right), fetching is retried every second; otherwise it waits for a seek. A bug
+in a task or a callback ends all fetching, and the user is told after the records that are there already.
 """
 
 from __future__ import annotations
@@ -24,11 +25,15 @@ from logcluster.client.context import Context
 from logcluster.client.metadata_cache import Leader
 from logcluster.client.offsets import isolation_to_wire, look_up_each
 from logcluster.client.records import Timestamp, normalize_point
-from logcluster.client.subscription import PartitionState, Subscription
+from logcluster.client.stalls import ACCESS_ERRORS, RETRY_MS, Stalls
+from logcluster.client.subscription import UNTIL_SEEK_MS, PartitionState, Subscription
 from logcluster.client.throttling import Throttling, retry_after_ms
 from logcluster.model.errors import (
+    CorruptMessage,
+    LeaderNotAvailable,
     LogClusterError,
     OffsetOutOfRange,
+    RequestError,
     UnknownServerError,
     UnknownTopicId,
     UnknownTopicOrPartition,
@@ -46,6 +51,7 @@ logger = logging.getLogger("logcluster.client")
 FETCHES_PER_BROKER_MAX = 3
 """More than one only for partitions that began to want data later than others, which wait already."""
 WAIT_BESIDE_OTHERS_MS_MAX = 500
+OUT_OF_RANGE_HINT = 'make the consumer with `on_out_of_range="earliest"` or `"latest"`, or call `seek`'
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,6 +69,11 @@ class FetchOptions:
     rack: str
     grace_ms: int
     """Beyond `max_wait_ms`, or a silence: an answer later than this is not waited for: the broker may be gone."""
+
+
+def _may_recover(error: LogClusterError) -> bool:
+    """Whether the same request may succeed later, although its error is not retriable."""
+    return isinstance(error, ACCESS_ERRORS) or not isinstance(error, RequestError | CorruptMessage)
 
 
 class _Fetch:
@@ -123,6 +134,10 @@ class Fetcher:
         self._is_closed = False
         self.failure: LogClusterError | None = None
         """What ended all fetching: a bug."""
+        self.interruption: LogClusterError | None = None
+        """An error of the whole consumer that is raised once; fetching goes on."""
+        self.out_of_range_hint = OUT_OF_RANGE_HINT
+        self._stalls: Stalls[TopicPartition] = Stalls(context.clock, action="read")
         self._metadata.listen(self._metadata_changed)
 
     def close(self) -> None:
@@ -157,6 +172,11 @@ class Fetcher:
             self.failure = error
         self.close()
 
+    def interrupt(self, error: LogClusterError | None) -> None:
+        """Raise this error from the next read that finds no records; None withdraws it."""
+        self.interruption = error
+        self.tell()
+
     # For the consumer.
 
     def take(self) -> Chunk | None:
@@ -176,7 +196,7 @@ class Fetcher:
 
         What came before the call counts: a `pump` may itself meet an error, and nobody is told of it twice.
         """
-        if self._chunks or self.failure is not None:
+        if self._chunks or self.failure is not None or self.interruption is not None:
             return
         waiter = self._loop.create_future()
         self._waiters.append(waiter)
@@ -245,8 +265,7 @@ class Fetcher:
         if self._metadata.cache.is_missing(state.topic):
             self._failed(state, UnknownTopicOrPartition(f"topic {state.topic!r} does not exist any more"))
         else:
-            self._back_off(state, now_ms)
-            self._metadata.request_refresh()
+            self._failed(state, LeaderNotAvailable(f"{state.name} has no leader"))
         return None
 
     def _created_again(self, state: PartitionState) -> None:
@@ -260,8 +279,10 @@ class Fetcher:
     def _launch(self, broker_id: int, states: list[tuple[PartitionState, int]]) -> None:
         options = self._options
         others = self._fetches.setdefault(broker_id, {})
+        # A stalled partition is known to have recovered only when a response arrives.
+        is_brief = bool(others) or (bool(self._stalls) and any(state.name in self._stalls for state, _ in states))
         request = data_pb2.FetchRequest(
-            max_wait_ms=min(options.max_wait_ms, WAIT_BESIDE_OTHERS_MS_MAX) if others else options.max_wait_ms,
+            max_wait_ms=min(options.max_wait_ms, WAIT_BESIDE_OTHERS_MS_MAX) if is_brief else options.max_wait_ms,
             min_bytes=options.min_bytes,
             max_bytes=min(options.fetch_size_bytes_max, options.buffer_size_bytes),
             isolation=isolation_to_wire(options.isolation),
@@ -315,6 +336,8 @@ class Fetcher:
                 self._failed(state, error)
         self._throttling.slow_down(fetch.broker_id, response.throttle_ms)
         has_news = error is not None
+        if self._stalls:
+            self._note_recoveries(response)
         for answer, batches in response.partitions:
             known = fetch.asked.get(TopicPartition(answer.topic, answer.partition))
             if known is not None and known[0].generation == known[1]:
@@ -323,6 +346,12 @@ class Fetcher:
             self._call_back(list(self._fetches[fetch.broker_id]))
         self.pump()
         self.tell()
+
+    def _note_recoveries(self, response: FetchAnswer) -> None:
+        self._stalls.keep_only(self._subscription.__contains__)
+        for answer, _ in response.partitions:
+            if not answer.error.code:
+                self._stalls.succeeded(TopicPartition(answer.topic, answer.partition))
 
     def _ended_fetch(self, fetch: _Fetch) -> None:
         """Nothing more comes of this request: its partitions are free for another one."""
@@ -371,6 +400,7 @@ class Fetcher:
             self._failed(state, error_from_detail(answer.error))
             return True
         state.is_bound = True
+        state.raised_error, state.error_generation = None, -1
         if answer.HasField("diverging_epoch"):
             probe("client.fetch.moved_back_by_diverging_epoch")
             # Only after an unclean election: what was read from here on is not in the log any more. What was fetched
@@ -417,13 +447,35 @@ class Fetcher:
             if error.refresh_metadata:
                 probe("client.fetch.metadata_refreshed")
             self._metadata.request_refresh()
-            return
-        self._show(state, error)
+            refusal = self._metadata.cache.refusal(state.topic) if error.refresh_metadata else None
+            if refusal is None:
+                self._stalls.failed(state.name, error)
+            else:  # the new leader cannot be looked up
+                self._stall(state, refusal)
+        elif _may_recover(error):
+            self._stall(state, error)
+        else:
+            self._show(state, error)
+
+    def _stall(self, state: PartitionState, error: LogClusterError) -> None:
+        """Raise the error once, and keep trying."""
+        state.not_before_ms = self._clock.monotonic_ms() + RETRY_MS
+        self._stalls.failed(state.name, error)
+        if state.raised_error is not type(error) and state.error_generation != state.generation:
+            state.error_generation = state.generation
+            self._queue_error(state, error)
 
     def _show(self, state: PartitionState, error: LogClusterError) -> None:
+        """Raise the error, and read the partition no more until the user seeks."""
+        if isinstance(error, OffsetOutOfRange):
+            error = OffsetOutOfRange(error.message, hint=self.out_of_range_hint, **error.facts)
+        state.not_before_ms = UNTIL_SEEK_MS
+        self._stalls.forget(state.name)
+        self._queue_error(state, error)
+
+    def _queue_error(self, state: PartitionState, error: LogClusterError) -> None:
         """Let the user meet the error, after the records that are there already."""
         error.facts = {**error.facts, "topic": state.topic, "partition": state.partition}
-        state.not_before_ms = 1 << 62  # until the user seeks
         self._chunks.append(Chunk(state, b"", next_offset=0, error=error))
         self.tell()
 
@@ -471,6 +523,9 @@ class Fetcher:
                         continue  # the user has named another place meanwhile
                     if error.retriable:
                         self._back_off(state, self._clock.monotonic_ms())
+                        self._stalls.failed(state.name, error)
+                    elif _may_recover(error):
+                        self._stall(state, error)
                     else:
                         state.move(0)
                         self._failed(state, error)

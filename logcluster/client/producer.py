@@ -486,13 +486,15 @@ class Producer:
         self._sender.wake(queue)
         return batch, 0
 
-    def _refuse(self, size_bytes: int) -> None:
+    def _refuse(self, size_bytes: int, *, has_waited: bool = False) -> None:
         self._check_open()
-        raise BufferFull(
-            f"{self._accumulator.buffered_size_bytes} bytes wait for acknowledgement",
-            size_bytes=size_bytes,
-            buffer_size_bytes=self._buffer_size_bytes,
-        )
+        message, hint = f"{self._accumulator.buffered_size_bytes} bytes wait for acknowledgement", None
+        if size_bytes > self._buffer_size_bytes:
+            message = f"a record of {size_bytes} bytes does not fit into a buffer of {self._buffer_size_bytes} bytes"
+            hint = "raise `buffer_size_bytes`, or send smaller records"
+        elif has_waited:
+            hint = "the brokers acknowledge too slowly: see `logcluster cluster health` and `logcluster quota ls`"
+        raise BufferFull(message, hint=hint, size_bytes=size_bytes, buffer_size_bytes=self._buffer_size_bytes)
 
     async def _wait_for_space(self, value: bytes | None, key: bytes | None = None) -> None:
         size_bytes = RECORD_OVERHEAD_BYTES + len(key or b"") + len(value or b"")
@@ -500,7 +502,7 @@ class Producer:
         while self._accumulator.buffered_size_bytes + size_bytes > self._buffer_size_bytes:
             self._check_open()
             if size_bytes > self._buffer_size_bytes or self._clock.monotonic_ms() >= deadline_ms:
-                self._refuse(size_bytes)
+                self._refuse(size_bytes, has_waited=True)
             assert self._sender is not None
             await self._sender.wait_for_space()
 

@@ -124,6 +124,16 @@ def normalize_point(point: Point) -> Literal["earliest", "latest"] | int | Times
     )
 
 
+def _hint_for(errors: Sequence[LogClusterError]) -> str:
+    """Advice for lost records: that of their causes, and sending again only where that is safe."""
+    hints = list(dict.fromkeys(error.hint for error in errors if error.hint))[:3]
+    if any(not error.definite for error in errors):
+        hints.append("some may have been written, so send them again only if duplicates are acceptable")
+    elif not hints and all(error.retriable for error in errors):
+        hints.append("send them again, or raise `delivery_timeout_ms`")
+    return "; ".join(hints)
+
+
 class RecordsLost(ExceptionGroup[LogClusterError], LogClusterError):  # type: ignore[override]
     """Records that a producer accepted were not acknowledged; one error per partition says how many and why.
 
@@ -139,7 +149,7 @@ class RecordsLost(ExceptionGroup[LogClusterError], LogClusterError):  # type: ig
 
     def __init__(self, message: str, errors: Sequence[LogClusterError]) -> None:
         # Not the base's initialiser: `message` of a group is read-only and already there.
-        self.hint = "send them again, or raise `delivery_timeout_ms`"
+        self.hint = _hint_for(errors)
         self._note_hint()
         self.facts = {}
         self.definite = all(error.definite for error in errors)  # type: ignore[misc]  # a fact of the instance here

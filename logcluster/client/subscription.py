@@ -13,6 +13,9 @@ from logcluster.client.records import Point
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.ids import TopicPartition
 
+UNTIL_SEEK_MS = 1 << 62
+"""A `not_before_ms` that only a seek ends."""
+
 
 class PartitionState:
     """One partition of a consumer."""
@@ -21,6 +24,7 @@ class PartitionState:
         "attempts",
         "buffered_size_bytes",
         "end_offset",
+        "error_generation",
         "fetch_offset",
         "generation",
         "high_watermark",
@@ -33,6 +37,7 @@ class PartitionState:
         "not_before_ms",
         "partition",
         "position",
+        "raised_error",
         "refused_since_ms",
         "start",
         "topic",
@@ -66,6 +71,10 @@ class PartitionState:
         self.attempts = 0
         self.not_before_ms = 0
         self.refused_since_ms: int | None = None
+        self.error_generation = -1
+        """The generation for which an error was last queued for the application."""
+        self.raised_error: type[Exception] | None = None
+        """The kind of error that the application has been given since the last successful fetch."""
 
     @property
     def name(self) -> TopicPartition:
@@ -75,6 +84,11 @@ class PartitionState:
     def is_finished(self) -> bool:
         """Everything before `end_offset` was delivered."""
         return self.end_offset is not None and self.position is not None and self.position >= self.end_offset
+
+    @property
+    def is_waiting_for_seek(self) -> bool:
+        """An error has stopped this partition."""
+        return self.not_before_ms == UNTIL_SEEK_MS
 
     @property
     def lag(self) -> int | None:

@@ -10,12 +10,13 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
+import shlex
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final
 
 from logcluster.client.context import Context
 from logcluster.client.deliveries import Deliveries
-from logcluster.client.fetcher import Fetcher
+from logcluster.client.fetcher import OUT_OF_RANGE_HINT, Fetcher
 from logcluster.client.group.application import Application
 from logcluster.client.group.commits import Commits, Position
 from logcluster.client.group.coordinator import CoordinatorCalls
@@ -23,9 +24,18 @@ from logcluster.client.group.keeper import Keeper
 from logcluster.client.group.member import Member
 from logcluster.client.group.membership import AssignedPartition, Membership
 from logcluster.client.group.options import GroupOptions, Hook
+from logcluster.client.group.revocations import read_refusal
 from logcluster.client.partition_source import PartitionSource
+from logcluster.client.stalls import ACCESS_ERRORS, Stalls
 from logcluster.client.subscription import PartitionState, Subscription
-from logcluster.model.errors import LogClusterError, RequestTimedOut, UnknownTopicOrPartition
+from logcluster.model.errors import (
+    FencedMemberEpoch,
+    LogClusterError,
+    RequestTimedOut,
+    StaleMemberEpoch,
+    UnknownMemberId,
+    UnknownTopicOrPartition,
+)
 from logcluster.model.ids import TopicPartition
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.runtime.entropy import uuid_of
@@ -84,6 +94,7 @@ class Assignment(PartitionSource):
         """The application has processed something."""
         deliveries.on_processed = self._has_progress.set
         self.unstable: set[AssignedPartition] = set()
+        self._refused_topics: Stalls[str] = Stalls(context.clock, action="read topic")
         self._has_left = False
         """It is no member any more, and will be none."""
 
@@ -92,6 +103,10 @@ class Assignment(PartitionSource):
     async def begin(self, fetcher: Fetcher) -> None:
         """Join the group; partitions come when the coordinator assigns them."""
         self._fetcher = fetcher
+        fetcher.out_of_range_hint = (
+            f"{OUT_OF_RANGE_HINT}; or stop the members and run "
+            f"`logcluster group reset {shlex.quote(self._options.member.group)} --to beginning`"
+        )
         if self._context.standby is not None:
             self._second_loop = self._context.standby.loop()
             keeper = Keeper(
@@ -188,6 +203,7 @@ class Assignment(PartitionSource):
     async def _begin_reading(self, places: Mapping[AssignedPartition, Position | None]) -> None:
         for item in sorted(places):
             place = places[item]
+            self._refused_topics.succeeded(item.topic)
             start = self._options.start if place is None else place.offset
             state = self._subscription.add(item.topic, item.partition, start=start)
             state.adopt(item.topic_id)
@@ -206,12 +222,12 @@ class Assignment(PartitionSource):
             try:
                 await self._metadata.topic(topic)
                 return
-            except UnknownTopicOrPartition as error:
-                # It was deleted meanwhile, of which the coordinator hears too; or no broker asked knows it yet.
-                logger.warning("group %s: %s", self._options.member.group, error.message)
-                self._metadata.add_topics(topic)
-                return
             except LogClusterError as error:
+                if isinstance(error, (UnknownTopicOrPartition, *ACCESS_ERRORS)):
+                    # Deleted, not known everywhere yet, or refused: the fetcher reports it, and other topics go on.
+                    logger.warning("group %s: %s", self._options.member.group, error.message)
+                    self._metadata.add_topics(topic)
+                    return
                 if not error.retriable:
                     raise
                 logger.warning("group %s: metadata: %s", self._options.member.group, error.message)
@@ -222,11 +238,16 @@ class Assignment(PartitionSource):
     ) -> Mapping[AssignedPartition, Position | None]:
         while True:
             try:
-                return await self.commits.fetch(partitions)
+                return await self.commits.fetch(partitions, on_refused=self._topic_refused)
             except LogClusterError as error:
                 # A membership that is over is noticed by the heartbeats, which end this task.
                 logger.warning("group %s: committed offsets: %s", self._options.member.group, error.message)
                 await self._clock.sleep_ms(self._context.policy.backoff_ms_max)
+
+    def _topic_refused(self, topic: str, error: LogClusterError) -> None:
+        self._refused_topics.failed(topic, error)
+        if self._refused_topics.is_news(topic, error):
+            self.refused(error)
 
     async def revoked(self, partitions: Collection[AssignedPartition]) -> None:
         """Let the application finish what it has of these, commit it, and read them no more."""
@@ -240,6 +261,17 @@ class Assignment(PartitionSource):
         await self._commit_processed(partitions)
         await _call(self._options.on_revoked, self._names(partitions))
         self._drop(partitions)
+        reported = {state.topic for state in states if state.raised_error is not None}
+        kept = {item.topic for item in self.partitions}
+        for topic, item in {item.topic: item for item in partitions}.items():
+            is_withdrawn = topic in self._options.member.topics and topic not in kept
+            if is_withdrawn and topic not in reported and self._fetcher is not None:
+                self._fetcher.spawn(self._check_right(item), name="right")
+
+    async def _check_right(self, item: AssignedPartition) -> None:
+        refusal = await read_refusal(item, context=self._context)
+        if refusal is not None:
+            self._topic_refused(item.topic, refusal)
 
     async def lost(self, partitions: Collection[AssignedPartition]) -> None:
         """Read these no more; nothing of them can be committed.
@@ -254,6 +286,11 @@ class Assignment(PartitionSource):
         names = self._names(partitions)
         self._drop(partitions)
         await _call(self._options.on_revoked, names)
+
+    def refused(self, error: LogClusterError | None) -> None:
+        """Let the next read raise this error; None withdraws one that was not raised yet."""
+        if self._fetcher is not None:
+            self._fetcher.interrupt(error)
 
     def failed(self, error: LogClusterError) -> None:
         """The consumer can be no member: whoever reads meets this error."""
@@ -282,9 +319,14 @@ class Assignment(PartitionSource):
         wanted = {item: (state, offsets[state]) for item, state in self.partitions.items() if state in offsets}
         for state, offset in wanted.values():
             self._deliveries.confirm(state, offset)
-        refused = await self._commit(wanted, metadata=metadata)
-        if refused:
-            raise next(iter(refused.values()))
+        try:
+            refused = await self._commit(wanted, metadata=metadata)
+            if refused:
+                raise next(iter(refused.values()))
+        except (UnknownMemberId, FencedMemberEpoch, StaleMemberEpoch) as error:
+            # The default hints are steps of the protocol, which this client takes by itself.
+            hint = "keep reading: the consumer rejoins by itself, and uncommitted records are delivered again"
+            raise type(error)(error.message, hint=hint, **error.facts) from None
 
     async def commit_with(
         self, transaction: TransactionIdentity, offsets: Mapping[PartitionState, int], *, metadata: str

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Final, NamedTuple
 
 from logcluster.client.group.coordinator import CoordinatorCalls
 from logcluster.client.group.membership import AssignedPartition, Membership, to_assignment
 from logcluster.client.retry import Doubt
-from logcluster.model.errors import LogClusterError, UnstableOffsetCommit
+from logcluster.model.errors import LogClusterError, TopicAuthorizationFailed, UnstableOffsetCommit
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb
 from logcluster.wire.status import error_from_detail
@@ -110,9 +110,16 @@ class Commits:
         return request
 
     async def fetch(
-        self, partitions: Collection[AssignedPartition], *, timeout_ms: int = COMMIT_TIMEOUT_MS
+        self,
+        partitions: Collection[AssignedPartition],
+        *,
+        timeout_ms: int = COMMIT_TIMEOUT_MS,
+        on_refused: Callable[[str, LogClusterError], None] | None = None,
     ) -> dict[AssignedPartition, Position | None]:
         """Read what is committed; None: nothing is. A partition that waits for the end of a transaction is left out.
+
+        Args:
+            on_refused: called with topic and error for each partition that may not be read, which is left out, too.
 
         Raises:
             UnknownMemberId, FencedMemberEpoch: the membership is over.
@@ -137,7 +144,9 @@ class Commits:
                 continue
             if offset.HasField("error") and offset.error.code:
                 error = error_from_detail(offset.error)
-                if not isinstance(error, UnstableOffsetCommit):
+                if on_refused is not None and isinstance(error, TopicAuthorizationFailed):
+                    on_refused(item.topic, error)
+                elif not isinstance(error, UnstableOffsetCommit):
                     raise error
                 del found[item]
             elif offset.HasField("offset"):

@@ -19,7 +19,8 @@ from logcluster.client.context import Context
 from logcluster.client.coordinators import ATTEMPT_MS
 from logcluster.client.group.coordinator import CoordinatorCalls
 from logcluster.client.group.membership import AssignedPartition, Membership
-from logcluster.model.errors import FencedError, LogClusterError, UnreleasedInstanceId
+from logcluster.client.stalls import ACCESS_ERRORS, RETRY_MS, Stalls
+from logcluster.model.errors import FencedError, GroupMaxSizeReached, LogClusterError, UnreleasedInstanceId
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb
 from logcluster.wire.status import error_from_detail, error_from_rpc
@@ -60,6 +61,10 @@ class Reader(Protocol):
         """Stop reading these at once; they may be another member's, and nothing can be committed."""
         ...
 
+    def refused(self, error: LogClusterError | None) -> None:
+        """The consumer cannot be a member at the moment and keeps trying; None: it is one again."""
+        ...
+
     def failed(self, error: LogClusterError) -> None:
         """The consumer can be no member; the user must hear of it."""
         ...
@@ -82,6 +87,7 @@ class Member:
         self._watch: asyncio.Task[None] | None = None
         self._heartbeats: asyncio.Task[None] | None = None
         self._instance_deadline_ms: int | None = None
+        self._stalls: Stalls[str] = Stalls(context.clock, action="take part in group")
         self.on_membership: Callable[[Membership], None] = lambda _membership: None
         """Told when the coordinator has answered, and when the membership is over."""
 
@@ -122,6 +128,9 @@ class Member:
                 if not await self._failed(request, error, attempt):
                     return
                 continue
+            if self._stalls:
+                self._stalls.succeeded(request.group)
+                self._reader.refused(None)
             attempt = 0
             self._instance_deadline_ms = None
             has_changed = self.membership.answered(request, response)
@@ -152,11 +161,19 @@ class Member:
         if isinstance(error, UnreleasedInstanceId) and self._may_wait_for_instance():
             await self._pause(INSTANCE_PAUSE_MS)
             return True
+        if isinstance(error, (*ACCESS_ERRORS, GroupMaxSizeReached)):
+            await self._lose(self.membership.lose(is_forgotten=False))
+            self._stalls.failed(request.group, error)
+            self._reader.refused(error)
+            await self._clock.sleep_ms(RETRY_MS)
+            return True
         if error.retriable or not error.definite:
+            self._stalls.failed(request.group, error)
             policy = self._context.policy
             await self._clock.sleep_ms(policy.delay_ms(attempt, self._context.generator))
             return True
         await self._lose(self.membership.lose(is_forgotten=False))
+        logger.error("group %s: the consumer has stopped: %s", request.group, error.message)
         self._reader.failed(error)
         return False
 

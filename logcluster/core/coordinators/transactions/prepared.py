@@ -73,6 +73,7 @@ class PreparedTransactions:
         if len(content) > PREPARED_SIZE_BYTES_MAX:
             raise MessageTooLarge(
                 f"the records have {len(content)} bytes, at most {PREPARED_SIZE_BYTES_MAX} can be put aside",
+                hint="prepare fewer records, or one record that refers to the rest",
                 size_bytes=len(content),
                 size_bytes_max=PREPARED_SIZE_BYTES_MAX,
             )
