@@ -186,7 +186,7 @@ async def test_record_larger_than_the_topic_allows_is_refused_alone(cluster: Clu
 
 async def test_record_whose_time_cannot_be_right_is_refused_alone(cluster: Cluster) -> None:
     async with cluster.client() as client:
-        await client.admin.create_topic("times", partitions=1)
+        await client.admin.create_topic("times", partitions=1, config={"message.timestamp.after.max.ms": 3_600_000})
         async with client.producer() as producer:
             assert (await producer.send("times", b"before")).offset == 0
             with pytest.raises(logcluster.InvalidTimestamp, match="looks like nanoseconds") as caught:
