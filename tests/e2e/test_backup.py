@@ -40,7 +40,7 @@ def by_key(cluster: SyncCluster) -> dict[bytes | None, list[Record]]:
     found: dict[bytes | None, list[Record]] = {}
     with (
         logcluster.sync.connect(cluster.bootstrap) as client,
-        client.consumer("orders", start="earliest", until="end") as consumer,
+        client.consumer("orders", start="earliest", until="end", isolation="read_committed") as consumer,
     ):
         for record in consumer:
             fields = (record.timestamp_ms, record.key, record.value, list(record.headers))
@@ -48,7 +48,7 @@ def by_key(cluster: SyncCluster) -> dict[bytes | None, list[Record]]:
     return found
 
 
-def test_documented_backup_restores_every_record(cluster: SyncCluster, tmp_path: Path) -> None:
+def test_documented_backup_restores_every_committed_record(cluster: SyncCluster, tmp_path: Path) -> None:
     def run(script: str) -> None:
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
         environment = {**os.environ, "PATH": path, "LOGCLUSTER_BOOTSTRAP": cluster.bootstrap}
@@ -63,8 +63,16 @@ def test_documented_backup_restores_every_record(cluster: SyncCluster, tmp_path:
         with client.producer() as producer:
             for timestamp_ms, key, value, headers in RECORDS:
                 producer.send_nowait("orders", value, key, headers, timestamp_ms=timestamp_ms)
+        with client.producer(transactional_id="backup-test") as producer:
+            with producer.transaction() as transaction:
+                transaction.send("orders", b"aborted", key=b"key 1")
+                transaction.abort()
+            with producer.transaction() as transaction:
+                transaction.send("orders", b"committed", key=b"key 1")
+        with client.consumer("orders", start="earliest", isolation="read_committed") as consumer:
+            next(record for record in consumer if record.value == b"committed")
     before = by_key(cluster)
-    assert sum(map(len, before.values())) == len(RECORDS)
+    assert sum(map(len, before.values())) == len(RECORDS) + 1
 
     run(backup)
     with logcluster.sync.connect(cluster.bootstrap) as client:
