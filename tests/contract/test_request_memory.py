@@ -5,7 +5,7 @@ import asyncio
 import echo_pb2_grpc
 import grpc
 import pytest
-from echo_carriers import Carrier, EchoRequest
+from echo_carriers import Carrier, EchoRequest, EchoResponse, EchoServicer
 
 from logcluster.model.caller import ANONYMOUS
 from logcluster.model.errors import ClusterAuthorizationFailed, Overloaded
@@ -14,6 +14,7 @@ from logcluster.model.limits import KIB, MIB
 from logcluster.rpc import grpc_intake, request_budget
 from logcluster.rpc.grpc_callers import GrpcCallers
 from logcluster.rpc.grpc_carrier import build_grpc_server
+from logcluster.rpc.interceptors import answered_directly_by
 from logcluster.rpc.lane import frames, server_connection
 from logcluster.rpc.lane.network import LaneOptions
 from logcluster.rpc.lane.server import LaneServer
@@ -216,3 +217,50 @@ async def test_names_of_unknown_methods_are_neither_kept_nor_echoed_at_length(wo
     (connection,) = world.servers[0]._connections
     await until(lambda: len(connection._methods) == 300)
     assert sum(len(method.path) for method in connection._methods.values()) <= 256 * 200
+
+
+@only("lane")
+async def test_unread_responses_count_against_an_unauthenticated_connection(world):
+    world.has_users = True
+    world.budget.unauthenticated._size_bytes_max = 32 * KIB
+    await world.send(frames.encode_frame(frames.PING, 0, bytes(40 * KIB)) * 1_000)
+    await until(lambda: world.budget.evictions_total == 1)
+    assert not world.servers[0]._connections
+
+
+@only("lane")
+async def test_responses_that_a_client_does_not_read_are_bounded(world, monkeypatch):
+    monkeypatch.setattr(server_connection, "UNSENT_BYTES_MAX", 4 * MIB)
+    message = EchoRequest(behaviour="huge", count=MIB // 2).SerializeToString()
+    await world.send(b"".join(opening(number, "Unary", len(message)) + message for number in range(1, 101)))
+    await until(lambda: world.servers[0].calls_total == 100 and not world.servers[0]._running)
+    (connection,) = world.servers[0]._connections
+    assert connection._transport.get_write_buffer_size() + connection._out_size_bytes < 5 * MIB
+
+
+class Direct(EchoServicer):
+    """Answers without a task, when the test says so."""
+
+    answer = None
+
+    @answered_directly_by("unary_directly")
+    async def Unary(self, request, context):
+        raise NotImplementedError
+
+    def unary_directly(self, request, caller, answer):
+        self.answer = answer
+
+
+async def test_a_call_without_a_task_keeps_its_memory_until_it_is_answered():
+    world = World("lane")
+    world.servicer = Direct()
+    await world.start()
+    try:
+        call = asyncio.ensure_future(world.stub(world.endpoint).Unary(LARGE, timeout=30))
+        await until(lambda: world.servicer.answer)
+        assert world.budget.size_bytes > 3 * MIB
+        world.servicer.answer(EchoResponse())
+        await call
+        assert world.budget.size_bytes == 0
+    finally:
+        await world.close()

@@ -212,6 +212,8 @@ class ServerCall(MessageStream):
         size_max = self._connection.message_size_bytes_max
         if len(payload) > size_max:
             self._finish(StatusCode.RESOURCE_EXHAUSTED, _too_large(len(payload), size_max))
+        elif len(payload) >= frames.LARGE_FRAME_SIZE_BYTES and self._connection.is_backlogged:
+            self._finish(StatusCode.UNAVAILABLE, "the response was dropped: earlier ones have not been read")
         elif self._code is None and not self._trailing and not self._details:
             self.is_active = False
             if self._measure is not None:

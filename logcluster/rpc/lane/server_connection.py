@@ -16,6 +16,7 @@ from logcluster.rpc.callers import client_id_in, host_of
 from logcluster.rpc.lane import frames
 from logcluster.rpc.lane.connection import LaneConnection
 from logcluster.rpc.lane.context import CODEC_ERRORS, BoundMethod, DirectCall, ServerCall
+from logcluster.rpc.lane.network import WRITE_BUFFER_SIZE_BYTES
 from logcluster.rpc.lane.places import NODES_ONLY
 from logcluster.rpc.large_requests import UNPARSED
 from logcluster.rpc.request_budget import EVICTED, STALLED, Lease
@@ -35,6 +36,9 @@ METHOD_NAME_LENGTH_MAX: Final = 200
 """Longer than every method's path; the rest of a name is neither kept nor echoed."""
 NAMED_METHODS_MAX: Final = 256
 """On a connection that has defined more methods, the names of further unknown ones are not kept."""
+UNAUTHENTICATED_WRITE_BUFFER_BYTES: Final = 16 * 1024
+"""Unsent responses of an unauthenticated connection beyond this count as memory that it holds."""
+UNSENT_BYTES_MAX: Final = 128 * 1024 * 1024
 UNAUTHENTICATED_STREAMS_MAX: Final = 16
 """Open calls beyond which an unauthenticated connection can open no stream of requests."""
 
@@ -83,6 +87,9 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         """The large frame that is arriving is judged when the authentication has ended."""
         self._unauthenticated_frame_bytes = 0
         self._cut_off_status = b""
+        self._has_small_write_buffer = False
+        self._unsent_bytes = 0
+        """Of responses that the peer does not take, while it is unauthenticated."""
         self._evict: Callable[[], None] | None = None
         """This connection's key in the pool of unauthenticated ones, while it holds anything there."""
 
@@ -97,11 +104,33 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
 
     def on_ready(self) -> None:
         self.caller = self.server.certificates.caller(self._certificate, listener="lane", address=host_of(self.peer))
+        self._size_write_buffer()
         if self.server.is_stopping:
             self.send(frames.GOAWAY, 0, b"shutting down")
 
+    def pause_writing(self) -> None:
+        super().pause_writing()
+        if self._has_small_write_buffer and self._transport is not None:
+            self._unsent_bytes = self._transport.get_write_buffer_size() if self._is_unauthenticated() else 0
+            self._update_intake()
+
+    def resume_writing(self) -> None:
+        super().resume_writing()
+        if self._has_small_write_buffer and not self.is_closed and not self.is_write_paused:
+            self._unsent_bytes = 0
+            self._update_intake()
+            self._size_write_buffer()
+
+    def _size_write_buffer(self) -> None:
+        is_small = self._is_unauthenticated()
+        if is_small != self._has_small_write_buffer and self._transport is not None and not self.is_closed:
+            self._has_small_write_buffer = is_small
+            self._transport.set_write_buffer_limits(
+                high=UNAUTHENTICATED_WRITE_BUFFER_BYTES if is_small else WRITE_BUFFER_SIZE_BYTES
+            )
+
     def on_closed(self, error: Exception | None) -> None:
-        self._held, self._held_size_bytes, self._proof_size_bytes = None, 0, 0
+        self._held, self._held_size_bytes, self._proof_size_bytes, self._unsent_bytes = None, 0, 0, 0
         self._end_large_frame()
         self.server.connection_closed(self)
 
@@ -204,7 +233,9 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
 
     def _update_intake(self) -> None:
         """Report what is held before authentication, and read on unless something has to wait."""
-        held_bytes = self._held_size_bytes + self._proof_size_bytes + self._unauthenticated_frame_bytes
+        held_bytes = (
+            self._held_size_bytes + self._proof_size_bytes + self._unauthenticated_frame_bytes + self._unsent_bytes
+        )
         if held_bytes or self._evict is not None:
             evict = self._evict or self._evicted
             self._evict = evict if held_bytes else None
@@ -218,7 +249,7 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
 
     def _evicted(self) -> None:
         self.server.budget.evictions_total += 1
-        self.fail(frames.FrameError(EVICTED))
+        self.fail(ConnectionAbortedError(EVICTED))
 
     # Calls.
 
@@ -327,6 +358,12 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         self.deadlines.watch(deadline)
         return deadline
 
+    @property
+    def is_backlogged(self) -> bool:
+        """The peer has asked for so much more than it takes that no further large response is queued."""
+        unsent_bytes = 0 if self._transport is None or self.is_closed else self._transport.get_write_buffer_size()
+        return unsent_bytes + self._out_size_bytes > UNSENT_BYTES_MAX
+
     def send_status(
         self, call_id: int, code: grpc.StatusCode, details: str, trailing: frames.MetadataItems = ()
     ) -> None:
@@ -389,6 +426,8 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         """The peer has proved who it is; what it may call is asked for again."""
         self._is_proven = True
         self.caller = caller
+        self._unsent_bytes = 0
+        self._size_write_buffer()
         if caller.is_node:
             self.server.places.is_node(self)
         self.bind_again()
