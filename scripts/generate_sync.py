@@ -67,7 +67,7 @@ TARGETS = (
         base="logcluster.sync.delivering.BlockingDeliveries",
         internal=frozenset(
             {"take", "take_batch", "take_from_thread", "give_back", "check_transactional"}
-            | {"settle", "succeeded", "failed", "ended"}
+            | {"settle", "succeeded", "aborting", "failed", "ended"}
         ),
     ),
     Target(

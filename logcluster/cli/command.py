@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
+import json
 import os
 import sys
 from collections.abc import Callable, Coroutine
@@ -30,7 +31,6 @@ from logcluster.cli.failures import (
     is_closed_pipe,
     silence,
 )
-from logcluster.cli.terminal import echo, echo_json, hanging
 from logcluster.cli.values import duration_ms
 from logcluster.model.errors import LogClusterError
 
@@ -348,7 +348,7 @@ def run_reporting(settings: Settings, work: Callable[[], object]) -> None:
     except typer.Abort as error:
         if not isinstance(error.__context__, KeyboardInterrupt):
             raise  # the end of the input at a prompt
-        echo(err=True)  # the shell's prompt begins on a line of its own
+        typer.echo(err=True)  # the shell's prompt begins on a line of its own
         raise typer.Exit(ExitCode.INTERRUPTED) from None
 
 
@@ -376,9 +376,6 @@ def report_error(settings: Settings, error: LogClusterError) -> None:
         silence(sys.stderr)
 
 
-_INDENT = " " * len("error: ")
-
-
 def _print_error(settings: Settings, error: LogClusterError) -> None:
     if settings.is_json:
         document = {
@@ -392,12 +389,12 @@ def _print_error(settings: Settings, error: LogClusterError) -> None:
                 "facts": {name: str(value) for name, value in error.facts.items()},
             }
         }
-        echo_json(document, err=True)
+        typer.echo(json.dumps(document), err=True)
         return
-    echo("error: ", fg="red", bold=True, err=True, nl=False)
+    typer.secho("error: ", fg="red", bold=True, err=True, nl=False)
     name = "" if isinstance(error, CommandFailed) else f" ({type(error).__name__}, code {error.code})"
-    echo(*hanging(f"{error.message}{name}", _INDENT), err=True)
+    typer.echo(f"{error.message}{name}", err=True)
     if not error.definite and not isinstance(error, CommandFailed):
-        echo(f"{_INDENT}it is not known whether the request was applied", err=True)
+        typer.echo("       it is not known whether the request was applied", err=True)
     if error.hint:
-        echo(*hanging(f"next:  {error.hint}", _INDENT), err=True)
+        typer.echo(f"next:  {error.hint}", err=True)

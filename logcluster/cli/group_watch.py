@@ -7,9 +7,12 @@ its own, so that it can be piped and kept. All loops end with Ctrl-C, or with an
 from __future__ import annotations
 
 import functools
+import json
 import sys
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
+
+import typer
 
 from logcluster.cli.command import Settings
 from logcluster.cli.group_text import (
@@ -28,7 +31,6 @@ from logcluster.cli.group_text import (
     total_line,
 )
 from logcluster.cli.output import print_table
-from logcluster.cli.terminal import clear_screen, echo, echo_json
 from logcluster.client.lag import LagReport, LagSample, compare
 
 if TYPE_CHECKING:
@@ -37,6 +39,7 @@ if TYPE_CHECKING:
     from logcluster.runtime.clock import Clock
 
 EVENTS_SHOWN: Final = 12
+_CLEAR: Final = "\x1b[H\x1b[2J"
 
 
 class Screen:
@@ -49,7 +52,7 @@ class Screen:
         """Let `write` fill the emptied screen, unless `content`, which it shows, is what is there."""
         if content != self._shown:
             self._shown = content
-            clear_screen()
+            typer.echo(_CLEAR, nl=False)
             write()
             sys.stdout.flush()
 
@@ -61,7 +64,7 @@ def open_screen(settings: Settings) -> Screen | None:
 
 def print_json_line(value: object) -> None:
     """One JSON document on one line, at once."""
-    echo_json(value)
+    typer.echo(json.dumps(value, ensure_ascii=False))
     sys.stdout.flush()
 
 
@@ -88,7 +91,7 @@ def report_json(group: str, report: LagReport) -> dict[str, object]:
 
 def print_report(group: str, report: LagReport) -> None:
     """A report as a table under a line that sums it up."""
-    echo(f"{group}   {total_line(report.total, report)}", "")
+    typer.echo(f"{group}   {total_line(report.total, report)}\n")
     print_table(LAG_COLUMNS, [lag_row(lag, trend) for lag, trend in zip(report.lags, report.trends, strict=True)])
 
 
@@ -106,7 +109,7 @@ async def watch_lag(settings: Settings, client: Client, group: str, clock: Clock
         elif screen is not None:
             screen.draw(report, functools.partial(print_report, group, report))
         else:
-            echo(f"{time_text(now_ms)[:19]}  {group}  {total_line(report.total, report)}")
+            typer.echo(f"{time_text(now_ms)[:19]}  {group}  {total_line(report.total, report)}")
             sys.stdout.flush()
         before = after
 
@@ -128,7 +131,7 @@ def print_event(settings: Settings, event: GroupEvent) -> None:
     if settings.is_json:
         print_json_line(event_json(event))
     else:
-        echo(event_line(event))
+        typer.echo(event_line(event))
         sys.stdout.flush()
 
 
@@ -174,18 +177,18 @@ def _print_state(settings: Settings, facts: GroupFacts, rows: Sequence[dict[str,
         print_json_line({"time_ms": now_ms, **group_json(facts)})
         return
     members = "; ".join(f"{row['member']} {row['state']} {row['partitions']}" for row in rows)
-    echo(f"{time_text(now_ms)[:19]}  {group_line(facts)}" + (f"   {members}" if members else ""))
+    typer.echo(f"{time_text(now_ms)[:19]}  {group_line(facts)}" + (f"   {members}" if members else ""))
     sys.stdout.flush()
 
 
 def _print_group(facts: GroupFacts, rows: Sequence[dict[str, object]], events: Sequence[GroupEvent]) -> None:
     """State, members and the newest events, on an empty screen."""
-    echo(group_line(facts), "")
+    typer.echo(f"{group_line(facts)}\n")
     if rows:
         print_table(MEMBER_COLUMNS, rows)
     else:
         offsets = partitions_text((offset.topic, offset.partition) for offset in facts.offsets)
-        echo(f"no members; committed offsets: {offsets}")
-    echo()
+        typer.echo(f"no members; committed offsets: {offsets}")
+    typer.echo()
     for event in events:
-        echo(event_line(event))
+        typer.echo(event_line(event))

@@ -6,6 +6,7 @@ Colour and progress appear only on a terminal. JSON is one document per command 
 
 from __future__ import annotations
 
+import json
 import signal
 import sys
 from collections.abc import Iterable, Iterator, Sequence
@@ -16,13 +17,11 @@ import typer
 
 from logcluster.cli.command import Settings
 from logcluster.cli.failures import silence
-from logcluster.cli.terminal import echo, echo_json
-from logcluster.model.printable import printable
 
 
 def print_json(value: object) -> None:
     """One JSON document on standard output."""
-    echo_json(value, indent=2)
+    typer.echo(json.dumps(value, indent=2, ensure_ascii=False))
 
 
 def print_rows(settings: Settings, rows: Sequence[dict[str, object]], columns: Sequence[str] | None = None) -> None:
@@ -40,7 +39,7 @@ def print_facts(settings: Settings, facts: dict[str, object]) -> None:
         return
     width = max(len(name) for name in facts)
     for name, value in facts.items():
-        echo(f"{name.replace('_', ' '):<{width}}  {cell(value)}")
+        typer.echo(f"{name.replace('_', ' '):<{width}}  {cell(value)}")
 
 
 def print_table(columns: Sequence[str], rows: Iterable[dict[str, object]]) -> None:
@@ -58,7 +57,7 @@ def print_table(columns: Sequence[str], rows: Iterable[dict[str, object]]) -> No
             text.rjust(width) if right else text.ljust(width)
             for text, width, right in zip(line, widths, is_number, strict=True)
         ]
-        echo("  ".join(parts).rstrip(), bold=number == 0)
+        typer.secho("  ".join(parts).rstrip(), bold=number == 0)
 
 
 def cell(value: object) -> str:
@@ -72,14 +71,14 @@ def cell(value: object) -> str:
     if isinstance(value, list | tuple):
         return ",".join(cell(part) for part in value) or "-"
     if isinstance(value, dict):
-        return " ".join(f"{cell(key)}={cell(part)}" for key, part in value.items()) or "-"
-    return printable(str(value))
+        return " ".join(f"{key}={cell(part)}" for key, part in value.items()) or "-"
+    return str(value)
 
 
 def note(text: str) -> None:
     """A line for people, on standard error; a work that is done does not fail because the line cannot be written."""
     try:
-        echo(text, err=True)
+        typer.echo(text, err=True)
     except OSError:
         silence(sys.stderr)
 
@@ -87,13 +86,13 @@ def note(text: str) -> None:
 def ask(text: str, **options: Any) -> Any:
     """`typer.prompt` on standard error, which Ctrl-C ends at once."""
     with _interrupted_at_once():
-        return typer.prompt(printable(text), err=True, **options)
+        return typer.prompt(text, err=True, **options)
 
 
 def confirm(text: str) -> bool:
     """`typer.confirm` on standard error, which Ctrl-C ends at once."""
     with _interrupted_at_once():
-        return typer.confirm(printable(text), err=True)
+        return typer.confirm(text, err=True)
 
 
 def require_yes(settings: Settings, question: str, *, yes: bool) -> None:
@@ -126,7 +125,7 @@ def done(settings: Settings, facts: dict[str, object], text: str) -> None:
     if settings.is_json:
         print_json(facts)
     else:
-        echo(text)
+        typer.echo(text)
 
 
 class ProgressLine(Protocol):
@@ -166,24 +165,24 @@ def _rich_progress(title: str, total: int | None, unit: str) -> Iterator[Progres
             return Text(f"{speed:,.{1 if speed < 10 else 0}f} {unit}/s" if speed else "")
 
     display = Progress(
-        TextColumn("{task.description}", markup=False),
+        TextColumn("{task.description}"),
         BarColumn(),
         MofNCompleteColumn(),
         RateColumn(),
-        TextColumn("{task.fields[note]}", markup=False),
+        TextColumn("{task.fields[note]}"),
         console=Console(stderr=True),
         transient=False,
     )
-    task_id = display.add_task(printable(title), total=total, note="")
+    task_id = display.add_task(title, total=total, note="")
 
     class Line:
         """Adapter to the port above."""
 
         def update(self, completed: int, *, total: int | None = None, text: str = "") -> None:
             if total is None:
-                display.update(task_id, completed=completed, note=printable(text))
+                display.update(task_id, completed=completed, note=text)
             else:
-                display.update(task_id, completed=completed, total=total, note=printable(text))
+                display.update(task_id, completed=completed, total=total, note=text)
 
     with display:
         yield Line()

@@ -6,8 +6,9 @@ import shlex
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+import typer
+
 from logcluster.cli.output import cell, print_table
-from logcluster.cli.terminal import echo
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -62,9 +63,9 @@ def print_report(report: SeedReport, *, with_trace: bool, replay_file: Path | No
 
 def _verdict(report: SeedReport) -> None:
     if report.passed:
-        echo("passed", fg="green", bold=True)
+        typer.secho("passed", fg="green", bold=True)
     else:
-        echo(f"failed: {', '.join(report.finding_names)}", fg="red", bold=True)
+        typer.secho(f"failed: {', '.join(report.finding_names)}", fg="red", bold=True)
 
 
 def again(report: SeedReport) -> list[str]:
@@ -102,9 +103,9 @@ def print_lines(title: str, lines: Sequence[str], *, lines_max: int | None) -> N
         return
     shown = lines if lines_max is None else lines[-lines_max:]
     is_cut = len(shown) < len(lines)
-    echo(f"{title} (the last {len(shown)} of {len(lines)}; --trace shows all)" if is_cut else title, bold=True)
+    typer.secho(f"{title} (the last {len(shown)} of {len(lines)}; --trace shows all)" if is_cut else title, bold=True)
     for line in shown:
-        echo(line)
+        typer.echo(line)
 
 
 def timeline_text(line: TimelineLine) -> str:
@@ -122,15 +123,15 @@ def print_problems(problems: Sequence[FoundProblem]) -> None:
             print_problem(problem)
     for name, count in seen.items():
         if count > SAME_NAME_SHOWN:
-            echo(f"         and {count - SAME_NAME_SHOWN} more of {name}")
+            typer.echo(f"         and {count - SAME_NAME_SHOWN} more of {name}")
 
 
 def print_problem(problem: FoundProblem) -> None:
     """One finding."""
     when = "" if problem.at_ms is None else f" at {seconds(problem.at_ms)} s"
-    echo(f"finding  {problem.name}{when} ({problem.source})", fg="red")
+    typer.secho(f"finding  {problem.name}{when} ({problem.source})", fg="red")
     for line in problem.detail.splitlines():
-        echo(f"         {line}")
+        typer.echo(f"         {line}")
 
 
 def print_replay_verdict(replay: Replay, report: SeedReport) -> None:
@@ -171,7 +172,7 @@ def print_summary(
             for report in failures
         ]
         print_table(["seed", "kind", "findings", "replay"], rows)
-        echo()
+        typer.echo()
     print_statistics(summary.statistics)
     if known_probes:
         never = summary.never_hit(known_probes)
@@ -189,9 +190,9 @@ def print_summary(
         f"{summary.seeds_per_s:.2f} seeds/s, {summary.speed:.1f} x real time per core",
     )
     if summary.failed_seeds:
-        echo(f"failed: {len(summary.failed_seeds)} of {summary.seeds_done}", fg="red", bold=True)
+        typer.secho(f"failed: {len(summary.failed_seeds)} of {summary.seeds_done}", fg="red", bold=True)
     else:
-        echo("no failures", fg="green", bold=True)
+        typer.secho("no failures", fg="green", bold=True)
 
 
 def shortened(names: Sequence[str]) -> str:
@@ -206,4 +207,4 @@ def seconds(time_ms: int) -> str:
 
 
 def _fact(name: str, text: str) -> None:
-    echo(f"{name.replace('_', ' '):<10} {text}".rstrip())
+    typer.echo(f"{name.replace('_', ' '):<10} {text}".rstrip())

@@ -438,7 +438,7 @@ class BrokerNotAvailable(UnavailableError):
     retriable = True
     definite = True
     refresh_metadata = True
-    default_hint = "check the address and that the broker runs: `logcluster doctor`"
+    default_hint = "check the address and that the broker runs: `logcluster dev status`"
 
 
 class TlsHandshakeFailed(BrokerNotAvailable):

@@ -86,6 +86,7 @@ class BlockingRecord(Blocking):
         return self._target.headers
 
     def __enter__(self) -> Self:
+        self._target._is_in_block = True
         return self
 
     def __exit__(

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from logcluster.client.queue.delivery import Delivery as _Delivery
 from logcluster.client.queue.processing import DeliveryHandler
 from logcluster.client.queue.queue import Queue as _Queue
+from logcluster.model.errors import LogClusterError
 from logcluster.sync.blocking import behind, in_front
 from logcluster.sync.delivering import BlockingDeliveries, BlockingRecord
 
@@ -55,6 +56,11 @@ class BlockingQueue(BlockingDeliveries, of=_Queue):
     def is_paused(self) -> bool:
         """Was the queue paused, so that nothing is handed out?"""
         return self._target.is_paused
+
+    @property
+    def last_error(self) -> LogClusterError | None:
+        """Why a broker hands out no records to this worker at the moment, while it keeps trying; None if all do."""
+        return self._target.last_error
 
     def batches(
         self, *, max_records: int | None = None, max_wait_ms: int | None = None

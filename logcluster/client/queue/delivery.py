@@ -72,6 +72,7 @@ class Delivery(ConsumerRecord):
     """
 
     _lease: Lease
+    _is_in_block = False
 
     @property
     def delivery_count(self) -> int:
@@ -128,6 +129,7 @@ class Delivery(ConsumerRecord):
         await self._lease.owner.settle((self,), RENEW)
 
     async def __aenter__(self) -> Self:
+        self._is_in_block = True
         return self
 
     async def __aexit__(

@@ -27,7 +27,7 @@ from logcluster.client.queue.outcomes import automatic_outcome, has_outcome, set
 from logcluster.client.queue.processing import DeliveryHandler, Processing
 from logcluster.client.queue.worker import Worker
 from logcluster.client.resumable import Renew, Resumable
-from logcluster.model.errors import InvalidRequest, ShuttingDown
+from logcluster.model.errors import InvalidRequest, LogClusterError, ShuttingDown
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.runtime.scope import TaskScope
 
@@ -147,6 +147,11 @@ class Queue:
     def is_paused(self) -> bool:
         """Was the queue paused, so that nothing is handed out?"""
         return self._worker is not None and self._worker.is_paused
+
+    @property
+    def last_error(self) -> LogClusterError | None:
+        """Why a broker hands out no records to this worker at the moment, while it keeps trying; None if all do."""
+        return None if self._worker is None else self._worker.last_error
 
     # Taking records.
 
@@ -302,6 +307,19 @@ class Queue:
                 InvalidRequest("the queue is in another cluster", hint="a transaction stays within one cluster")
             )
         self._open()
+
+    def aborting(self, deliveries: Sequence[Delivery], error: Exception) -> list[asyncio.Future[None]]:
+        """An exception aborts the transaction that accepted these: send now the failure that it will cause.
+
+        That concerns deliveries in a block or handler. After the abort the leader has returned them already, so the
+        failure would not count, and a job that always fails would be retried without delay or limit.
+        """
+        worker = self._worker
+        if worker is None:
+            return []
+        outcome = failure(error)
+        automatic = [one for one in deliveries if one._is_in_block or self._processing is not None]
+        return [future for one in automatic if (future := _settle_automatically(worker, one, outcome)) is not None]
 
     def _by_lease(self, deliveries: Sequence[Delivery]) -> dict[Lease, list[int]]:
         by_lease: dict[Lease, list[int]] = {}

@@ -56,6 +56,14 @@ class Worker(Protocol):
         """The broker has the session, and knows what is held."""
         ...
 
+    def is_stalled(self, session: Session) -> bool:
+        """Whether the last attempt to take records from the broker failed."""
+        ...
+
+    def resumed(self, session: Session) -> None:
+        """The broker hands out records again."""
+        ...
+
     def unreadable(self, lease: Lease, offsets: Sequence[int], error: LogClusterError) -> None:
         """These were delivered, and cannot be read."""
         ...
@@ -188,15 +196,21 @@ class Session:
             format=data_pb2.FETCH_FORMAT_BATCHES,
         )
         stub = self._context.connections.stubs(self.broker_id).queues
+        is_stalled = worker.is_stalled(self)
         while True:
             asked = request.max_records = await worker.inbox.room(worker.session_count)
             asked_ms = self._clock.monotonic_ms()
+            # After an error, the first request does not wait, so that recovery is noticed on an idle queue too.
+            request.max_wait_ms = 0 if is_stalled else options.max_wait_ms
             response = await call_patiently(
                 stub.AcquireRecords,
                 request,
                 timeout_ms=options.max_wait_ms + GRACE_MS,
                 silence_ms_max=SILENCE_MS + GRACE_MS,
             )
+            if is_stalled:
+                is_stalled = False
+                worker.resumed(self)
             deliveries: list[Delivery] = []
             for acquired in response.partitions:
                 deliveries += self._read(acquired, asked_ms)

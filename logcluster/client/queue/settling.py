@@ -219,6 +219,15 @@ class Settler:
             for part in late:
                 self._end(part, _timed_out(part, None))
 
+    def refuse(self, broker_id: int, error: LogClusterError) -> None:
+        """A broker refuses the session: fail what waits for it and was never sent, instead of letting it time out."""
+        waiting, self._waiting = self._waiting, []
+        for part in waiting:
+            if part.lease.place.broker_id == broker_id and not part.attempts:
+                self._end(part, error)
+            else:
+                self._waiting.append(part)
+
     async def _send(self, broker_id: int, transaction: TransactionIdentity | None, parts: list[Part]) -> None:
         places: dict[Place, list[Part]] = {}
         for part in parts:
@@ -358,7 +367,7 @@ def refusal_at(place: Place, offsets: Sequence[int], error: LogClusterError) -> 
 
 def _timed_out(part: Part, error: LogClusterError | None) -> LogClusterError:
     place = part.lease.place
-    why = "no broker leads the partition" if error is None else error.message
+    why = "its leader cannot be reached, or refuses this worker" if error is None else error.message
     told = RequestTimedOut(
         f"nobody said whether a record of topic {place.topic!r}, partition {place.partition}, is settled: {why}",
         hint="it is delivered again if it is not",

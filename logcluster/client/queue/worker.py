@@ -21,10 +21,14 @@ from logcluster.client.queue.leases import OLD_MS, Lease, Leases, Place, ranges_
 from logcluster.client.queue.options import QueueOptions
 from logcluster.client.queue.session import Session
 from logcluster.client.queue.settling import Settler
+from logcluster.client.stalls import Stalls
 from logcluster.model.errors import (
     BrokerNotAvailable,
+    CorruptionError,
     FencedError,
+    InternalError,
     LogClusterError,
+    OverloadedError,
     RequestTimedOut,
     UnknownServerError,
     UnknownTopicOrPartition,
@@ -61,6 +65,9 @@ class Worker:
         """For whoever reads next."""
         self.expired_count = 0
         self._failure: LogClusterError | None = None
+        self._errors: dict[int, LogClusterError] = {}
+        """By broker, why it hands out nothing at the moment."""
+        self._stalls = Stalls[str](context.clock, action=f"take records of group {options.group} from")
         self._options = options
         self._context = context
         self._metadata = context.metadata
@@ -91,6 +98,11 @@ class Worker:
         """Does the group hand out nothing at the moment, anywhere?"""
         sessions = [session for session, _ in self._sessions.values() if session.is_open]
         return bool(sessions) and all(session.is_paused for session in sessions)
+
+    @property
+    def last_error(self) -> LogClusterError | None:
+        """Why a broker hands out nothing at the moment."""
+        return next(iter(self._errors.copy().values()), None)
 
     # The beginning and the end.
 
@@ -219,6 +231,8 @@ class Worker:
         for broker_id in self._sessions.keys() - brokers.keys() if brokers else ():
             _, task = self._sessions.pop(broker_id)
             task.cancel()
+            self._errors.pop(broker_id, None)
+            self._stalls.forget(f"broker {broker_id}")
         for place in self.leases.places:
             self._follow_place(place)
         self.settler.flush()
@@ -257,19 +271,47 @@ class Worker:
 
     def opened(self, session: Session) -> None:
         """A broker has the session, and knows what is held."""
+        # These errors come from taking records, which an open session says nothing about.
+        if not isinstance(self._errors.get(session.broker_id), OverloadedError | CorruptionError | InternalError):
+            self.resumed(session)
         self._news.set()
         self._note_sessions()
         self.settler.flush()
         for place in self.leases.places:
             self._follow_place(place)  # one may have moved meanwhile
 
+    def is_stalled(self, session: Session) -> bool:
+        """Whether the last attempt to take records from the broker failed."""
+        return session.broker_id in self._errors
+
+    def resumed(self, session: Session) -> None:
+        """The broker hands out records again; an error that the application has not seen yet is outdated."""
+        error = self._errors.pop(session.broker_id, None)
+        if error is not None and self.problem is error:
+            self.problem = None
+        self._stalls.succeeded(f"broker {session.broker_id}")
+
     def _session_failed(self, session: Session, error: LogClusterError) -> None:
         self._metadata.request_refresh()
+        if self.problem is not None and self.problem is self._errors.get(session.broker_id):
+            self.problem = None
+        self._errors[session.broker_id] = error
+        self._stalls.failed(f"broker {session.broker_id}", error)
         is_passing = error.retriable or not error.definite or isinstance(error, FencedError | BrokerNotAvailable)
         if is_passing or isinstance(error, UnknownTopicOrPartition):
             logger.debug("session with broker %d: %s", session.broker_id, error.message)
         else:
+            self._drop_prefetched(session.broker_id)
+            self.settler.refuse(session.broker_id, error)
             self._tell(error)
+
+    def _drop_prefetched(self, broker_id: int) -> None:
+        """Records of a refused session could not be settled, and go to other workers: do not start on them."""
+        for delivery in self.inbox.ready.copy():
+            lease = delivery._lease
+            if lease.place.broker_id == broker_id:
+                lease.place.forget(lease, (delivery.offset,))
+        self.inbox.drop_lost()
 
     def _lost_session(self, broker_id: int) -> None:
         session, _ = self._sessions.get(broker_id, (None, None))

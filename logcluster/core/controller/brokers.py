@@ -306,8 +306,7 @@ class Brokers:
         if hosted:
             raise InvalidRequest(
                 f"broker {request.broker_id} hosts {hosted} replicas",
-                hint="replicas cannot be moved yet: start the broker again (an empty disk works), or delete the topics "
-                "that `logcluster partition ls` shows on it",
+                hint="move them to other brokers first: `logcluster partition move`",
                 replicas=hosted,
             )
         self._sessions.forget(request.broker_id)

@@ -95,6 +95,7 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             description="Records stamped further ahead of the leader's clock are refused, in milliseconds; "
             "not with LogAppendTime.",
             feature_level=2,
+            default_for_new_topics=str(HOUR_MS),
         ),
         ConfigKey(
             name="message.timestamp.before.max.ms",

@@ -11,9 +11,8 @@ import pytest
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.turn_appends import Produced
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.registrations import PartitionRegistration
-from logcluster.core.metadata.topic_config import TopicConfig, defaults_for_new_topics
+from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.in_sync import LeaderSettings
 from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.caller import NOBODY
@@ -147,19 +146,6 @@ async def test_existing_topics_and_those_that_stamp_append_time_take_every_time(
     ((produced, error),) = await broker.produce(("orders", batch(NOW_MS * 10**6)))
     assert (produced is not None, error) == (True, None)
     assert broker.partitions["orders"].log.log_end_offset == 1
-
-
-async def test_timestamps_hours_ahead_are_accepted_with_one_warning_per_topic(caplog: pytest.LogCaptureFixture) -> None:
-    new_topic = defaults_for_new_topics(FEATURE_LEVEL_MAX)
-    broker = Broker(ahead=new_topic, close=new_topic, stamped={"message.timestamp.type": "LogAppendTime"})
-    ahead, close = batch(NOW_MS, NOW_MS + 5 * HOUR_MS), batch(NOW_MS + HOUR_MS)
-
-    results = await broker.produce(("ahead", ahead), ("close", close), ("stamped", ahead))
-    results += await broker.produce(("ahead", ahead))
-
-    assert [error for _, error in results] == [None] * 4
-    logged = [(one.msg.name, one.msg.fields["partition"], one.msg.fields["ahead_ms"]) for one in caplog.records]
-    assert logged == [("timestamps_ahead", "ahead-0", 5 * HOUR_MS)]
 
 
 async def test_retry_of_a_written_batch_is_answered_although_it_is_too_old_by_now() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -132,9 +131,7 @@ async def test_only_the_settings_that_are_asked_for_are_told() -> None:
     assert (result.configs[0].synonyms, result.configs[0].documentation) == ([], None)
 
 
-async def test_what_new_topics_get_by_themselves_is_a_default_to_clients(monkeypatch: pytest.MonkeyPatch) -> None:
-    key = replace(CONFIG_KEYS["message.timestamp.after.max.ms"], default_for_new_topics="3600000")
-    monkeypatch.setitem(CONFIG_KEYS, key.name, key)
+async def test_what_new_topics_get_by_themselves_is_a_default_to_clients() -> None:
     configured = Configured()
     assert configured.overrides == {"message.timestamp.after.max.ms": "3600000"}
     result = await configured.describe()
@@ -168,6 +165,7 @@ async def test_single_settings_are_changed_and_the_others_stay(version: int) -> 
     assert configured.overrides == {
         "segment.ms": "7",
         "min.insync.replicas": "1",
+        "message.timestamp.after.max.ms": "3600000",
     }
 
 
@@ -218,6 +216,7 @@ async def test_settings_are_replaced_together(version: int) -> None:
     assert configured.overrides == {
         "retention.ms": "6",
         "min.insync.replicas": "1",
+        "message.timestamp.after.max.ms": "3600000",
     }
 
 
@@ -243,6 +242,7 @@ async def test_what_frameworks_set_is_taken_and_kept_only_where_it_does_somethin
         "retention.ms": "-1",
         "message.timestamp.type": "CreateTime",
         "compression.type": "none",
+        "message.timestamp.after.max.ms": "3600000",
     }
     assert values(await configured.describe())["compression.type"] == "uncompressed"
     assert await configured.alter(("remote.storage.enable", Change.SET, "true")) == 40
