@@ -56,6 +56,10 @@ _FIXED: Final = {
     "default.replication.factor": REPLICATION_FACTOR_DEFAULT,
     "delete.topic.enable": True,
 }
+_LONGS: Final = frozenset(
+    {"log.retention.check.interval.ms", "offsets.retention.check.interval.ms", "replica.lag.time.max.ms"}
+)
+"""The other numbers of a node have 32 bits in Kafka."""
 
 
 def broker_settings(config: NodeConfig) -> list[ConfigEntry]:
@@ -66,7 +70,9 @@ def broker_settings(config: NodeConfig) -> list[ConfigEntry]:
         default = ConfigValue(key, known.default, True, known.default, known.description)
         entries += [entry._replace(name=name) for entry in OF_TOPICS.entries([default])]
     entries += [
-        ConfigEntry(name, _text(value), _text(value), ConfigSource.DEFAULT, _type(value), "The same in every cluster.")
+        ConfigEntry(
+            name, _text(value), _text(value), ConfigSource.DEFAULT, _type(name, value), "The same in every cluster."
+        )
         for name, value in _FIXED.items()
     ]
     return sorted([*entries, *_listeners(config)])
@@ -103,7 +109,7 @@ def _of_node(name: str, setting: str, config: NodeConfig) -> ConfigEntry:
         value=_text(value),
         default="" if default is msgspec.NODEFAULT else _text(default),
         source=ConfigSource.DEFAULT if is_default else ConfigSource.STATIC_BROKER,
-        type=_type(value),
+        type=_type(name, value),
         documentation=f"{setting} in the configuration of the node.",
     )
 
@@ -114,12 +120,12 @@ def _text(value: Any) -> str:
     return ",".join(value) if isinstance(value, tuple) else str(value)
 
 
-def _type(value: Any) -> ConfigType:
+def _type(name: str, value: Any) -> ConfigType:
     match value:
         case bool():
             return ConfigType.BOOLEAN
         case int():
-            return ConfigType.LONG
+            return ConfigType.LONG if name in _LONGS else ConfigType.INT
         case tuple():
             return ConfigType.LIST
         case _:

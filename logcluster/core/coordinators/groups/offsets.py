@@ -290,7 +290,10 @@ def _fetch_one(group: Group, topic: str, topic_id: TopicId | None, partition: in
         size = topics.size(topic)
         topic_id = None if size is None else size[0]
     value = None if topic_id is None else group.offsets.get(TopicIdPartition(topic_id, partition))
-    return FetchedOffset(topic=topic, topic_id=topic_id, partition=partition, value=value)
+    error = None
+    if value is None and not topic and topic_id is not None and topics.name(topic_id) is None:
+        error = UnknownTopicId(f"no topic has the id {topic_id.hex()}")  # "no offset" would reset the consumer
+    return FetchedOffset(topic=topic, topic_id=topic_id, partition=partition, value=value, error=error)
 
 
 def delete_offsets(group: Group, request: DeleteOffsets, context: Context) -> Result[GroupStateRecord, CommitResult]:

@@ -134,9 +134,10 @@ async def test_what_ours_commits_is_what_a_client_of_kafka_reads(world: World, v
     offset = pb.OffsetCommit(topic="t", partition=1, offset=7, leader_epoch=4, metadata="half")
     await world.groups.service.CommitOffsets(pb.CommitOffsetsRequest(group="g", offsets=[offset]), world.groups.context)
     epoch = 4 if version >= 5 else -1
+    gone = {"?-3": (-1, -1, "", UnknownTopicId.code)} if version >= 10 else {"gone-3": (-1, -1, "", 0)}
     assert await world.fetch(version, "t-1", "t-0", "gone-3") == (
         0,
-        {"t-1": (7, epoch, "half", 0), "t-0": (-1, -1, "", 0), ("?-3" if version >= 10 else "gone-3"): (-1, -1, "", 0)},
+        {"t-1": (7, epoch, "half", 0), "t-0": (-1, -1, "", 0), **gone},
     )
     if version >= 2:
         assert await world.fetch(version) == (0, {"t-1": (7, epoch, "half", 0)})
