@@ -39,6 +39,7 @@ from logcluster.broker.requests.audit import Refusals
 from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.config import NodeConfig
@@ -540,9 +541,8 @@ class Node:
             produce=produce,
             fetch=fetch,
             offsets=offsets,
-            producer_ids=self.producer_ids,
+            producer_ids=ProducerIdRequests(self.producer_ids, access=access),
             turns=turns,
-            access=access,
             quotas=self.quotas,
         )
         changes = admin_requests(self, clock=self._clock, access=access)

@@ -13,16 +13,15 @@ from typing import Any, Final
 import grpc
 
 from logcluster.api.typed_records import TypedRecords, add_records
-from logcluster.broker.metadata.producer_ids import ProducerIds
-from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.fetch import FetchedPartition, FetchHandler, FetchPartition, Part, Write
 from logcluster.broker.requests.offsets import OffsetRequests, Position
 from logcluster.broker.requests.partitions import check_partition_count, in_turns
 from logcluster.broker.requests.produce import ProduceCall, ProduceHandler
+from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.turn_appends import Produced
 from logcluster.model.caller import Caller
-from logcluster.model.errors import InvalidRequest, InvalidRequiredAcks, LogClusterError, UnsupportedVersion
+from logcluster.model.errors import InvalidRequest, InvalidRequiredAcks, LogClusterError
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.limits import ANSWER_SIZE_BYTES_DEFAULT
 from logcluster.rpc.callers import caller_of
@@ -61,9 +60,8 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
         produce: ProduceHandler,
         fetch: FetchHandler,
         offsets: OffsetRequests,
-        producer_ids: ProducerIds,
+        producer_ids: ProducerIdRequests,
         turns: LoopTurns,
-        access: Access | None = None,
         quotas: Quotas | None = None,
     ) -> None:
         self._produce = produce
@@ -71,7 +69,6 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
         self._offsets = offsets
         self._producer_ids = producer_ids
         self._turns = turns
-        self._access = access or Access()
         self._quotas = quotas
 
     @answered_directly_by("produce_directly")
@@ -268,13 +265,8 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
         Raises:
             UnsupportedVersion: a transactional id was given.
         """
-        self._access.check(caller_of(context), Operation.IDEMPOTENT_WRITE)
-        if request.transactional_id:
-            raise UnsupportedVersion(
-                "this call gives no producer id to transactional producers",
-                hint="call `TransactionService.InitTransactions`",
-            )
-        return pb.InitProducerIdResponse(producer_id=await self._producer_ids.take(), producer_epoch=0)
+        producer_id = await self._producer_ids.take(caller_of(context), is_transactional=bool(request.transactional_id))
+        return pb.InitProducerIdResponse(producer_id=producer_id, producer_epoch=0)
 
 
 async def _fetch_within_quota(
@@ -285,11 +277,9 @@ async def _fetch_within_quota(
     size_bytes_max: int,
     wait_ms_max: int,
 ) -> tuple[list[Part], int]:
-    throttle_ms = await quotas.fetching(caller)
+    size_bytes_max, wait_ms_max, throttle_ms = await quotas.fetching(caller, size_bytes_max, wait_ms_max)
     if throttle_ms:
         return [], throttle_ms
-    if throttle_ms is not None:
-        wait_ms_max = 0
 
     async def weigh(fetched: FetchedPartition) -> tuple[tuple[Part, int], int]:
         """Note how much of the part counts, since it may be left out of the answer."""
@@ -298,7 +288,7 @@ async def _fetch_within_quota(
         counted = 0 if is_internal(fetched.topic) else size_bytes if fetched.records else batches_size_bytes
         return (part, counted), size_bytes
 
-    parts = await fetch(weigh, size_bytes_max=quotas.fetch_size_bytes(caller, size_bytes_max), wait_ms_max=wait_ms_max)
+    parts = await fetch(weigh, size_bytes_max=size_bytes_max, wait_ms_max=wait_ms_max)
     return [part for part, _ in parts], quotas.fetched(caller, sum(counted for _, counted in parts))
 
 

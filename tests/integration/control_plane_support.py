@@ -150,6 +150,7 @@ class ControlPlaneNode:
                     client=self.client,
                     loader=self.loader,
                     replicas=NoReplicas(),
+                    access=Access(),
                 ),
                 broker_id=self.node_id,
                 replicas=ReplicaRequests(NoReplicas(), access=Access()),

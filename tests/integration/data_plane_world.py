@@ -16,9 +16,11 @@ from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica_manager import ReplicaManager, ReplicaSettings
 from logcluster.broker.replication.upkeep import UpkeepSettings
+from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.records import (
     BrokerChangeRecord,
@@ -243,14 +245,16 @@ class Broker:
         late.append(self.manager)
         await self.manager.start()
         self.server = LaneServer(clock=clock, network=node)
-        self.produce = ProduceHandler(self.manager, clock=clock, disk=executor, new_logs=self.manager.new_logs)
+        self.produce = ProduceHandler(
+            self.manager, clock=clock, disk=executor, new_logs=self.manager.new_logs, access=Access()
+        )
         add_replication_service(ReplicationServicer(self.manager), self.server)
-        self.fetch = FetchHandler(self.manager, clock=clock, disk=executor)
+        self.fetch = FetchHandler(self.manager, clock=clock, disk=executor, access=Access())
         self.data = DataServicer(
             produce=self.produce,
             fetch=self.fetch,
-            offsets=OffsetRequests(self.manager, disk=executor),
-            producer_ids=ProducerIds(world.controller),
+            offsets=OffsetRequests(self.manager, disk=executor, access=Access()),
+            producer_ids=ProducerIdRequests(ProducerIds(world.controller), access=Access()),
             turns=LoopTurns(),
         )
         data_pb2_grpc.add_DataServiceServicer_to_server(self.data, self.server)

@@ -18,6 +18,7 @@ import grpc
 from logcluster.api.kafka.api_versions import API_VERSIONS, UNKNOWN_VERSION
 from logcluster.api.kafka.codec.frames import SIZE, Frame, FrameError, FrameReader
 from logcluster.api.kafka.codec.primitives import READ_ERRORS, after_tags
+from logcluster.api.kafka.codec.produce import PRODUCE
 from logcluster.api.kafka.requests import Answer, Buffer, Handler, HangUp, Refusal, Request, Served
 from logcluster.api.kafka.session import SASL_AUTHENTICATE_KEY, SASL_HANDSHAKE_KEY, Session
 from logcluster.api.kafka.throttle import Throttle
@@ -328,9 +329,9 @@ class KafkaConnection(LaneProtocol):
 
     def _start(self, request: Request, served: Served) -> None:
         quotas = self._listener.quotas
-        if quotas.is_on:
-            throttle_ms = self._throttle.received(request.api, request.caller, len(request.frame))
-            request = request._replace(throttle_ms=throttle_ms)
+        if quotas.is_on and request.api is PRODUCE:
+            throttle_ms, over_quota = self._throttle.received(request.caller, len(request.frame))
+            request = request._replace(throttle_ms=throttle_ms, over_quota=over_quota)
         exchange = _Exchange(request, served, asyncio.get_running_loop().time())
         if self._leases:
             exchange.lease = self._leases.pop(id(request.frame), None)

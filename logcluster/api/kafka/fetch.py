@@ -82,22 +82,25 @@ class FetchRequests:
         items = [writer.wanted(item) for item in asked.partitions if item.topic]
         unknown = [writer.unknown(item) for item in asked.partitions if not item.topic]
         size_bytes_max = max(asked.size_bytes_max, 1)  # 0 would mean the default
-        if self._quotas is not None and self._quotas.is_on:
-            # Many small answers come more steadily than a large one with a long pause behind it.
-            size_bytes_max = self._quotas.fetch_size_bytes(request.caller, size_bytes_max)
         wait_ms = asked.wait_ms_max if asked.size_bytes_min > 0 and not unknown else 0
         if self._clock.monotonic_ms() < self._settled_ms:
             wait_ms = min(wait_ms, UNSETTLED_WAIT_MS_MAX)
-        parts = await self._fetch.fetch(
-            request.caller,
-            items,
-            writer.write,
-            wait_ms_max=wait_ms,
-            size_bytes_min=asked.size_bytes_min,
-            size_bytes_max=size_bytes_max,
-            size_bytes_default=FETCH_SIZE_BYTES_MAX,
-            may_end=True,
-        )
+        throttle_ms = 0
+        if self._quotas is not None and self._quotas.is_on:
+            # The connection counts the response. This stops a caller whose other connections used up the quota.
+            size_bytes_max, wait_ms, throttle_ms = await self._quotas.fetching(request.caller, size_bytes_max, wait_ms)
+        parts: list[PartitionRecords] = []
+        if not throttle_ms:
+            parts = await self._fetch.fetch(
+                request.caller,
+                items,
+                writer.write,
+                wait_ms_max=wait_ms,
+                size_bytes_min=asked.size_bytes_min,
+                size_bytes_max=size_bytes_max,
+                size_bytes_default=FETCH_SIZE_BYTES_MAX,
+                may_end=True,
+            )
         parts += unknown
         if len(parts) < len(asked.partitions):
             await self._add_others(request, writer, items, parts)

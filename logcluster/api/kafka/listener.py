@@ -69,7 +69,7 @@ class KafkaListener:
         broker_id: int,
         certificates: Certificates | None = None,
         authentication: Authentication | None = None,
-        access: Access | None = None,
+        access: Access,
         quotas: Quotas | None = None,
         has_transactions: Callable[[], bool] = lambda: False,
         ssl: ssl_module.SSLContext | None = None,
@@ -85,7 +85,7 @@ class KafkaListener:
         self.certificates = certificates or Certificates()
         self.certificates.on_blocked(self._look_again)
         self._authentication = authentication
-        self._access = access or Access()
+        self._access = access
         self.quotas = quotas or Quotas(clock=clock)
         if authentication is not None:
             self.served |= {one.api.key: one for one in SaslRequests(authentication, clock=clock).served()}

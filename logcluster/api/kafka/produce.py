@@ -23,7 +23,14 @@ from logcluster.api.kafka.record_errors import record_errors
 from logcluster.api.kafka.requests import Answer, Handler, HangUp, Request, Served
 from logcluster.broker.requests.produce import ProduceCall, ProduceHandler
 from logcluster.broker.requests.turn_appends import Produced
-from logcluster.model.errors import InvalidRecord, InvalidRequiredAcks, LogClusterError, UnknownTopicId
+from logcluster.model.errors import (
+    InvalidRecord,
+    InvalidRequiredAcks,
+    LogClusterError,
+    NotEnoughReplicas,
+    TopicAuthorizationFailed,
+    UnknownTopicId,
+)
 from logcluster.runtime.turns import PARTITIONS_PER_TURN, LoopTurns
 
 ACKS_ALL: Final = -1
@@ -67,7 +74,7 @@ class ProduceRequests:
 
         call = self._open(request, asked, end)
         for item, ack in zip(asked.partitions, acks, strict=True):
-            _append(call, asked, item, ack)
+            _append(call, asked, item, ack, request.over_quota)
         call.end()
         return None
 
@@ -83,7 +90,7 @@ class ProduceRequests:
 
         call = self._open(request, asked, end)
         for index, (item, ack) in enumerate(zip(asked.partitions, acks, strict=True), 1):
-            _append(call, asked, item, ack)
+            _append(call, asked, item, ack, request.over_quota)
             if not index % PARTITIONS_PER_TURN:
                 request.turns.spend(STEP_COST)
                 await request.turns.next()
@@ -110,6 +117,8 @@ class ProduceRequests:
             ack.base_offset, ack.log_append_time_ms, ack.log_start_offset = produced
         if error is not None:
             ack.error_code, ack.message = produce_error_code(error), error.message
+            if ack.topic_id and isinstance(error, TopicAuthorizationFailed):
+                ack.message = "the producer may not write to this topic"  # it may know only the id
             ack.base_offset = ack.log_append_time_ms = ack.log_start_offset = -1
             ack.leader = leader_of(error)
             if ack.records:
@@ -119,10 +128,19 @@ class ProduceRequests:
         return write_produced(acks, request.version, self._brokers.leaders(acks), throttle_ms=request.throttle_ms)
 
 
-def _append(call: ProduceCall[PartitionAck], asked: ProduceRequest, item: PartitionRecords, ack: PartitionAck) -> None:
+def _append(
+    call: ProduceCall[PartitionAck],
+    asked: ProduceRequest,
+    item: PartitionRecords,
+    ack: PartitionAck,
+    over_quota: LogClusterError | None,
+) -> None:
     """Append what is for one partition, or say why not."""
     error: LogClusterError | None = None
-    if asked.acks not in (ACKS_ALL, ACKS_LEADER, ACKS_NONE):
+    if over_quota is not None:
+        # Clients retry this code; Kafka never returns THROTTLING_QUOTA_EXCEEDED for Produce.
+        error = NotEnoughReplicas(over_quota.message)
+    elif asked.acks not in (ACKS_ALL, ACKS_LEADER, ACKS_NONE):
         error = InvalidRequiredAcks(acks=asked.acks)
     elif not item.topic:
         error = UnknownTopicId("no topic has this id, or this broker does not know it yet")

@@ -58,6 +58,7 @@ class Request(NamedTuple):
     Attributes:
         turns: shared by all long work on this event loop.
         throttle_ms: for how long the client is slowed because of this request.
+        over_quota: the error for a Produce request that `Quotas.producing` refused.
     """
 
     api: Api
@@ -70,6 +71,7 @@ class Request(NamedTuple):
     """Of who asks; None: nobody will stay."""
     turns: LoopTurns = LoopTurns()
     throttle_ms: int = 0
+    over_quota: LogClusterError | None = None
 
     @property
     def is_flexible(self) -> bool:

@@ -12,10 +12,10 @@ from struct import Struct
 from typing import Final
 
 from logcluster.api.kafka.codec.fetch import FETCH
-from logcluster.api.kafka.codec.produce import PRODUCE
 from logcluster.api.kafka.requests import Api, Buffer
-from logcluster.broker.requests.quotas import Quotas
+from logcluster.broker.requests.quotas import PRODUCE_WAIT_MS_MAX, Quotas
 from logcluster.model.caller import Caller
+from logcluster.model.errors import Overloaded
 
 TIME: Final = Struct(">i")
 TIME_MS_MAX: Final = 2**31 - 1
@@ -53,13 +53,19 @@ class Throttle:
             self.is_on, self._end_s = True, end_s
             self._timer = loop.call_at(end_s, self._over)
 
-    def received(self, api: Api, caller: Caller, size_bytes: int) -> int:
-        """A request has come; returns what its answer says if that is no matter of its first bytes."""
-        if api is not PRODUCE:
-            return 0
+    def received(self, caller: Caller, size_bytes: int) -> tuple[int, Overloaded | None]:
+        """Count a Produce request; returns the throttle time for its response, and the error if it must be refused.
+
+        A refused request is not counted.
+        """
+        try:
+            self._quotas.producing(caller)
+        except Overloaded as error:
+            self.slow(PRODUCE_WAIT_MS_MAX)
+            return PRODUCE_WAIT_MS_MAX, error
         time_ms = self._quotas.produced(caller, size_bytes)
         self.slow(time_ms)
-        return min(time_ms, TIME_MS_MAX)
+        return min(time_ms, TIME_MS_MAX), None
 
     def worked(self, caller: Caller, seconds: float) -> None:
         """A request has kept the event loop busy for so long."""

@@ -85,7 +85,7 @@ class AdminRequests:
         loader: MetadataLoader,
         replicas: RecordDeletion,
         quorum: QuorumChanges | None = None,
-        access: Access | None = None,
+        access: Access,
         quotas: Quotas | None = None,
         time_ms: Callable[[], int] = lambda: 0,
     ) -> None:
@@ -95,7 +95,7 @@ class AdminRequests:
         self._loader = loader
         self._replicas = replicas
         self._quorum = quorum
-        self._access = access or Access()
+        self._access = access
         self._quotas = quotas
         self._time_ms = time_ms
         self._repeats = False

@@ -110,10 +110,10 @@ class FetchHandler:
         clock: Clock,
         disk: DiskExecutor,
         turns: LoopTurns | None = None,
-        access: Access | None = None,
+        access: Access,
     ) -> None:
         self._partitions = partitions
-        self._access = access or Access()
+        self._access = access
         self._turns = turns or LoopTurns()
         self._unpacker = Unpacker(disk=disk, turns=self._turns)
         self._clock = clock

@@ -147,11 +147,9 @@ class GroupRequests:
             they do.
     """
 
-    def __init__(
-        self, host: GroupHost, *, access: Access | None = None, forwarder: GroupForwarder | None = None
-    ) -> None:
+    def __init__(self, host: GroupHost, *, access: Access, forwarder: GroupForwarder | None = None) -> None:
         self._host = host
-        self._access = access or Access()
+        self._access = access
         self._forwarder = forwarder
 
     async def locate(self, caller: Caller, groups: Sequence[str]) -> list[CoordinatorPlace | LogClusterError]:

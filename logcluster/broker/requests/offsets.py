@@ -37,10 +37,10 @@ class FoundOffset(NamedTuple):
 class OffsetRequests:
     """Answers for partitions that are led here."""
 
-    def __init__(self, partitions: PartitionFinder, *, disk: DiskExecutor, access: Access | None = None) -> None:
+    def __init__(self, partitions: PartitionFinder, *, disk: DiskExecutor, access: Access) -> None:
         self._partitions = partitions
         self._disk = disk
-        self._access = access or Access()
+        self._access = access
 
     async def find(
         self,

@@ -167,7 +167,7 @@ class ProduceHandler:
         disk: DiskExecutor,
         turns: LoopTurns | None = None,
         deep_check: bool = True,
-        access: Access | None = None,
+        access: Access,
         storage: StorageQuotas | None = None,
         add_to_transaction: AddToTransaction | None = None,
         new_logs: NewLogs | None = None,
@@ -176,7 +176,7 @@ class ProduceHandler:
         self._partitions = partitions
         self._new_logs = new_logs
         self._joiner = TransactionJoiner(add_to_transaction, clock=clock)
-        self._access = access or Access()
+        self._access = access
         self._storage = storage or StorageQuotas(tuple)
         self._clock = clock
         self._disk = disk

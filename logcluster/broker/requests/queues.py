@@ -321,12 +321,10 @@ class QueueWorker:
         if min(count_max, limits.size_bytes, wait_ms) < 0:
             raise InvalidRequest("there are no negative numbers of records, bytes and milliseconds")
         if quotas.is_on:
-            throttle_ms = await quotas.fetching(caller)
+            size_bytes, wait_ms, throttle_ms = await quotas.fetching(caller, limits.size_bytes, wait_ms)
             if throttle_ms:
                 return Acquisition([], throttle_ms)
-            if throttle_ms is not None:
-                wait_ms = 0
-            limits = limits._replace(size_bytes=quotas.fetch_size_bytes(caller, limits.size_bytes))
+            limits = limits._replace(size_bytes=size_bytes)
         taken = await self._queues.acquire(
             self.group,
             self.session_id,

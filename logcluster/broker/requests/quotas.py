@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.rights.quotas import Meter, QuotaMeters
@@ -37,6 +37,14 @@ REQUEST_WAIT_MS_MAX: Final = 1_000
 """For the time of requests nobody waits longer at once, as in Kafka: heartbeats must get through."""
 CONNECTION_WAIT_MS_MAX: Final = 10_000
 """Who would have to wait longer is refused instead: connections that wait take places."""
+
+
+class FetchAllowance(NamedTuple):
+    """What a request for records may have. With `throttle_ms` it gets none, and the caller should wait that long."""
+
+    size_bytes_max: int
+    wait_ms_max: int
+    throttle_ms: int = 0
 
 
 class Quotas:
@@ -110,22 +118,21 @@ class Quotas:
         now_ms = self._clock.monotonic_ms()
         return self._take(CONSUMER_BYTE_RATE, self._meters.of(caller, now_ms).fetched, size_bytes, now_ms)
 
-    async def fetching(self, caller: Caller) -> int | None:
-        """The caller asks for records; if it does so too early, it waits here for a while.
+    async def fetching(self, caller: Caller, size_bytes_max: int, wait_ms_max: int) -> FetchAllowance:
+        """Admit a request for records, of any protocol. A caller that is over its quota waits here for a while.
 
-        Returns:
-            None if it has not waited. Otherwise it is to be answered at once, because it expects that by now: for how
-            many milliseconds it is still to get nothing, or 0.
+        A response has at most one second's worth, so that records arrive steadily.
         Cancellation: atomic.
         """
-        if not self.is_on:
-            return None
         now_ms = self._clock.monotonic_ms()
-        meter = self._meters.of(caller, now_ms).fetched
-        if meter is None or not (wait_ms := meter.wait_ms(now_ms)):
-            return None
+        meter = self._meters.of(caller, now_ms).fetched if self.is_on else None
+        if meter is None:
+            return FetchAllowance(size_bytes_max, wait_ms_max)
+        size_bytes_max = max(1, min(size_bytes_max, int(meter.rate)))
+        if not (wait_ms := meter.wait_ms(now_ms)):
+            return FetchAllowance(size_bytes_max, wait_ms_max)
         await self._clock.sleep_ms(min(wait_ms, FETCH_HOLD_MS_MAX))
-        return meter.wait_ms(self._clock.monotonic_ms())
+        return FetchAllowance(size_bytes_max, 0, meter.wait_ms(self._clock.monotonic_ms()))
 
     def browsing(self, caller: Caller) -> None:
         """The caller asks for records with a request that cannot be throttled by an empty response.
@@ -143,11 +150,6 @@ class Quotas:
                 hint=f"try again in {wait_ms} ms",
                 retry_after_ms=wait_ms,
             )
-
-    def fetch_size_bytes(self, caller: Caller, size_bytes_max: int) -> int:
-        """What to give in one answer to a caller that takes so much: records are to come steadily."""
-        meter = self._meters.of(caller, self._clock.monotonic_ms()).fetched
-        return size_bytes_max if meter is None else max(1, min(size_bytes_max, int(meter.rate)))
 
     def requested(self, caller: Caller, seconds: float) -> int:
         """A request of the caller has kept the event loop busy for so long.

@@ -41,9 +41,9 @@ class RightsRequests:
         image: the metadata as this node knows them.
     """
 
-    def __init__(self, image: Callable[[], MetadataImage], *, access: Access | None = None) -> None:
+    def __init__(self, image: Callable[[], MetadataImage], *, access: Access) -> None:
         self._image = image
-        self._access = access or Access()
+        self._access = access
 
     def users(self, caller: Caller) -> Mapping[str, User]:
         """All users, by name."""

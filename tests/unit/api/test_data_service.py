@@ -8,9 +8,11 @@ from typing import Any
 import pytest
 
 from logcluster.api.data_service import DataServicer
+from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.model.caller import NOBODY
 from logcluster.model.errors import InvalidRequest, InvalidRequiredAcks, NotLeaderOrFollower, UnknownTopicOrPartition
 from logcluster.runtime.clock import SystemClock
@@ -35,10 +37,10 @@ def servicer(turns: LoopTurns | None = None) -> DataServicer:
     turns = turns or LoopTurns()
     common: Any = {"clock": SystemClock(), "disk": InlineDisk(), "turns": turns}
     return DataServicer(
-        produce=ProduceHandler(finder, **common),
-        fetch=FetchHandler(finder, **common),
-        offsets=OffsetRequests(finder, disk=InlineDisk()),
-        producer_ids=finder,
+        produce=ProduceHandler(finder, **common, access=Access()),
+        fetch=FetchHandler(finder, **common, access=Access()),
+        offsets=OffsetRequests(finder, disk=InlineDisk(), access=Access()),
+        producer_ids=ProducerIdRequests(finder, access=Access()),
         turns=turns,
     )
 

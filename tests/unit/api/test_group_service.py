@@ -14,6 +14,7 @@ import pytest
 from logcluster.api import group_service
 from logcluster.api.group_service import GroupServicer
 from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
+from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.groups import GroupHost, GroupRequests
 from logcluster.core.coordinators.groups.records import EventValue
 from logcluster.core.coordinators.groups.requests import (
@@ -121,7 +122,7 @@ def host() -> Host:
 @pytest.fixture
 def servicer(host: Host) -> GroupServicer:
     played: GroupHost = host
-    return GroupServicer(GroupRequests(played), coordinator_id=7)
+    return GroupServicer(GroupRequests(played, access=Access()), coordinator_id=7)
 
 
 def call(*, remaining_s: float | None = 5.0) -> Any:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from importlib import import_module
-from pkgutil import iter_modules
+from inspect import isclass, isfunction, signature
+from pkgutil import iter_modules, walk_packages
 from types import SimpleNamespace
 from typing import Any
 
@@ -26,6 +27,7 @@ from logcluster.broker.requests.groups import GroupRequests
 from logcluster.broker.requests.metadata import MetadataRequests, QuorumRequests, ReplicaRequests
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.broker.requests.queues import QueueRequests
 from logcluster.broker.requests.rights import RightsRequests
 from logcluster.broker.requests.schedules import ScheduleRequests
@@ -123,9 +125,8 @@ def servicers(access: Access) -> dict[str, Any]:
             produce=ProduceHandler(beyond, clock=SystemClock(), **common),
             fetch=FetchHandler(beyond, clock=SystemClock(), **common),
             offsets=OffsetRequests(beyond, **common),
-            producer_ids=beyond,
+            producer_ids=ProducerIdRequests(beyond, access=access),
             turns=LoopTurns(),
-            access=access,
         ),
         "AdminService": AdminServicer(admin, broker_id=1, replicas=ReplicaRequests(beyond, access=access)),
         "RightsService": RightsServicer(admin, RightsRequests(beyond, access=access)),
@@ -153,6 +154,19 @@ def servicers(access: Access) -> dict[str, Any]:
 def test_every_method_of_every_service_is_in_the_table() -> None:
     methods = {f"/{service.full_name}/{method.name}" for service in SERVICES for method in service.methods}
     assert set(OPERATIONS) == methods
+
+
+def test_whatever_decides_on_requests_must_be_given_the_acls() -> None:
+    """A default would be a cluster without users."""
+    optional = []
+    for package in ("logcluster.api", "logcluster.broker.requests"):
+        for module in walk_packages(import_module(package).__path__, f"{package}."):
+            for name, value in vars(import_module(module.name)).items():
+                if isclass(value) and value.__module__ == module.name and isfunction(value.__init__):
+                    access = signature(value.__init__).parameters.get("access")
+                    if access is not None and access.default is not access.empty:
+                        optional.append(name)
+    assert optional == []
 
 
 def test_only_nodes_call_what_is_internal() -> None:

@@ -9,6 +9,7 @@ import pytest
 
 from logcluster.broker.controller.quorum_changes import ChangeVoter, VoterChange
 from logcluster.broker.requests import admin_messages
+from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.core.controller.requests import (
     AlterGroupConfig,
@@ -164,7 +165,12 @@ class Node:
         self.conditions: list[bool] = []
         played: Any = self
         self.requests = AdminRequests(
-            broker_id=1, driver=None if is_active is None else played, client=played, loader=played, replicas=played
+            broker_id=1,
+            driver=None if is_active is None else played,
+            client=played,
+            loader=played,
+            replicas=played,
+            access=Access(),
         )
 
     async def submit(self, request: Any) -> Any:

@@ -278,7 +278,7 @@ COMMIT: Any = {"group": "jobs", "member_id": None, "member_epoch": -1, "items": 
 
 async def test_changes_of_groups_are_told_and_ordinary_commits_are_not(told: Any) -> None:
     host: Any = Obliging(CommitResult(errors=()))
-    groups = GroupRequests(host)
+    groups = GroupRequests(host, access=Access())
     await groups.commit(ALICE, CommitOffsets(**COMMIT), timeout_ms=1)
     assert told() == []
     await groups.commit(ALICE, CommitOffsets(**COMMIT, reason="reset"), timeout_ms=1)

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from logcluster.broker.replication.partition import Partition
+from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.turn_appends import Produced
 from logcluster.core.metadata.registrations import PartitionRegistration
@@ -41,7 +42,7 @@ class Broker:
         self.wall_ms = NOW_MS
         self.clock: Any = self
         self.partitions = {name: self._lead(name, overrides) for name, overrides in topics.items()}
-        self.handler = ProduceHandler(self, clock=self.clock, disk=InlineDisk())
+        self.handler = ProduceHandler(self, clock=self.clock, disk=InlineDisk(), access=Access())
 
     def now_ms(self) -> int:
         return self.wall_ms

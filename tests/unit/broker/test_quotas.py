@@ -143,14 +143,14 @@ def test_an_answer_comes_before_its_deadline(quotas, clock):
 
 async def test_who_fetches_too_early_waits_a_while_for_nothing(quotas, metadata, clock):
     metadata.set(QuotaKey(user="alice"), CONSUMER_BYTE_RATE, 1_000)
-    assert (quotas.fetch_size_bytes(ALICE, 5_000), quotas.fetch_size_bytes(BOB, 5_000)) == (1_000, 5_000)
+    assert [await quotas.fetching(caller, 5_000, 7) for caller in (ALICE, BOB)] == [(1_000, 7, 0), (5_000, 7, 0)]
     assert quotas.fetched(ALICE, 3_500) == 2_500
     begun_ms = clock.at_ms
-    assert [await quotas.fetching(ALICE) for _ in range(4)] == [2_000, 1_500, 1_000, 500]
-    assert await quotas.fetching(ALICE) == 0, "it may have some, and has waited long enough"
+    assert [(await quotas.fetching(ALICE, 1, 7)).throttle_ms for _ in range(4)] == [2_000, 1_500, 1_000, 500]
+    assert await quotas.fetching(ALICE, 1, 7) == (1, 0, 0), "it may have some, and has waited long enough"
     assert clock.at_ms == begun_ms + 2_500
-    assert await quotas.fetching(ALICE) is None
-    assert await quotas.fetching(BOB) is None
+    assert await quotas.fetching(ALICE, 1, 7) == (1, 7, 0)
+    assert await quotas.fetching(BOB, 1, 7) == (1, 7, 0)
 
 
 def test_who_brings_far_too_much_is_refused(quotas, metadata):

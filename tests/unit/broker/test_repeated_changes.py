@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.core.controller.requests import (
     AlterTopicConfig,
@@ -66,7 +67,9 @@ class Controllers:
         self.image = before
         self.after = before if after is None else after
         played: Any = self
-        requests = AdminRequests(broker_id=1, driver=played, client=played, loader=played, replicas=played)
+        requests = AdminRequests(
+            broker_id=1, driver=played, client=played, loader=played, replicas=played, access=Access()
+        )
         self.once, self.requests = requests, requests.repeating()
 
     is_active = True

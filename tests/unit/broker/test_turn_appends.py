@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from test_produce_times import NOW_MS, Broker, batch
 
+from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.turn_appends import TOGETHER_SIZE_BYTES_MAX
 from logcluster.model.caller import NOBODY
@@ -96,6 +97,7 @@ async def test_followers_are_sent_all_of_them_in_the_same_turn() -> None:
         clock=broker.clock,
         disk=InlineDisk(),
         end_turn=lambda: written.append(sum(one.log.log_end_offset for one in broker.partitions.values())),
+        access=Access(),
     )
     unanswered = asyncio.Semaphore(0)
     for topic in ("orders", "others", "orders"):

@@ -13,10 +13,12 @@ from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.producer_recovery import load_producers
+from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.markers import MarkerHandler
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.broker.requests.turn_appends import Produced
 from logcluster.client.chunk import Chunk
 from logcluster.core.metadata.registrations import PartitionRegistration
@@ -103,12 +105,12 @@ class Broker:
         self.lead()
         finder: Any = SimpleNamespace(partition=lambda *_: self.partition, partition_by_id=self._by_id)
         common: Any = {"clock": self.clock, "disk": InlineDisk(), "turns": LoopTurns()}
-        self.produce_handler = ProduceHandler(finder, add_to_transaction=self.coordinator, **common)
+        self.produce_handler = ProduceHandler(finder, add_to_transaction=self.coordinator, **common, access=Access())
         self.data = DataServicer(
             produce=self.produce_handler,
-            fetch=FetchHandler(finder, **common),
-            offsets=OffsetRequests(finder, disk=InlineDisk()),
-            producer_ids=finder,
+            fetch=FetchHandler(finder, **common, access=Access()),
+            offsets=OffsetRequests(finder, disk=InlineDisk(), access=Access()),
+            producer_ids=ProducerIdRequests(finder, access=Access()),
             turns=common["turns"],
         )
         others: Any = None

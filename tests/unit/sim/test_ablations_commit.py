@@ -28,6 +28,7 @@ from ablations_support import (
 
 from logcluster.broker.replication.feed import ReplicaFeed
 from logcluster.broker.replication.partition import Partition
+from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.fetch import FetchedPartition, FetchHandler, FetchPartition
 from logcluster.core.replication.in_sync import ProposalKind
 from logcluster.model.caller import NOBODY
@@ -299,7 +300,7 @@ async def fetch(partition: Partition, **item: int) -> FetchedPartition:
         return fetched, 0
 
     finder: Any = Finder()
-    handler = FetchHandler(finder, clock=SystemClock(), disk=InlineDisk())
+    handler = FetchHandler(finder, clock=SystemClock(), disk=InlineDisk(), access=Access())
     asked = FetchPartition("orders", 0, **{"fetch_offset": 0, **item})
     async with asyncio.timeout(5):
         return (await handler.fetch(NOBODY, [asked], keep))[0]

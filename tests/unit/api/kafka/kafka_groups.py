@@ -9,6 +9,7 @@ from classic_bench import ClassicBench
 from kafka_messages import CALLER
 
 from logcluster.api.group_service import GroupServicer
+from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.groups import GroupRequests
 from logcluster.model.ids import TopicIdPartition
 
@@ -26,7 +27,7 @@ class Groups:
         self.topics = self._first.topics
         self._benches: dict[str, ClassicBench] = {}
         host: Any = self
-        self.requests = GroupRequests(host)
+        self.requests = GroupRequests(host, access=Access())
         self.service = GroupServicer(self.requests, coordinator_id=1)
         self.context: Any = SimpleNamespace(time_remaining=lambda: 5.0, caller=CALLER)
         self.loading: list[int] = []

@@ -12,6 +12,7 @@ from logcluster.api.kafka.api_versions import API_VERSIONS
 from logcluster.api.kafka.codec.frames import FrameError
 from logcluster.api.kafka.listener import KafkaListener
 from logcluster.api.kafka.requests import Answer, Api, Request, Served
+from logcluster.broker.requests.access import Access
 from logcluster.runtime.clock import SystemClock
 
 DIRECT = Api(key=0, name="Direct", version_min=0, version_max=1, flexible_from=1)
@@ -88,7 +89,7 @@ class Wire:
         self.handlers = Handlers()
         self.listener = KafkaListener(
             self.handlers.served() if served is None else served,
-            **{"clock": SystemClock(), "cluster_id": "shop", "broker_id": 1, **options},
+            **{"clock": SystemClock(), "cluster_id": "shop", "broker_id": 1, "access": Access(), **options},
         )
         self.clients: list[Client] = []
 

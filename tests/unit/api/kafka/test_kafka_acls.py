@@ -12,6 +12,7 @@ from kafka_messages import ask
 from logcluster.api.kafka.acls import CREATE_ACLS, DELETE_ACLS, DESCRIBE_ACLS, AclRequests
 from logcluster.api.kafka.client_quotas import ALTER_CLIENT_QUOTAS, DESCRIBE_CLIENT_QUOTAS, ClientQuotaRequests
 from logcluster.api.kafka.scram_users import ALTER_SCRAM, DESCRIBE_SCRAM, ScramUserRequests
+from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.rights import RightsRequests
 from logcluster.core.rights import scram
 from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, QuotaKey, ResourceType
@@ -31,7 +32,7 @@ class Rights:
 
     def __init__(self) -> None:
         self.cluster = Cluster()
-        rights = RightsRequests(lambda: self.cluster.image)
+        rights = RightsRequests(lambda: self.cluster.image, access=Access())
         kinds = (AclRequests, ScramUserRequests, ClientQuotaRequests)
         self.served = tuple(one for kind in kinds for one in kind(self.cluster.requests, rights).served())
 

@@ -17,6 +17,7 @@ from logcluster.api.kafka.classic_groups import (
     SYNC_GROUP,
     ClassicGroupRequests,
 )
+from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.groups import GroupRequests
 from logcluster.model.errors import (
     BrokerNotAvailable,
@@ -45,7 +46,7 @@ class Client:
         self.played = played
         self.version = version
         host = played.members
-        self.served = ClassicGroupRequests(GroupRequests(cast(Any, _Host(host)))).served()
+        self.served = ClassicGroupRequests(GroupRequests(cast(Any, _Host(host)), access=Access())).served()
         self.member_id = ""
         self.generation = -1
 
@@ -196,13 +197,15 @@ class _Failing:
 )
 async def test_after_an_error_that_may_pass_members_look_for_the_coordinator_again(error: LogClusterError) -> None:
     """kafkajs gives up over any other number, sarama and others over most."""
-    served = ClassicGroupRequests(GroupRequests(cast(Any, _Failing(error)))).served()
+    served = ClassicGroupRequests(GroupRequests(cast(Any, _Failing(error)), access=Access())).served()
     for api in (JOIN_GROUP, SYNC_GROUP, HEARTBEAT, LEAVE_GROUP):
         assert (await ask(api, served, 3, group_id="g")).error_code == NotCoordinator.code
 
 
 async def test_a_member_stays_while_its_group_is_loaded() -> None:
     """Java's consumers take the error for final; what they missed they hear with the next heartbeat."""
-    served = ClassicGroupRequests(GroupRequests(cast(Any, _Failing(CoordinatorLoadInProgress())))).served()
+    served = ClassicGroupRequests(
+        GroupRequests(cast(Any, _Failing(CoordinatorLoadInProgress())), access=Access())
+    ).served()
     codes = [(await ask(api, served, 3, group_id="g")).error_code for api in (JOIN_GROUP, SYNC_GROUP, HEARTBEAT)]
     assert codes == [CoordinatorLoadInProgress.code, CoordinatorLoadInProgress.code, 0]

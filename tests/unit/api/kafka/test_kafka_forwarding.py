@@ -17,6 +17,7 @@ from logcluster.api.kafka.consumer_groups import CONSUMER_GROUP_HEARTBEAT, Consu
 from logcluster.api.kafka.group_offsets import OFFSET_COMMIT, GroupOffsetRequests
 from logcluster.broker.coordinators.groups.forwarder import PATIENCE_MS, GroupForwarder
 from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
+from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.groups import GroupRequests
 from logcluster.core.coordinators.groups.requests import Heartbeat, Subscription
 from logcluster.model.errors import (
@@ -49,7 +50,7 @@ class Brokers:
         self.now_ms = 0
         self.calls = 0
         old: Any = self
-        requests = GroupRequests(old, forwarder=GroupForwarder(old, old, broker_id=2, clock=old))
+        requests = GroupRequests(old, forwarder=GroupForwarder(old, old, broker_id=2, clock=old), access=Access())
         self.served = (
             *ClassicGroupRequests(requests).served(),
             *ConsumerGroupRequests(requests, new_member_id=lambda: "").served(),

@@ -11,7 +11,9 @@ from kafka_groups import Groups
 from kafka_messages import ask
 
 from logcluster.api.kafka.group_admin import DELETE_GROUPS, DESCRIBE_GROUPS, LIST_GROUPS, GroupAdminRequests
+from logcluster.broker.requests.access import Access, Operation
 from logcluster.client.group_descriptions import group_facts
+from logcluster.model.caller import Caller
 from logcluster.model.errors import (
     CoordinatorLoadInProgress,
     CoordinatorNotAvailable,
@@ -110,6 +112,24 @@ async def test_classic_members_are_shown_with_what_they_said(world: World, versi
         ("a", subscription("t"), assignment("t-0")),
         ("b", subscription("t"), assignment("t-1")),
     ]
+
+
+class WithoutU(Access):
+    """Hides the topic `u`."""
+
+    def may(self, caller: Caller, operation: Operation, name: str = "") -> bool:
+        return name != "u"
+
+
+async def test_classic_members_are_shown_without_hidden_topics(world: World) -> None:
+    world.groups.group("both").gather("c", metadata=subscription("t", "u"))
+    world.groups.requests._access = WithoutU()
+    (group,) = await world.described(5, "both")
+    assert ConsumerProtocolSubscription.decode(group.members[0].member_metadata).topics == ["t"]
+    assert group.members[0].member_assignment[2:] == assignment("t-0")[2:], "the same, but for its version"
+    answer = await world.groups.service.DescribeGroups(pb.DescribeGroupsRequest(groups=["both"]), world.groups.context)
+    facts = group_facts(answer.groups[0])
+    assert (facts.members[0].topics, facts.hidden_topic_count) == (("t",), 1)
 
 
 async def test_our_own_tools_see_what_classic_members_read(world: World) -> None:

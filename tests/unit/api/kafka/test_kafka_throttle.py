@@ -35,6 +35,9 @@ class Quotas:
         self.noted.append((name, amount))
         return self.times_ms.get(name, 0)
 
+    def producing(self, caller: Caller) -> None:
+        pass
+
     def produced(self, caller: Caller, size_bytes: int) -> int:
         return self._note("produced", size_bytes)
 

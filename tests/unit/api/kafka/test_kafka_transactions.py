@@ -118,7 +118,10 @@ class Scene:
             ids=ProducerIdRequests(ProducerIds(self.controller), access=Access()),
             new_instance_id=lambda: "unique",
         )
-        self.served = (*requests.served(), *TransactionalOffsetRequests(GroupRequests(self.host)).served())
+        self.served = (
+            *requests.served(),
+            *TransactionalOffsetRequests(GroupRequests(self.host, access=Access())).served(),
+        )
 
     async def ask(self, api: MessageApi, version: int, **fields: Any) -> Any:
         return await ask(api, self.served, version, **fields)
