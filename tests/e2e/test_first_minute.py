@@ -1,10 +1,9 @@
-"""What a new user does by hand, on real processes: the first screen of the README."""
+"""What a new user does by hand, on real processes."""
 
 from __future__ import annotations
 
 import json
 import os
-import random
 import signal
 import subprocess
 import sys
@@ -12,20 +11,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from e2e_support import ROOT, run_cli
-
-from logcluster.devcluster.layout import port_is_free
+from e2e_support import ROOT, free_base_port, run_cli
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
-
-
-def free_base_port() -> int:
-    """A port from which three nodes find all their ports free."""
-    generator = random.Random()
-    while True:
-        port = generator.randrange(10_000, 30_000, 10)
-        if all(port_is_free("127.0.0.1", port + 10 * node + part) for node in range(3) for part in range(3)):
-            return port
 
 
 class Dev:
