@@ -302,6 +302,13 @@ groups:
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.topic }} stand still for group {{ $labels.group }} until somebody decides about a record"
           runbook: docs/runbooks.md#logclusterqueueblocked
+      - alert: LogClusterQueueStalled
+        expr: sum by (group, topic) (logcluster_queue_partitions_stalled) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The queue of group {{ $labels.group }} is stalled in {{ $value }} partitions of {{ $labels.topic }}"
+          runbook: docs/runbooks.md#logclusterqueuestalled
       - alert: LogClusterQueueDeadLetters
         expr: sum by (group, topic) (increase(logcluster_queue_dead_letters_total[15m])) > 0
         labels: {severity: warning}

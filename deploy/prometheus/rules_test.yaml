@@ -607,6 +607,7 @@ tests:
     input_series:
       - {series: 'logcluster_queue_partitions_blocked{group="strict", topic="t", instance="a"}', values: "0x5 1x10 0x20"}
       - {series: 'logcluster_queue_partitions_blocked{group="strict", topic="t", instance="b"}', values: "0x5 1x10 0x20"}
+      - {series: 'logcluster_queue_partitions_stalled{group="g", topic="t", instance="a"}', values: "0x5 2x10 0x20"}
       - {series: 'logcluster_queue_dead_letters_total{group="g", topic="t", instance="a"}', values: "0x5 3x40"}
       - {series: 'logcluster_queue_dead_letters_total{group="quiet", topic="t", instance="a"}', values: "40x60"}
     alert_rule_test:
@@ -618,6 +619,14 @@ tests:
             exp_annotations:
               summary: "2 partitions of t stand still for group strict until somebody decides about a record"
               runbook: docs/runbooks.md#logclusterqueueblocked
+      - {eval_time: 4m, alertname: LogClusterQueueStalled, exp_alerts: []}
+      - eval_time: 10m
+        alertname: LogClusterQueueStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, group: g, topic: t}
+            exp_annotations:
+              summary: "The queue of group g is stalled in 2 partitions of t"
+              runbook: docs/runbooks.md#logclusterqueuestalled
       - eval_time: 10m
         alertname: LogClusterQueueDeadLetters
         exp_alerts:

@@ -32,6 +32,7 @@ from logcluster.rpc.callers import caller_of
 from logcluster.rpc.interceptors import answered_directly_by
 from logcluster.runtime.turns import LoopTurns
 from logcluster.wire.gen.logcluster.v1 import data_pb2, queues_pb2 as pb, queues_pb2_grpc
+from logcluster.wire.queue_stalls import stall_to_message
 from logcluster.wire.status import error_detail
 from logcluster.wire.transaction_identity import transaction_from_message
 
@@ -83,7 +84,11 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
         connection = worker.open_session(request.topics, _ORDERS.get(request.order), held)
         try:
             while (state := await connection.next_state()) is not None:
-                yield pb.OpenQueueSessionResponse(lock_duration_ms=state.lock_duration_ms, is_paused=state.is_paused)
+                yield pb.OpenQueueSessionResponse(
+                    lock_duration_ms=state.lock_duration_ms,
+                    is_paused=state.is_paused,
+                    stalls=map(stall_to_message, worker.visible_stalls(request.topics, state.stalls)),
+                )
         finally:
             connection.close()
 
@@ -206,6 +211,7 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
             end_offset=item.end_offset,
             oldest_timestamp_ms=item.oldest_timestamp_ms,
             leader_id=self._requests.broker_id,
+            stall=None if item.stall is None else stall_to_message(item.stall),
         )
         if item.error is not None:
             described.error.CopyFrom(error_detail(item.error))
@@ -261,6 +267,8 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
 
     async def ListQueues(self, request: pb.ListQueuesRequest, context: Context) -> pb.ListQueuesResponse:  # noqa: N802
         """List the queues whose state this broker keeps and the caller may see. Cancellation: atomic."""
+        if request.stalls_only:
+            return pb.ListQueuesResponse(stalls=map(stall_to_message, self._requests.stalls(caller_of(context))))
         if request.group:
             found = await self._requests.list_group(caller_of(context), request.group, request.topics)
         else:

@@ -12,7 +12,9 @@ from typing import Final, Literal
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicPartition
+from logcluster.model.queues import QueueStall
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
+from logcluster.wire.queue_stalls import stall_from_message
 
 Decision = Literal["retry", "dead-letter", "drop"]
 """What becomes of a record: it is delivered at once, goes to the dead letters, or is finished as it is."""
@@ -52,6 +54,8 @@ class QueuePartitionFacts:
     oldest_timestamp_ms: int | None
     """None: there is no unfinished record."""
     leader_id: int
+    stall: QueueStall | None = None
+    """Why the queue makes no progress here; None: nothing holds it up."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,6 +106,11 @@ class QueueFacts:
         return min([time_ms for time_ms in times if time_ms is not None], default=None)
 
     @property
+    def stalls(self) -> tuple[QueueStall, ...]:
+        """Why the queue makes no progress, for each partition in which it does not."""
+        return tuple([partition.stall for partition in self.partitions if partition.stall is not None])
+
+    @property
     def blocked(self) -> tuple[QueuePartitionFacts, ...]:
         """Partitions that wait for a decision."""
         return tuple([partition for partition in self.partitions if partition.blocked_offset is not None])
@@ -138,6 +147,7 @@ def partition_facts(item: pb.QueuePartitionDescription) -> QueuePartitionFacts:
         blocked_offset=item.blocked_offset if item.HasField("blocked_offset") else None,
         oldest_timestamp_ms=item.oldest_timestamp_ms or None,
         leader_id=item.leader_id,
+        stall=stall_from_message(item.stall) if item.HasField("stall") else None,
     )
 
 

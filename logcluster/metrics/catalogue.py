@@ -182,6 +182,7 @@ QUEUES: Final = (
     _gauge("logcluster_queue_archiving_records", "Those on their way to the dead letters.", "group", "topic"),
     _gauge("logcluster_queue_oldest_seconds", "Age of the oldest one's batch; 0 without one.", "group", "topic"),
     _gauge("logcluster_queue_partitions_blocked", "Partitions that wait for an operator's decision.", "group", "topic"),
+    _gauge("logcluster_queue_partitions_stalled", "Partitions in which a fault stalls the queue.", "group", "topic"),
     _gauge("logcluster_queue_workers", "Workers that are connected here.", "group", "topic"),
     _counter("logcluster_queue_deliveries_total", "Records that were handed out.", "group", "topic"),
     _counter("logcluster_queue_redeliveries_total", "Those that were handed out before.", "group", "topic"),

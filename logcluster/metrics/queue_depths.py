@@ -60,6 +60,7 @@ class QueueDepth:
     delayed: int = 0
     archiving: int = 0
     blocked: int = 0
+    stalled: int = 0
     workers: int = 0
     oldest_ms: int | None = None
     """When the batch of the oldest unfinished record was made, by its producer's clock; None: there is none, or it is
@@ -156,6 +157,8 @@ class QueueDepths:
             for session in group_queues.sessions.by_id.values():
                 for topic in session.topics:
                     depths.setdefault((group_queues.group, topic), QueueDepth()).workers += 1
+        for stall in self._queues.stalls():
+            depths.setdefault((stall.group, stall.topic), QueueDepth()).stalled += stall.is_fault
         times_ms = await self._times.look([item for _, item in unread])
         for depth, item in unread:
             time_ms = times_ms.get(item.key)
@@ -182,6 +185,7 @@ class QueueDepths:
         sink.put("logcluster_queue_delayed_records", depth.delayed, *labels)
         sink.put("logcluster_queue_archiving_records", depth.archiving, *labels)
         sink.put("logcluster_queue_partitions_blocked", depth.blocked, *labels)
+        sink.put("logcluster_queue_partitions_stalled", depth.stalled, *labels)
         sink.put("logcluster_queue_workers", depth.workers, *labels)
         if depth.oldest_ms is not None:
             age_ms = max(0, self._clock.now_ms() - depth.oldest_ms)

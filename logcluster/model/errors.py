@@ -58,6 +58,7 @@ from logcluster.model.queue_errors import (
     InvalidRecordState as InvalidRecordState,
     QueueNotFound as QueueNotFound,
     QueueSessionNotFound as QueueSessionNotFound,
+    QueueStalled as QueueStalled,
     ScheduleNotFound as ScheduleNotFound,
 )
 from logcluster.model.rights_errors import (

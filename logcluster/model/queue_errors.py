@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logcluster.model.error_families import FencedError, RequestError, StaleEpochError
+from logcluster.model.error_families import FencedError, RequestError, StaleEpochError, UnavailableError
 
 
 class InvalidRecordState(RequestError):
@@ -54,6 +54,14 @@ class QueueNotFound(RequestError):
     retriable = False
     definite = True
     default_hint = "see `logcluster queue ls`"
+
+
+class QueueStalled(UnavailableError):
+    """A limit or a fault on the broker keeps a queue from making progress in a partition. It recovers by itself."""
+
+    code = 1015
+    retriable = True
+    definite = True
 
 
 class ScheduleNotFound(RequestError):

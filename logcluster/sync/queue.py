@@ -8,6 +8,7 @@ from logcluster.client.queue.delivery import Delivery as _Delivery
 from logcluster.client.queue.processing import DeliveryHandler
 from logcluster.client.queue.queue import Queue as _Queue
 from logcluster.model.errors import LogClusterError
+from logcluster.model.queues import QueueStall
 from logcluster.sync.blocking import behind, in_front
 from logcluster.sync.delivering import BlockingDeliveries, BlockingRecord
 
@@ -61,6 +62,11 @@ class BlockingQueue(BlockingDeliveries, of=_Queue):
     def last_error(self) -> LogClusterError | None:
         """Why a broker hands out no records to this worker at the moment, while it keeps trying; None if all do."""
         return self._target.last_error
+
+    @property
+    def stalls(self) -> list[QueueStall]:
+        """Partitions in which the queue makes no progress, and why. Each is also logged as a warning."""
+        return self._target.stalls
 
     def batches(
         self, *, max_records: int | None = None, max_wait_ms: int | None = None

@@ -36,10 +36,11 @@ from logcluster.model.limits import (
     QUEUE_RECORDS_PER_ANSWER_MAX,
     QUEUE_TOPICS_MAX,
 )
-from logcluster.model.queues import QueueOrder, QueuePartition
+from logcluster.model.queues import QueueOrder, QueuePartition, QueueStall
 from logcluster.model.transactions import TransactionIdentity
 
 SESSION_ID_LENGTH_MAX: Final = 64
+STALLS_PER_SESSION_MAX: Final = 100
 PEEKED_DEFAULT: Final = 10
 PEEKED_MAX: Final = 1_000
 DECIDED_MAX: Final = 1_000
@@ -199,6 +200,16 @@ class QueueRequests:
         awake = self._queues.awake(group)
         return QueueList(shown, loading, [group] if awake is not None and awake.sessions.by_id else [], hidden_count)
 
+    def stalls(self, caller: Caller) -> list[QueueStall]:
+        """The lasting stalls of the queues that the caller may describe."""
+        access = self._access
+        access.check(caller, Operation.CONNECT)
+        return [
+            stall
+            for stall in self._queues.stalls()
+            if may_see_group(access, caller, stall.group) and access.may(caller, Operation.DESCRIBE_TOPIC, stall.topic)
+        ]
+
     async def delete(self, caller: Caller, group: str, topics: Sequence[str], *, timeout_ms: int) -> int:
         """Delete the stored state for these topics, or for all; returns the number of partitions.
 
@@ -254,6 +265,11 @@ class QueueWorker:
     def readable(self, topics: Iterable[str]) -> frozenset[str]:
         """Those of the topics that the worker may read."""
         return frozenset(topic for topic in topics if self._access.may(self.caller, Operation.READ_TOPIC, topic))
+
+    def visible_stalls(self, topics: Iterable[str], stalls: Sequence[QueueStall]) -> list[QueueStall]:
+        """Those of the group's stalls that concern the worker's topics, as far as it may still read them."""
+        readable = self.readable(topics) if stalls else frozenset()
+        return [stall for stall in stalls if stall.topic in readable][:STALLS_PER_SESSION_MAX]
 
     def check_partition(self, item: NamesPartition) -> None:
         """Raises LogClusterError: the worker may not read the partition, or this broker does not lead it."""

@@ -28,6 +28,7 @@ from logcluster.client.queue.processing import DeliveryHandler, Processing
 from logcluster.client.queue.worker import Worker
 from logcluster.client.resumable import Renew, Resumable
 from logcluster.model.errors import InvalidRequest, LogClusterError, ShuttingDown
+from logcluster.model.queues import QueueStall
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.runtime.scope import TaskScope
 
@@ -152,6 +153,11 @@ class Queue:
     def last_error(self) -> LogClusterError | None:
         """Why a broker hands out no records to this worker at the moment, while it keeps trying; None if all do."""
         return None if self._worker is None else self._worker.last_error
+
+    @property
+    def stalls(self) -> list[QueueStall]:
+        """Partitions in which the queue makes no progress, and why. Each is also logged as a warning."""
+        return [] if self._worker is None else self._worker.stalls
 
     # Taking records.
 

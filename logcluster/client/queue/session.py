@@ -22,11 +22,13 @@ from logcluster.client.queue.inbox import Inbox
 from logcluster.client.queue.leases import Lease, Leases, Place, held_ranges
 from logcluster.client.queue.options import QueueOptions
 from logcluster.model.errors import LogClusterError, RequestTimedOut
+from logcluster.model.queues import QueueStall
 from logcluster.record.batch import DecodedRecord, decode_records
 from logcluster.record.header import iterate_headers
 from logcluster.rpc.lane.calls import ClientCall
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import data_pb2, queues_pb2 as pb
+from logcluster.wire.queue_stalls import stall_from_message
 from logcluster.wire.status import error_from_rpc
 
 logger = logging.getLogger("logcluster.client")
@@ -78,6 +80,7 @@ class Session:
         self.broker_id = broker_id
         self.is_open = False
         self.is_paused = False
+        self.stalls: tuple[QueueStall, ...] = ()
         self.lock_duration_ms = 0
         self.error: LogClusterError | None = None
         """Why it is not open."""
@@ -177,6 +180,26 @@ class Session:
     def _heard(self, message: pb.OpenQueueSessionResponse) -> None:
         self.lock_duration_ms = message.lock_duration_ms
         self.is_paused = message.is_paused
+        known = {(stall.topic, stall.partition): stall.reason for stall in self.stalls}
+        self.stalls = tuple(map(stall_from_message, message.stalls))
+        for stall in self.stalls:
+            if known.pop((stall.topic, stall.partition), None) != stall.reason:
+                logger.warning(
+                    "group %s: %s-%d is stalled: %s (%s)",
+                    stall.group,
+                    stall.topic,
+                    stall.partition,
+                    stall.message,
+                    stall.hint,
+                )
+        for topic, partition in known:
+            logger.info(
+                "group %s: broker %d no longer reports a stall of %s-%d",
+                self._options.group,
+                self.broker_id,
+                topic,
+                partition,
+            )
 
     async def _follow(self, messages: Any) -> None:
         async for message in messages:

@@ -29,10 +29,12 @@ from logcluster.model.errors import (
     InternalError,
     LogClusterError,
     OverloadedError,
+    QueueStalled,
     RequestTimedOut,
     UnknownServerError,
     UnknownTopicOrPartition,
 )
+from logcluster.model.queues import QueueStall
 from logcluster.runtime.entropy import uuid_of
 from logcluster.runtime.scope import TaskScope
 from logcluster.runtime.second_loop import SecondLoop
@@ -102,7 +104,18 @@ class Worker:
     @property
     def last_error(self) -> LogClusterError | None:
         """Why a broker hands out nothing at the moment."""
-        return next(iter(self._errors.copy().values()), None)
+        error = next(iter(self._errors.copy().values()), None)
+        stall = next((stall for stall in self.stalls if stall.is_fault), None)
+        if error is not None or stall is None:
+            return error
+        message = f"{stall.topic}-{stall.partition} is stalled: {stall.message}"
+        return QueueStalled(message, hint=stall.hint, topic=stall.topic, partition=stall.partition, reason=stall.reason)
+
+    @property
+    def stalls(self) -> list[QueueStall]:
+        """What the brokers of the open sessions have reported last."""
+        sessions = [session for session, _ in self._sessions.copy().values() if session.is_open]
+        return sorted(stall for session in sessions for stall in session.stalls)
 
     # The beginning and the end.
 

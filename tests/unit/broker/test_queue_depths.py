@@ -112,3 +112,16 @@ async def test_a_cluster_without_queues_is_asked_nothing() -> None:
             "series_left_out queue",
             *(name for name in shown(depths_of(bench)) if "_total" in name),
         }
+
+
+@in_virtual_time
+async def test_a_fault_that_stalls_a_queue_is_counted() -> None:
+    async with QueueBroker() as bench:
+        bench.letters.size_bytes_max = 10
+        bench.produce(b"a")
+        await bench.join()
+        await bench.take()
+        assert (await look(depths_of(bench)))["queue_partitions_stalled g jobs"] == 0
+        await bench.settle("w1", 0, kind="reject")
+        await bench.pass_time(5_000)
+        assert (await look(depths_of(bench)))["queue_partitions_stalled g jobs"] == 1

@@ -11,6 +11,7 @@ from queue_broker import QueueBroker, values_of_batches
 from queue_requests import queue_requests
 
 from logcluster.api.queue_service import QueueServicer
+from logcluster.broker.requests.access import Access
 from logcluster.model.caller import NOBODY
 from logcluster.model.errors import (
     InvalidGroupId,
@@ -267,3 +268,24 @@ async def decide(service: QueueServicer, decision: Any, *offsets: int) -> list[i
     """Returns what was refused."""
     request = pb.DecideRecordsRequest(group="g", topic="jobs", offsets=offsets, decision=decision)
     return [item.first_offset for item in (await service.DecideRecords(request, CONTEXT)).refused]
+
+
+@in_virtual_time
+async def test_a_stall_is_shown_only_to_callers_that_may_see_its_topic(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with QueueBroker(end_action="block") as bench:
+        service = servicer(bench)
+        bench.produce(b"a")
+        stream = await opened(service)
+        await take(service)
+        await settle(service, {"delivery_count": 1, "kind": pb.SETTLEMENT_KIND_REJECT})
+        [described] = (await service.DescribeQueue(pb.DescribeQueueRequest(group="g"), CONTEXT)).partitions
+        assert described.stall.reason == "blocked"
+        await bench.pass_time(5_000)
+        listing = pb.ListQueuesRequest(stalls_only=True)
+        assert list((await anext(stream)).stalls) == [described.stall]
+        assert list((await service.ListQueues(listing, CONTEXT)).stalls) == [described.stall]
+        monkeypatch.setattr(Access, "may", lambda _self, _caller, _operation, name="": name != "jobs")
+        bench.queues.group("g").sessions.tell_all()
+        assert not (await anext(stream)).stalls
+        assert not (await service.ListQueues(listing, CONTEXT)).stalls
+        await stream.aclose()

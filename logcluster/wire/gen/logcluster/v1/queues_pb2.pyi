@@ -199,22 +199,66 @@ class OpenQueueSessionResponse(_message.Message):
 
     LOCK_DURATION_MS_FIELD_NUMBER: _builtins.int
     IS_PAUSED_FIELD_NUMBER: _builtins.int
+    STALLS_FIELD_NUMBER: _builtins.int
     lock_duration_ms: _builtins.int
     """A record that is not renewed for so long goes back to the queue."""
     is_paused: _builtins.bool
+    @_builtins.property
+    def stalls(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueStall]:
+        """Stalls in the session's topics on this broker that have lasted for some seconds; at most 100."""
+
     def __init__(
         self,
         *,
         lock_duration_ms: _builtins.int = ...,
         is_paused: _builtins.bool = ...,
+        stalls: _abc.Iterable[Global___QueueStall] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_paused", b"is_paused", "lock_duration_ms", b"lock_duration_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_paused", b"is_paused", "lock_duration_ms", b"lock_duration_ms", "stalls", b"stalls"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___OpenQueueSessionResponse: _TypeAlias = OpenQueueSessionResponse  # noqa: Y015
+
+@_typing.final
+class QueueStall(_message.Message):
+    """Why a queue makes no progress in one partition. It recovers by itself when the cause is gone."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_FIELD_NUMBER: _builtins.int
+    TOPIC_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    HINT_FIELD_NUMBER: _builtins.int
+    group: _builtins.str
+    topic: _builtins.str
+    partition: _builtins.int
+    reason: _builtins.str
+    """"state-unavailable", "read-failed", "dead-letters", "retry-limit", "blocked" or "in-flight-limit"; more may be added."""
+    message: _builtins.str
+    hint: _builtins.str
+    """What an operator can do."""
+    def __init__(
+        self,
+        *,
+        group: _builtins.str = ...,
+        topic: _builtins.str = ...,
+        partition: _builtins.int = ...,
+        reason: _builtins.str = ...,
+        message: _builtins.str = ...,
+        hint: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "hint", b"hint", "message", b"message", "partition", b"partition", "reason", b"reason", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___QueueStall: _TypeAlias = QueueStall  # noqa: Y015
 
 @_typing.final
 class AcquireRecordsRequest(_message.Message):
@@ -617,6 +661,7 @@ class QueuePartitionDescription(_message.Message):
     LEADER_ID_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
     BLOCKED_OFFSET_FIELD_NUMBER: _builtins.int
+    STALL_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     start_offset: _builtins.int
@@ -638,6 +683,10 @@ class QueuePartitionDescription(_message.Message):
     """Stopped at a record that failed too often, as the policy says; absent: it is not."""
     @_builtins.property
     def error(self) -> _errors_pb2.ErrorDetail: ...
+    @_builtins.property
+    def stall(self) -> Global___QueueStall:
+        """Absent: nothing holds the queue up."""
+
     def __init__(
         self,
         *,
@@ -653,10 +702,11 @@ class QueuePartitionDescription(_message.Message):
         leader_id: _builtins.int = ...,
         error: _errors_pb2.ErrorDetail | None = ...,
         blocked_offset: _builtins.int | None = ...,
+        stall: Global___QueueStall | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset", "blocked_offset", b"blocked_offset", "error", b"error"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset", "blocked_offset", b"blocked_offset", "error", b"error", "stall", b"stall"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset", "archiving_count", b"archiving_count", "blocked_offset", b"blocked_offset", "delayed_count", b"delayed_count", "depth", b"depth", "end_offset", b"end_offset", "error", b"error", "in_flight_count", b"in_flight_count", "leader_id", b"leader_id", "oldest_timestamp_ms", b"oldest_timestamp_ms", "partition", b"partition", "start_offset", b"start_offset", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset", "archiving_count", b"archiving_count", "blocked_offset", b"blocked_offset", "delayed_count", b"delayed_count", "depth", b"depth", "end_offset", b"end_offset", "error", b"error", "in_flight_count", b"in_flight_count", "leader_id", b"leader_id", "oldest_timestamp_ms", b"oldest_timestamp_ms", "partition", b"partition", "stall", b"stall", "start_offset", b"start_offset", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__blocked_offset: _TypeAlias = _typing.Literal["blocked_offset"]  # noqa: Y015
     _WhichOneofArgType__blocked_offset: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset"]  # noqa: Y015
@@ -850,8 +900,11 @@ class ListQueuesRequest(_message.Message):
 
     GROUP_FIELD_NUMBER: _builtins.int
     TOPICS_FIELD_NUMBER: _builtins.int
+    STALLS_ONLY_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     """Only this group's queues; the call fails if the caller may not describe the group. Empty: those of all groups."""
+    stalls_only: _builtins.bool
+    """Return the stalls of all groups that the caller may describe, and nothing else."""
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """With `group`: only the queues on these topics; the call fails if the caller may not describe one. Empty: on all."""
@@ -861,10 +914,11 @@ class ListQueuesRequest(_message.Message):
         *,
         group: _builtins.str = ...,
         topics: _abc.Iterable[_builtins.str] | None = ...,
+        stalls_only: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "stalls_only", b"stalls_only", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -878,6 +932,7 @@ class ListQueuesResponse(_message.Message):
     LOADING_PARTITIONS_FIELD_NUMBER: _builtins.int
     GROUPS_WITH_WORKERS_FIELD_NUMBER: _builtins.int
     HIDDEN_PARTITION_COUNT_FIELD_NUMBER: _builtins.int
+    STALLS_FIELD_NUMBER: _builtins.int
     hidden_partition_count: _builtins.int
     """With `group`: its partitions that were left out because the caller may not describe their topics."""
     @_builtins.property
@@ -890,6 +945,10 @@ class ListQueuesResponse(_message.Message):
     def groups_with_workers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Groups that have workers at this broker, whoever keeps the state of their queues."""
 
+    @_builtins.property
+    def stalls(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueStall]:
+        """With `stalls_only`: those that have lasted for some seconds, in the partitions that this broker leads."""
+
     def __init__(
         self,
         *,
@@ -897,10 +956,11 @@ class ListQueuesResponse(_message.Message):
         loading_partitions: _abc.Iterable[_builtins.int] | None = ...,
         groups_with_workers: _abc.Iterable[_builtins.str] | None = ...,
         hidden_partition_count: _builtins.int = ...,
+        stalls: _abc.Iterable[Global___QueueStall] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["groups_with_workers", b"groups_with_workers", "hidden_partition_count", b"hidden_partition_count", "loading_partitions", b"loading_partitions", "queues", b"queues"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["groups_with_workers", b"groups_with_workers", "hidden_partition_count", b"hidden_partition_count", "loading_partitions", b"loading_partitions", "queues", b"queues", "stalls", b"stalls"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
