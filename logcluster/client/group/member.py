@@ -87,6 +87,7 @@ class Member:
         self._watch: asyncio.Task[None] | None = None
         self._heartbeats: asyncio.Task[None] | None = None
         self._instance_deadline_ms: int | None = None
+        self._was_refused = False
         self._stalls: Stalls[str] = Stalls(context.clock, action="take part in group")
         self.on_membership: Callable[[Membership], None] = lambda _membership: None
         """Told when the coordinator has answered, and when the membership is over."""
@@ -128,8 +129,9 @@ class Member:
                 if not await self._failed(request, error, attempt):
                     return
                 continue
-            if self._stalls:
-                self._stalls.succeeded(request.group)
+            self._stalls.succeeded(request.group)
+            if self._was_refused:
+                self._was_refused = False
                 self._reader.refused(None)
             attempt = 0
             self._instance_deadline_ms = None
@@ -164,6 +166,7 @@ class Member:
         if isinstance(error, (*ACCESS_ERRORS, GroupMaxSizeReached)):
             await self._lose(self.membership.lose(is_forgotten=False))
             self._stalls.failed(request.group, error)
+            self._was_refused = True
             self._reader.refused(error)
             await self._clock.sleep_ms(RETRY_MS)
             return True

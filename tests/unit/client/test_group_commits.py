@@ -16,7 +16,6 @@ from logcluster.client.group.membership import AssignedPartition, MemberOptions,
 from logcluster.client.retry import RetryPolicy
 from logcluster.model.errors import (
     Disconnected,
-    GroupMaxSizeReached,
     LogClusterError,
     NotCoordinator,
     PartitionNotAssigned,
@@ -25,6 +24,7 @@ from logcluster.model.errors import (
     UnknownMemberId,
     UnknownTopicId,
     UnstableOffsetCommit,
+    UnsupportedAssignor,
 )
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.runtime.scope import TaskScope
@@ -494,9 +494,9 @@ def test_failures_that_pass_take_nothing_and_are_tried_again_soon(error: LogClus
 
 def test_a_member_that_can_be_none_says_so_and_stops() -> None:
     async def work(process: Process) -> None:
-        process.coordinator.errors = [GroupMaxSizeReached()]
+        process.coordinator.errors = [UnsupportedAssignor()]
         await process.clock.sleep_ms(300)
-        assert [type(error) for error in process.reader.failures] == [GroupMaxSizeReached]
+        assert [type(error) for error in process.reader.failures] == [UnsupportedAssignor]
         assert process.reader.done[1:] == [("lost", [FIRST, SECOND])]
         count = len(process.heard)
         await process.clock.sleep_ms(1_000)

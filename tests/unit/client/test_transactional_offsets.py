@@ -322,7 +322,7 @@ async def test_from_the_first_transaction_on_nothing_else_commits() -> None:
         with pytest.raises(InvalidRequest, match="committed with transactions"):
             await consumer.commit()
         with pytest.raises(InvalidRequest, match="committed with transactions"):
-            await consumer.process(cast(Any, None))
+            await consumer.process(lambda record: None)
         consumer._deliveries.processed()
         await played.assignment.revoked(played.items)
     assert played.group.plain_commits == []
