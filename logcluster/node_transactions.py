@@ -21,6 +21,7 @@ from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.markers import MarkerHandler
+from logcluster.broker.requests.prepared_records import PreparedRecordChecks
 from logcluster.broker.requests.transactions import PreparedRequests, TransactionRequests
 from logcluster.config import NodeConfig
 from logcluster.config_sections import TransactionsSection
@@ -65,6 +66,7 @@ class NodeTransactions:
         section = config.transactions
         self._broker_id = config.node.id
         self._loader = loader
+        self._check_prepared = PreparedRecordChecks(lambda: loader.image, clock=clock, disk=disk)
         self._markers = MarkerHandler(replicas, clock=clock)
         self.participants = ClusterParticipants(
             channels,
@@ -131,7 +133,7 @@ class NodeTransactions:
         self, server: Any, *, offsets: OffsetHost, queues: QueueHost, access: Access, is_lane: bool
     ) -> None:
         """Answer producers and tools on a server; what brokers ask one another is only on the lane."""
-        prepared = PreparedRequests(self.prepared, access=access)
+        prepared = PreparedRequests(self.prepared, access=access, check_records=self._check_prepared)
         servicer = TransactionServicer(self.requests(access), prepared, coordinator_id=self._broker_id)
         transactions_pb2_grpc.add_TransactionServiceServicer_to_server(servicer, server)
         if is_lane:

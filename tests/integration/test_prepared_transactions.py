@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from contextlib import AsyncExitStack
 from itertools import pairwise
 from typing import Any
@@ -15,9 +16,12 @@ from logcluster.client.client import Client
 from logcluster.client.transactions.instance import Instance
 from logcluster.client.transactions.transaction import Transaction
 from logcluster.model.errors import (
+    InvalidRecord,
     InvalidRequest,
+    InvalidTimestamp,
     InvalidTransactionState,
     LogClusterError,
+    MessageTooLarge,
     NotCoordinator,
     ProducerFenced,
     RequestTimedOut,
@@ -173,6 +177,35 @@ def test_held_records_are_not_prepared_for_a_topic_that_was_created_again() -> N
             await client.admin.create_topic("orders", partitions=4)
             with pytest.raises(LogClusterError, match="orders"):
                 await txn.prepare()
+        assert not await client.admin.transactions.prepared()
+
+    play(work, **SETTINGS)
+
+
+@pytest.mark.parametrize(
+    ("config", "record", "refusal"),
+    [
+        ({"cleanup.policy": "compact"}, {"value": b"1"}, InvalidRecord),
+        ({"max.message.bytes": "2000"}, {"value": random.Random(1).randbytes(3_000), "key": b"k"}, MessageTooLarge),
+        ({"message.timestamp.before.max.ms": "60000"}, {"value": b"1", "timestamp_ms": 1}, InvalidTimestamp),
+    ],
+)
+def test_a_record_that_its_topic_would_refuse_is_not_prepared(
+    config: dict[str, str], record: dict[str, Any], refusal: type[LogClusterError]
+) -> None:
+    async def work(scene: Scene) -> None:
+        client = scene.client
+        await client.admin.create_topic("strict", partitions=1, config=config)
+        await scene.sleep(100)
+        async with client.producer(transactional_id="billing") as producer:
+            with pytest.raises(refusal):
+                async with producer.transaction(prepare=True) as txn:
+                    await txn.send("strict", **record)
+                    await txn.prepare()
+            async with producer.transaction(prepare=True) as txn:
+                await txn.send_many("strict", [(b"k", random.Random(seed).randbytes(900)) for seed in range(5)])
+                token = await txn.prepare()
+        await client.resume(token).commit()
         assert not await client.admin.transactions.prepared()
 
     play(work, **SETTINGS)

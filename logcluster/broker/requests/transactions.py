@@ -14,6 +14,7 @@ from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
 from logcluster.broker.requests.groups import may_see_group
+from logcluster.broker.requests.prepared_records import PreparedRecordChecks
 from logcluster.core.coordinators.transactions.prepared import PreparedContent
 from logcluster.core.coordinators.transactions.records import PreparedValue, ProducerKey
 from logcluster.core.coordinators.transactions.requests import (
@@ -284,8 +285,9 @@ class PreparedRequests:
     Their records are handled in the form in which the coordinator stores them, `PreparedRecords`.
     """
 
-    def __init__(self, host: PreparedHost, *, access: Access) -> None:
+    def __init__(self, host: PreparedHost, *, access: Access, check_records: PreparedRecordChecks) -> None:
         self._host = host
+        self._check_records = check_records
         self._access = access
 
     async def prepare(self, caller: Caller, token: str, records: PreparedRecords, *, timeout_ms: int) -> None:
@@ -297,6 +299,7 @@ class PreparedRequests:
                 raise InvalidRequest("a prepared batch names no partition")
             self._access.check(caller, Operation.WRITE_TOPIC, item.topic)
             record_count += validate_batch(item.batch, size_bytes_max=PREPARED_SIZE_BYTES_MAX).record_count
+        await self._check_records(records.batches)
         await self._host.prepare(token, records.SerializeToString(), record_count, timeout_ms=timeout_ms)
 
     async def describe(
