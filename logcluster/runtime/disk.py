@@ -7,13 +7,14 @@ answer only. The simulator hands in `InlineDisk`, which runs the work at once on
 from __future__ import annotations
 
 import asyncio
+from _queue import SimpleQueue  # gevent replaces the one in `queue` with a queue for greenlets
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from queue import SimpleQueue
-from threading import Thread
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
+
+from logcluster.runtime.threads import NativeThread
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
@@ -53,7 +54,7 @@ class ThreadedDisk:
     def __init__(self, *, threads_max: int = 4, name: str = "disk") -> None:
         self._threads_max = threads_max
         self._name = name
-        self._threads: list[Thread] = []
+        self._threads: list[NativeThread] = []
         self._queue: SimpleQueue[_Work | None] = SimpleQueue()
         self._under_way_count = 0
         """Handed over and not answered yet; only the event loop counts."""
@@ -76,9 +77,7 @@ class ThreadedDisk:
         self._under_way_count += 1
         self._queue.put(_Work(work, answer))
         if len(self._threads) < min(self._under_way_count, self._threads_max):
-            thread = Thread(target=self._work, name=f"{self._name}_{len(self._threads)}", daemon=True)
-            self._threads.append(thread)
-            thread.start()
+            self._threads.append(NativeThread(self._work, name=f"{self._name}_{len(self._threads)}"))
         return answer
 
     def close(self, *, wait: bool = True) -> None:

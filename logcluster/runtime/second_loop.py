@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import sys
-import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, Protocol
+
+from logcluster.runtime.threads import NativeThread, current_thread_id
 
 OWNER_CHECK_S: Final = 1.0
 CLOSE_TIMEOUT_S: Final = 2.0
@@ -38,7 +39,7 @@ class ThreadedLoop:
     """Implements `SecondLoop`. The thread is a daemon, and ends when the first loop is closed without a word."""
 
     def __init__(self) -> None:
-        self._thread: threading.Thread | None = None
+        self._thread: NativeThread | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._task: asyncio.Task[None] | None = None
         self._owner: asyncio.AbstractEventLoop | None = None
@@ -48,9 +49,8 @@ class ThreadedLoop:
 
     def start(self, work: Work) -> None:
         self._owner = asyncio.get_running_loop()
-        self._owner_thread_id = threading.get_ident()
-        self._thread = threading.Thread(target=self._run, args=(work,), name="logcluster-standby", daemon=True)
-        self._thread.start()
+        self._owner_thread_id = current_thread_id()
+        self._thread = NativeThread(lambda: self._run(work), name="logcluster-standby")
 
     def _run(self, work: Work) -> None:
         try:

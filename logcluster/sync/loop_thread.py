@@ -1,18 +1,19 @@
 """The thread in which all blocking clients of this process have their event loop, and the way there and back.
 
-A call crosses by one callback and one lock. Ctrl-C in a waiting thread cancels what it waits for and waits until that
-has ended, as `asyncio.run` does; a second Ctrl-C does not wait.
+A call crosses by one callback and one latch. Ctrl-C in a waiting thread cancels what it waits for and waits until that
+has ended, as `asyncio.run` does; a second Ctrl-C does not wait. Under gevent the thread is a real one, and only the
+calling greenlet waits.
 """
 
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, Generic, TypeVar
 
 from logcluster.client.misuse import misuse
 from logcluster.runtime import forks
+from logcluster.runtime.threads import NativeThread, is_gevent_patched, native_lock, new_latch
 
 Result = TypeVar("Result")
 _parents: Final[list[object]] = []
@@ -26,23 +27,21 @@ class _Call(Generic[Result]):
     __slots__ = ("_error", "_has_ended", "_result")
 
     def __init__(self) -> None:
-        self._has_ended = threading.Lock()
-        self._has_ended.acquire()
+        self._has_ended = new_latch()
         self._error: BaseException | None = None
         self._result: Result | None = None
 
     def succeed(self, result: Result) -> None:
         self._result = result
-        self._has_ended.release()
+        self._has_ended.set()
 
     def fail(self, error: BaseException) -> None:
         self._error = error
-        self._has_ended.release()
+        self._has_ended.set()
 
     def wait(self) -> None:
         """Wait until it has ended; a signal handler's exception, Ctrl-C above all, gets out of here."""
-        with self._has_ended:
-            pass
+        self._has_ended.wait()
 
     @property
     def has_succeeded(self) -> bool:
@@ -109,9 +108,9 @@ class LoopThread:
     """One event loop in a thread of its own; users hold it, the last one to let go ends it."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = native_lock()
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._thread: threading.Thread | None = None
+        self._thread: NativeThread | None = None
         self._users = 0
         self.generation = 0
         """How many forks lie between the first process and this one."""
@@ -120,7 +119,7 @@ class LoopThread:
     def on_forked(self) -> None:
         """The thread stayed with the parent, and somebody there may have held the lock."""
         _parents.append(self._loop)
-        self._lock = threading.Lock()
+        self._lock = native_lock()
         self._loop = self._thread = None
         self._users = 0
         self.generation += 1
@@ -134,11 +133,31 @@ class LoopThread:
         """Start the loop if it does not run."""
         with self._lock:
             if self._loop is None:
-                loop = asyncio.new_event_loop()
-                self._thread = threading.Thread(target=self._run, args=(loop,), name="logcluster", daemon=True)
-                self._thread.start()
-                self._loop = loop
+                self._start()
             self._users += 1
+
+    def _start(self) -> None:
+        """The loop is created in its own thread, because gevent binds sockets to the thread that creates them."""
+        created: list[asyncio.AbstractEventLoop | BaseException] = []
+        is_created = native_lock()
+        is_created.acquire()
+
+        def run() -> None:
+            try:
+                loop = asyncio.new_event_loop()
+                created.append(loop)
+            except BaseException as error:  # noqa: BLE001  # the caller raises it
+                created.append(error)
+                return
+            finally:
+                is_created.release()
+            self._run(loop)
+
+        thread = NativeThread(run, name="logcluster")
+        is_created.acquire()
+        if isinstance(created[0], BaseException):
+            raise created[0]
+        self._loop, self._thread = created[0], thread
 
     def let_go(self) -> None:
         """End the loop after its last user."""
@@ -192,7 +211,7 @@ class LoopThread:
             raise misuse(
                 RuntimeError("no client is open in this process: use `with logcluster.sync.connect(...) as client`")
             )
-        if threading.current_thread() is self._thread:
+        if asyncio._get_running_loop() is loop:
             raise misuse(RuntimeError("a blocking call from the event loop would wait for itself"))
         return loop
 
@@ -213,6 +232,8 @@ class LoopThread:
             if tasks:
                 loop.run_until_complete(asyncio.wait(tasks))
             loop.run_until_complete(loop.shutdown_asyncgens())
+            if is_gevent_patched():  # the executor's workers are greenlets of this thread, and the exit joins them
+                loop.run_until_complete(loop.shutdown_default_executor())
         finally:
             asyncio.set_event_loop(None)
             loop.close()
