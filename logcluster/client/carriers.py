@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from logcluster.client.connections import Carrier, ChannelSource
+from logcluster.model.errors import InvalidConfig
 from logcluster.model.tls import Tls
 from logcluster.rpc.callers import program_name
 from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.credentials import Credentials
+from logcluster.rpc.grpc_carrier import is_grpc_lost
 from logcluster.rpc.lane.network import LaneOptions
 from logcluster.rpc.tls import ClientTls
 from logcluster.runtime.clock import Clock
+from logcluster.runtime.threads import is_gevent_patched
 
 
 def real_sources(
@@ -40,3 +43,20 @@ def real_sources(
             identity=identity,
         ),
     }
+
+
+def check_grpc_usable() -> None:
+    """Refuse the gRPC transport in a process where its calls would hang.
+
+    Raises:
+        InvalidConfig: after a fork with open channels, or under gevent.
+    """
+    if is_grpc_lost():
+        raise InvalidConfig(
+            "gRPC cannot be used in this process: it was forked while its parent had gRPC connections, and lacks "
+            "gRPC's threads",
+            hint='use `transport="lane"`, close gRPC clients before forking, or start processes with "spawn" or '
+            '"forkserver"',
+        )
+    if is_gevent_patched():
+        raise InvalidConfig("gRPC cannot be used in a process that gevent has patched", hint='use `transport="lane"`')

@@ -1,12 +1,12 @@
 """`connect` and what it returns: one object for admin calls, producers and consumers.
 
-Invariant: leaving the client's block ends everything that runs for it; producers and consumers are left before it.
+Invariant: leaving the client's block flushes and closes its open producers, then ends its calls and connections.
 """
 
 from __future__ import annotations
 
 import random
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -15,7 +15,7 @@ from typing import Literal, NoReturn, Self, Unpack, overload
 
 from logcluster.client.accumulator import AccumulatorOptions
 from logcluster.client.admin import Admin
-from logcluster.client.carriers import real_sources
+from logcluster.client.carriers import check_grpc_usable, real_sources
 from logcluster.client.connections import Carrier, ChannelSource, Connections
 from logcluster.client.consumer import Consumer
 from logcluster.client.context import ClientOptions, Context, Standby
@@ -27,7 +27,8 @@ from logcluster.client.metadata import Metadata, answer_from_wire
 from logcluster.client.metadata_cache import MetadataCache
 from logcluster.client.misuse import misuse
 from logcluster.client.offsets import Isolation, isolation_to_wire
-from logcluster.client.option_checks import check_range, check_traces, check_transactional
+from logcluster.client.open_producers import OpenProducers
+from logcluster.client.option_checks import addresses_of, check_range, check_traces, check_transactional
 from logcluster.client.option_names import explains_options
 from logcluster.client.producer import Acks, Producer
 from logcluster.client.queue.options import Ordered, queue_options
@@ -46,7 +47,6 @@ from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, FETCH_SIZE_BYTES_MAX, 
 from logcluster.model.tls import Tls
 from logcluster.record.compression import Compression
 from logcluster.rpc.credentials import Credentials, credentials_of
-from logcluster.rpc.grpc_carrier import is_grpc_lost
 from logcluster.rpc.tls import diagnose
 from logcluster.runtime.clock import Clock, SystemClock
 from logcluster.runtime.entropy import SystemEntropy
@@ -108,7 +108,7 @@ def connect(  # noqa: PLR0913 - what a client can be told
             traces are wanted and OpenTelemetry is missing.
     """
     try:
-        endpoints = [Endpoint.parse(text) for text in _addresses(bootstrap)] or [Endpoint("127.0.0.1", DEFAULT_PORT)]
+        endpoints = [Endpoint.parse(text) for text in addresses_of(bootstrap)] or [Endpoint("127.0.0.1", DEFAULT_PORT)]
     except ValueError as error:
         raise InvalidConfig(str(error), hint="write addresses as HOST:PORT, for example 127.0.0.1:7070") from None
     if transport not in {"lane", "grpc"}:
@@ -125,21 +125,6 @@ def connect(  # noqa: PLR0913 - what a client can be told
         user=user, password=password, password_file=password_file, token=token, token_file=token_file
     )
     return Client(endpoints, transport=transport, options=options, tls=files, identity=identity)
-
-
-def _addresses(bootstrap: Iterable[object]) -> Iterator[str]:
-    """Each address of texts, lists of texts, and texts with commas.
-
-    Raises:
-        ValueError: something is neither.
-    """
-    for item in bootstrap:
-        if isinstance(item, str):
-            yield from (text for text in item.split(",") if text.strip())
-        elif isinstance(item, Iterable) and not isinstance(item, bytes):
-            yield from _addresses(item)
-        else:
-            raise ValueError(f"{item!r} is not HOST:PORT")
 
 
 class Client:
@@ -202,13 +187,8 @@ class Client:
         if self._context is not None:
             self._context.origin.check()
             raise misuse(InvalidRequest("the client is open already", hint="share it; it serves any number of tasks"))
-        if self._transport == "grpc" and is_grpc_lost():
-            raise InvalidConfig(
-                "gRPC cannot be used in this process: it was forked while its parent had gRPC connections, and lacks "
-                "gRPC's threads",
-                hint='use `transport="lane"`, close gRPC clients before forking, or start processes with "spawn" or '
-                '"forkserver"',
-            )
+        if self._transport == "grpc":
+            check_grpc_usable()
         clock = self._clock
         # Drawn here and not before: processes forked from one that made the client must not draw the same.
         generator = self._generator or SystemEntropy().stream("client")
@@ -251,6 +231,7 @@ class Client:
             policy=policy,
             options=self._options,
             standby=self._standby,
+            producers=OpenProducers(connections.origin, watches_exit=self._sources is None),
         )
         self._admin = Admin(self._context)
         return self
@@ -272,18 +253,30 @@ class Client:
     async def __aexit__(
         self, error_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        await self.close()
+        await self._close(error)
 
     async def close(self) -> None:
-        """End all calls and connections; calling again does nothing, nor does calling it in a forked child."""
+        """Flush and close open producers, then disconnect. Does nothing if called again, or in a forked child.
+
+        Raises:
+            RecordsLost: records that were never awaited were not written.
+        """
+        await self._close(None)
+
+    async def _close(self, error: BaseException | None) -> None:
         if self._context is not None:
             if self._context.origin.is_inherited:
                 return
             self._context.origin.check()
         context, self._context, self._admin = self._context, None, None
-        if self._scope is not None:
-            await self._scope.close()
-        if context is not None:
+        if context is None:
+            return
+        scope = self._scope
+        try:
+            await context.producers.close(error)
+        finally:
+            if scope is not None:
+                await scope.close()
             await context.connections.close()
 
     @property

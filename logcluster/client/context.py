@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from logcluster.client.connections import Connections
 from logcluster.client.metadata import Metadata
 from logcluster.client.metadata_cache import MetadataCache
+from logcluster.client.open_producers import OpenProducers
 from logcluster.client.origin import Origin
 from logcluster.client.retry import RetryPolicy
 from logcluster.runtime.clock import Clock
@@ -49,6 +50,7 @@ class Context:
     generator: random.Random
     policy: RetryPolicy
     options: ClientOptions
+    producers: OpenProducers
     standby: Standby | None = None
     """None: a loop that stands still ends memberships."""
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+
 from logcluster.model.errors import InvalidConfig, InvalidRequiredAcks
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 
@@ -34,3 +36,18 @@ def check_batch_bound(max_records: int | None) -> None:
     """Refuse a bound with which no list of records would ever have one."""
     if max_records is not None:
         check_range("max_records", max_records, 1, 2**31 - 1)
+
+
+def addresses_of(bootstrap: Iterable[object]) -> Iterator[str]:
+    """Each address of texts, lists of texts, and texts with commas.
+
+    Raises:
+        ValueError: something is neither.
+    """
+    for item in bootstrap:
+        if isinstance(item, str):
+            yield from (text for text in item.split(",") if text.strip())
+        elif isinstance(item, Iterable) and not isinstance(item, bytes):
+            yield from addresses_of(item)
+        else:
+            raise ValueError(f"{item!r} is not HOST:PORT")

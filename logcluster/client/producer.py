@@ -128,7 +128,12 @@ class Producer:
         self._metadata.listen(self._metadata_changed)
         self._is_open = True
         self._sender.start()
+        self._register()
         return self
+
+    def _register(self) -> None:
+        """Have the client close this producer, unless it is closed before."""
+        self._context.producers.add(self)
 
     async def __aexit__(
         self, error_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
@@ -138,6 +143,10 @@ class Producer:
         self._context.origin.check()
         try:
             await self._finish(is_hurried=error_type is not None and issubclass(error_type, _INTERRUPTIONS))
+        except (asyncio.CancelledError, KeyboardInterrupt):
+            if unfinished := self._unfinished():
+                logger.error("closing a producer was interrupted: %s", "; ".join(unfinished))
+            raise
         finally:
             await self._stop()
         lost = lost_records((batch, batch.lost_count) for batch in self._accumulator.failed)
@@ -147,6 +156,8 @@ class Producer:
         if error is None:
             raise lost
         error.add_note(str(lost))
+        if not isinstance(error, Exception):  # a cancellation or `sys.exit` shows no notes
+            logger.error("%s", lost.message)
 
     async def close(self) -> None:
         """Flush and stop, as leaving the block does; calling again does nothing.
@@ -534,6 +545,15 @@ class Producer:
         if not self._is_open:
             raise misuse(ShuttingDown("the producer is closed", hint="send inside `async with client.producer()`"))
 
+    def _unfinished(self) -> list[str]:
+        """Descriptions of the records that would be lost without notice if the process ended now."""
+        accumulator = self._accumulator
+        lost = lost_records((batch, batch.lost_count) for batch in accumulator.failed)
+        count = sum(batch.record_count for batch in accumulator.unresolved)
+        count += self._unrouted.record_count + self._scheduler.record_count
+        waiting = [f"{count} record{'s' * (count != 1)} not acknowledged, and perhaps not written"] if count else []
+        return waiting if lost is None else [lost.message, *waiting]
+
     def _on_fault(self, task_name: str, error: BaseException) -> None:
         """A bug: nothing may wait for a task that is gone."""
         logger.error("%s failed", task_name, exc_info=error)
@@ -555,6 +575,7 @@ class Producer:
     async def _stop(self, error: LogClusterError | None = None) -> None:
         """End everything; what has no outcome yet gets this one."""
         self._is_open = False
+        self._context.producers.discard(self)
         self._routes.clear()
         self._metadata.unlisten(self._metadata_changed)
         if self._sender is not None:

@@ -83,6 +83,11 @@ class UnroutedRecords:
     def __contains__(self, topic: str) -> bool:
         return topic in self._topics
 
+    @property
+    def record_count(self) -> int:
+        """How many records wait for their topics."""
+        return sum(len(waiting.records) for waiting in self._topics.values())
+
     def add(self, topic: str, record: Fields, size_bytes: int) -> RecordFuture:
         """Keep a record until its topic's partitions are known, behind those that came before it.
 

@@ -91,7 +91,11 @@ class BlockingClient(BlockingContext, of=_Client):
     _target: _Client
 
     def close(self) -> None:
-        """End all calls and connections; calling again does nothing, nor does calling it in a forked child."""
+        """Flush and close open producers, then disconnect. Does nothing if called again, or in a forked child.
+
+        Raises:
+            RecordsLost: records that were never awaited were not written.
+        """
         self._wait(self._target.close())
 
     @property

@@ -25,9 +25,8 @@ BANNED: dict[str, tuple[str, ...]] = {
     "uuid": ("api/kafka/codec/messages.py", "sim/workload/kafka/"),  # a type in messages, and not to draw one
     "os.urandom": ("runtime/entropy.py",),
     "threading": (
-        "sync/loop_thread.py",
-        "runtime/disk.py",
-        "runtime/second_loop.py",
+        "runtime/threads.py",
+        "runtime/exits.py",
         "runtime/long_work.py",
         "storage/first_segment.py",
         *RIM,

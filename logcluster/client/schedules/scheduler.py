@@ -129,6 +129,11 @@ class Scheduler:
         self._last_id = drawn if drawn >> _RANDOM_BITS > self._last_id >> _RANDOM_BITS else self._last_id + 1
         return self._last_id.to_bytes(ID_SIZE_BYTES, "big")
 
+    @property
+    def record_count(self) -> int:
+        """How many records have no outcome yet."""
+        return len(self._unresolved)
+
     async def flush(self) -> None:
         """Wait until every record has its outcome. Cancellation: atomic."""
         for batch in list(self._unresolved):

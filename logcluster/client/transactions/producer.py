@@ -13,7 +13,7 @@ from logcluster.client.producer import Producer
 from logcluster.client.transactions.instance import Instance
 from logcluster.client.transactions.offsets import beginning
 from logcluster.client.transactions.transaction import Transaction
-from logcluster.model.errors import InvalidTransactionState, TransactionAborted
+from logcluster.model.errors import InvalidTransactionState
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 
 
@@ -52,9 +52,13 @@ class TransactionalProducer(Producer):
     ) -> None:
         transaction = self._instance.current
         if transaction is not None and not self._context.origin.is_inherited:
-            left = TransactionAborted("the block of the producer was left before that of the transaction")
-            await transaction.__aexit__(TransactionAborted, left, None)
+            await transaction._abandon()
         await super().__aexit__(error_type, error, traceback)
+
+    def _unfinished(self) -> list[str]:
+        if self._instance.current is None:
+            return []
+        return [f"a transaction of {self._instance.transactional_id!r} is open, and will be aborted"]
 
     def transaction(self, consumer: GroupConsumer | None = None, *, prepare: bool = False) -> Transaction:
         """See `Producer.transaction`."""

@@ -10,7 +10,7 @@ import asyncio
 import logging
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from types import FrameType, TracebackType
 from typing import Final, Literal, Self
 
@@ -32,6 +32,7 @@ from logcluster.client.transactions.losses import is_lasting, loss_error
 from logcluster.client.transactions.offsets import beginning, offsets_of
 from logcluster.client.transactions.preparing import check_size, put_aside
 from logcluster.model.errors import (
+    InvalidRequest,
     InvalidTransactionState,
     LogClusterError,
     ProducerFenced,
@@ -44,6 +45,7 @@ from logcluster.wire.gen.logcluster.v1 import data_pb2
 
 logger = logging.getLogger("logcluster.client")
 
+_CLOSE_LAST: Final = "leave the transaction's block before closing the producer or its client"
 _State = Literal["new", "open", "ending", "doubtful", "commit", "abort", "prepared"]
 _ANSWERS: Final[dict[_State, tuple[str, str]]] = {
     "new": ("the transaction has not begun", "use it with `async with producer.transaction() as txn`"),
@@ -78,6 +80,7 @@ class Transaction(Producer):
         self._instance = instance
         self._consumer = consumer
         self._will_prepare = prepare
+        self._is_abandoned = False
         self._held = HeldBatches(self._accumulator)
         self._state: _State = "new"
         self._identity: TransactionIdentity | None = None
@@ -137,6 +140,9 @@ class Transaction(Producer):
             self._hold_records()
         self._state = "open"
         return self
+
+    def _register(self) -> None:
+        """The transaction's producer ends it."""
 
     def _hold_records(self) -> None:
         assert self._sender is not None
@@ -275,6 +281,7 @@ class Transaction(Producer):
         if self._state == "doubtful":
             await self._decide()
             return
+        self._check_client()
         self._check_open()
         try:
             if self._consumer is not None:
@@ -357,10 +364,27 @@ class Transaction(Producer):
         if self._context.origin.is_inherited:
             return  # the transaction is the parent's, which ends it
         if error is None:
+            if self._is_abandoned:
+                self._check_client()
+                raise TransactionAborted("the producer was closed with a transaction open", hint=_CLOSE_LAST)
             if self._state == "open":
                 await self.commit()
         elif self._state in {"open", "ending"} and asyncio._get_running_loop() is not None:
             await self._abort_because(error)
+
+    async def _abandon(self) -> None:
+        """Abort because the producer or its client is being closed; leaving the transaction's block then raises."""
+        if self._state in {"open", "ending"} and asyncio._get_running_loop() is not None:
+            self._is_abandoned = True
+            logger.warning(
+                "aborting the open transaction of %r: its producer is closed", self._instance.transactional_id
+            )
+            with suppress(ProducerFenced):
+                await self._abort()
+
+    def _check_client(self) -> None:
+        if self._is_abandoned and self._context.connections.is_closed:
+            raise InvalidRequest("the client is closed, and the transaction was aborted", hint=_CLOSE_LAST)
 
     async def _finish_sending(self) -> None:
         """Take no more records, and wait for those that were taken.

@@ -1,0 +1,61 @@
+"""Closing a client flushes its open producers, and reports what could not be written."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from fake_cluster import FakeCluster
+from transaction_cluster import TransactionCluster
+
+from logcluster import sync
+from logcluster.client.records import RecordsLost
+from logcluster.model.errors import InvalidRequest, TransactionAborted
+
+
+async def test_buffered_records_are_written() -> None:
+    cluster = FakeCluster()
+    (partition,) = cluster.add_topic("t")
+    async with cluster.client() as client:
+        for value in (b"1", b"2"):
+            producer = await client.producer().__aenter__()
+            producer.send_nowait("t", value)
+    assert sorted(partition.values()) == [b"1", b"2"]
+    await producer.__aexit__(None, None, None)
+
+
+def test_the_blocking_client_raises_for_records_that_are_lost() -> None:
+    cluster = FakeCluster()
+    cluster.add_topic("t")
+    with sync.Blocking(cluster.client()) as client, client.producer() as first, client.producer() as second:
+        first.send_nowait("t", b"1", partition=5)
+        second.send_nowait("missing", b"2")
+        with pytest.raises(RecordsLost) as caught:
+            client.close()
+    assert len(caught.value.exceptions) == 2
+
+
+async def test_an_interrupted_close_logs_the_records_that_it_gives_up(caplog: pytest.LogCaptureFixture) -> None:
+    cluster = FakeCluster(1)
+    cluster.add_topic("t")
+    client = await cluster.client().__aenter__()
+    producer = await client.producer().__aenter__()
+    cluster.silent.add(0)
+    producer.send_nowait("t", b"1")
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(client.close(), 0.01)
+    assert "1 record not acknowledged" in caplog.text
+
+
+@pytest.mark.parametrize(("closes_client", "expected"), [(True, InvalidRequest), (False, TransactionAborted)])
+async def test_an_open_transaction_is_aborted_and_its_block_raises(
+    closes_client: bool, expected: type[Exception]
+) -> None:
+    cluster = TransactionCluster()
+    cluster.add_topic("t")
+    async with cluster.client() as client, client.producer(transactional_id="a") as producer:
+        with pytest.raises(expected, match="closed"):
+            async with producer.transaction() as txn:
+                await txn.send("t", b"1")
+                await (client if closes_client else producer).close()
+    assert txn.outcome == "abort"
