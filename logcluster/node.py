@@ -441,6 +441,9 @@ class Node:
         self._stack.push_async_callback(self.coordinators.close)
         self.groups, self.transactions = self.coordinators.groups, self.coordinators.transactions
         self.queues = self.coordinators.queues
+        holders = self.coordinators.schedules.keeper, self.coordinators.transactions.prepared
+        self.storage_quotas.waiting = tuple(holder.waiting_sizes for holder in holders)
+        self.lifecycle.waiting_use = self.storage_quotas.measure_waiting
 
     # -- listeners -----------------------------------------------------------------------------------------------
 
@@ -458,6 +461,7 @@ class Node:
         access = Access(
             rights=rights,
             demands_proof_of_nodes=config.demands_proof_of_nodes,
+            requires_authentication=config.security.require_authentication,
             on_refused=Refusals(self._clock).note,
         )
         self.authentication = NodeAuthentication(
@@ -561,7 +565,9 @@ class Node:
             self.authentication.add_service(target)
             data_pb2_grpc.add_DataServiceServicer_to_server(data, target)
             if self.coordinators is not None:
-                self.coordinators.add_services(target, access=access, quotas=self.quotas, is_lane=target is self.lane)
+                self.coordinators.add_services(
+                    target, access=access, quotas=self.quotas, storage=self.storage_quotas, is_lane=target is self.lane
+                )
         serve_fetch_encoded(data, self.lane)
         add_node_services(
             self, self.lane, incarnation_id=self._incarnation_id, feature_level_max=self._feature_level_max

@@ -16,6 +16,7 @@ from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.groups import GroupRequests
 from logcluster.broker.requests.quotas import Quotas
+from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.config import NodeConfig
 from logcluster.node_groups import NodeGroups
 from logcluster.node_queues import NodeQueues
@@ -107,12 +108,18 @@ class NodeCoordinators:
         """End every shard."""
         await self._stack.aclose()
 
-    def add_services(self, server: Any, *, access: Access, quotas: Quotas, is_lane: bool) -> None:
+    def add_services(
+        self, server: Any, *, access: Access, quotas: Quotas, storage: StorageQuotas, is_lane: bool
+    ) -> None:
         """Answer clients and tools on a server; what brokers ask one another is only on the lane."""
         groups = GroupServicer(GroupRequests(self.groups.host, access=access), coordinator_id=self._broker_id)
         groups_pb2_grpc.add_GroupServiceServicer_to_server(groups, server)
         self.transactions.add_services(
-            server, offsets=self.groups.host, queues=self.queues.host, access=access, is_lane=is_lane
+            server,
+            offsets=self.groups.host,
+            queues=self.queues.host,
+            access=access,
+            is_lane=is_lane,
         )
         self.queues.add_services(server, access=access, quotas=quotas, is_lane=is_lane)
-        self.schedules.add_services(server, access=access, quotas=quotas)
+        self.schedules.add_services(server, access=access, quotas=quotas, storage=storage)

@@ -19,6 +19,7 @@ from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.schedules import ScheduleRequests
+from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.config import NodeConfig
 from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC, ScheduleCoordinator
 from logcluster.runtime.clock import Clock
@@ -91,7 +92,7 @@ class NodeSchedules:
         await self._scope.close()
         await self.runtime.close()
 
-    def add_services(self, server: Any, *, access: Access, quotas: Quotas) -> None:
+    def add_services(self, server: Any, *, access: Access, quotas: Quotas, storage: StorageQuotas) -> None:
         """Answer producers and tools on a server."""
-        servicer = ScheduleServicer(ScheduleRequests(self.host, access=access, quotas=quotas))
+        servicer = ScheduleServicer(ScheduleRequests(self.host, access=access, quotas=quotas, storage=storage))
         schedules_pb2_grpc.add_ScheduleServiceServicer_to_server(servicer, server)

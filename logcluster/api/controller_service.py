@@ -163,6 +163,7 @@ def _heartbeat(request: pb.BrokerSessionRequest) -> Heartbeat:
         feature_level_max=request.feature_level_max or FEATURE_LEVEL_MIN,
         disk_full=request.disk_full,
         storage_use={item.topic_prefix: item.size_bytes for item in request.storage_use},
+        waiting_use={item.topic_prefix: item.size_bytes for item in request.waiting_use},
         demands_proof_of_nodes=request.demands_proof_of_nodes,
         machine=request.machine,
     )
@@ -180,6 +181,7 @@ def _session_response(update: SessionUpdate) -> pb.BrokerSessionResponse:
         sequence=update.sequence,
         full_brokers=update.full_brokers,
         exhausted_prefixes=update.exhausted_prefixes,
+        reserved_prefixes=update.reserved_prefixes,
     )
     if update.snapshot is not None:
         response.snapshot.index = update.snapshot.offset

@@ -72,7 +72,8 @@ class ScheduleRecordCodec(RecordCodec[TimelineRecord]):
             return FlightRecord(name, None if value is None else _read_flight(value))
         if rest == _COUNTS:
             message = None if value is None else _read(pb.ScheduleCounts, value)
-            return CountsRecord(name, None if message is None else Counts(message.pending, message.over))
+            counts = None if message is None else Counts(message.pending, message.over, message.size_bytes)
+            return CountsRecord(name, counts)
         return None
 
     def loaded_prefix(self, entity: str) -> bytes:
@@ -103,7 +104,7 @@ def _end(end: End) -> bytes:
 
 
 def _counts(counts: Counts) -> bytes:
-    return pb.ScheduleCounts(pending=counts.pending, over=counts.over).SerializeToString()
+    return pb.ScheduleCounts(pending=counts.pending, over=counts.over, size_bytes=counts.size_bytes).SerializeToString()
 
 
 def _flight(flight: Flight) -> bytes:

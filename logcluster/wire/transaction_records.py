@@ -196,6 +196,7 @@ def _prepared(value: PreparedValue) -> bytes:
         size_bytes=value.size_bytes,
         asked_count=value.asked_count,
         changed_ms=value.changed_ms,
+        topic_sizes=[pb.PreparedTopicSize(topic=topic, size_bytes=size) for topic, size in value.topic_sizes],
     ).SerializeToString()
 
 
@@ -210,4 +211,5 @@ def _prepared_value(data: bytes) -> PreparedValue:
         size_bytes=message.size_bytes,
         asked_count=message.asked_count,
         changed_ms=message.changed_ms,
+        topic_sizes=tuple((item.topic, item.size_bytes) for item in message.topic_sizes),
     )

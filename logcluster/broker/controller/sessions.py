@@ -120,6 +120,7 @@ class SessionUpdate:
     sequence: int
     full_brokers: tuple[int, ...]
     exhausted_prefixes: tuple[str, ...] = ()
+    reserved_prefixes: tuple[str, ...] = ()
 
 
 class SessionFeed:
@@ -247,4 +248,5 @@ class SessionFeed:
             sequence=self._sequence,
             full_brokers=tuple(sorted(self._sessions.full)),
             exhausted_prefixes=self._sessions.storage.exhausted,
+            reserved_prefixes=self._sessions.storage.reserved,
         )

@@ -102,8 +102,10 @@ class BrokerLifecycle:
         """Is there a session with an active controller?"""
         self.storage_use: Callable[[], Mapping[str, int]] = dict
         """What the partitions take that are led here, by topic prefix; every heartbeat carries it."""
-        self.on_exhausted: Callable[[Iterable[str]], None] = lambda prefixes: None
-        """Told with every answer which topic prefixes take no more records."""
+        self.waiting_use: Callable[[], Mapping[str, int]] = dict
+        """The same for the scheduled and prepared records that are coordinated here."""
+        self.on_exhausted: Callable[[Iterable[str], Iterable[str]], None] = lambda exhausted, reserved: None
+        """Called for every response with the topic prefixes that have no room; see `StorageUses`."""
         self._identity = identity
         self._previous_broker_epoch = previous_broker_epoch
         self._client = client
@@ -304,7 +306,7 @@ class BrokerLifecycle:
         self.is_connected = True
         self._note_answered(message.sequence)
         self._loader.full_brokers = frozenset(message.full_brokers)
-        self.on_exhausted(message.exhausted_prefixes)
+        self.on_exhausted(message.exhausted_prefixes, message.reserved_prefixes)
         before = self._loader.image.offset
         failpoint("broker.metadata.before_apply")
         try:
@@ -373,10 +375,8 @@ class BrokerLifecycle:
                 ],
                 feature_level_max=self._identity.feature_level_max,
                 disk_full=self._is_disk_full(),
-                storage_use=[
-                    controller_pb2.StorageUse(topic_prefix=prefix, size_bytes=size_bytes)
-                    for prefix, size_bytes in self.storage_use().items()
-                ],
+                storage_use=_storage_use(self.storage_use()),
+                waiting_use=_storage_use(self.waiting_use()),
                 takes_snapshot_parts=True,
                 demands_proof_of_nodes=self._identity.demands_proof_of_nodes,
                 machine=self._identity.machine,
@@ -386,3 +386,7 @@ class BrokerLifecycle:
                     await self._heartbeat_now.wait()
             except TimeoutError:
                 continue
+
+
+def _storage_use(use: Mapping[str, int]) -> list[controller_pb2.StorageUse]:
+    return [controller_pb2.StorageUse(topic_prefix=prefix, size_bytes=size_bytes) for prefix, size_bytes in use.items()]

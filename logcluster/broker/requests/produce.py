@@ -41,7 +41,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, DEADLINE_MS_MAX, REQUEST_DEADLINE_MS_DEFAULT
 from logcluster.model.probes import probe
-from logcluster.model.transactions import AddToTransaction
+from logcluster.model.transactions import AddToTransaction, is_token
 from logcluster.record.batch import BatchHeader, validate_batch
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
@@ -227,7 +227,7 @@ class ProduceHandler:
         """Append now, or have the batch wait until its records have been looked at; see `ProduceCall.append`."""
         place = self._appends.places.get((id(call.caller), item.topic, item.partition, item.topic_id))
         if place is None:
-            place = self._find_place(call.caller, item)
+            place = self._find_place(call.caller, item, call.transactional_id)
         partition, leadership = place.partition, place.leadership
         if leader_epoch is not None and leader_epoch != leadership.leader_epoch:
             leadership = partition.require_leader(leader_epoch)
@@ -261,11 +261,11 @@ class ProduceHandler:
         self._checks.later(producer_of(partition.replica, producer_id), outcome, go_on, size_bytes=size_bytes)
         call.count += 1
 
-    def _find_place(self, caller: Caller, item: NamesPartition) -> Place:
+    def _find_place(self, caller: Caller, item: NamesPartition, transactional_id: str) -> Place:
         """Where the caller's batches for a partition go in this turn, if it may write there and this broker leads."""
         self._access.check(caller, _WRITE_TOPIC, item.topic)
         if self._storage.is_closing:
-            self._storage.check(item.topic)
+            self._storage.check(item.topic, has_waited=caller.is_node or is_token(transactional_id))
         partition = find_partition(self._partitions, item)
         partition.require_leader()
         return self._appends.open_place(caller, item, partition)

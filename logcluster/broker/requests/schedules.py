@@ -9,6 +9,7 @@ from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
 from logcluster.broker.coordinators.schedules.host import NamedPartition, NewSchedule, ScheduleListing
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.quotas import Quotas
+from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.core.coordinators.schedules.records import FIRST_KEY, ID_SIZE_BYTES, TIME_MS_MAX, schedule_key
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest, LogClusterError, ScheduleNotFound
@@ -61,10 +62,11 @@ class ScheduleHost(Protocol):
 class ScheduleRequests:
     """Authorizes and runs schedule requests. Every method raises what `Access.check` and the host's method raise."""
 
-    def __init__(self, host: ScheduleHost, *, access: Access, quotas: Quotas) -> None:
+    def __init__(self, host: ScheduleHost, *, access: Access, quotas: Quotas, storage: StorageQuotas) -> None:
         self._host = host
         self._access = access
         self._quotas = quotas
+        self._storage = storage
 
     async def locate(
         self, caller: Caller, partitions: Sequence[NamedPartition]
@@ -94,6 +96,7 @@ class ScheduleRequests:
         """
         self._access.check(caller, Operation.WRITE_TOPIC, partition.topic)
         _check_count(records)
+        self._storage.check(partition.topic)
         self._quotas.producing(caller)
         schedules = [NewSchedule(_key(item), item.deliver_at_ms, item.record) for item in records]
         await self._host.schedule(partition, schedules, timeout_ms=timeout_ms)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import islice
+from itertools import chain, islice
 from typing import Final
 
 from logcluster.broker.replication.partition import Partition
@@ -18,6 +18,11 @@ from logcluster.model.internal_topics import is_internal
 from logcluster.runtime.event_log import get_logger
 
 PARTITIONS_PER_HEARTBEAT: Final = 250
+WAITING_PER_HEARTBEAT: Final = 1_000
+"""Timelines and prepared transactions."""
+
+WaitingSizes = Callable[[], Iterable[tuple[str, int]]]
+"""Topics, each with the size of some records that wait for it in an internal topic."""
 
 log = get_logger("quotas")
 
@@ -31,7 +36,10 @@ class StorageQuotas:
 
     def __init__(self, partitions: Callable[[], Iterable[Partition]]) -> None:
         self.exhausted = TopicPrefixes()
-        """As the active controller last said."""
+        """As the active controller last said; including those whose remaining room is reserved."""
+        self.waiting: tuple[WaitingSizes, ...] = ()
+        """One source for each kind of coordinator that holds records."""
+        self._reserved: frozenset[str] = frozenset()
         self.is_closing = False
         """There are any: `check` is to be asked."""
         self._partitions = partitions
@@ -42,6 +50,9 @@ class StorageQuotas:
         self._prefixes_of: dict[str, tuple[str, ...]] = {}
         """By topic, for one look at all partitions."""
         self._left: Iterator[Partition] = iter(())
+        self._waiting_use: Mapping[str, int] = {}
+        self._waiting_counted: Counter[str] = Counter()
+        self._waiting_left: Iterator[tuple[str, int]] | None = None
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         """Take the quotas that hold now."""
@@ -50,7 +61,8 @@ class StorageQuotas:
             self._quotas = quotas
             self._prefixes = TopicPrefixes(quotas)
             self._begin()
-            self._use = {}
+            self._use = self._waiting_use = {}
+            self._waiting_left = None
 
     def measure(self) -> Mapping[str, int]:
         """Look at some more partitions; returns what those that are led here take, by prefix, as last summed up."""
@@ -79,9 +91,25 @@ class StorageQuotas:
         self._prefixes_of = {}
         self._left = iter(list(self._partitions()))
 
-    def close(self, exhausted: Iterable[str]) -> None:
-        """Topics that begin so are to take no more records, and all others some."""
-        now, before = frozenset(exhausted), frozenset(self.exhausted)
+    def measure_waiting(self) -> Mapping[str, int]:
+        """As `measure`, for the scheduled and prepared records that are coordinated here."""
+        if not self._prefixes:
+            return {}
+        if self._waiting_left is None:
+            self._waiting_counted = Counter()
+            self._waiting_left = chain.from_iterable(source() for source in self.waiting)
+        sizes = list(islice(self._waiting_left, WAITING_PER_HEARTBEAT))
+        for topic, size_bytes in sizes:
+            for prefix in self._prefixes.of(topic):
+                self._waiting_counted[prefix] += size_bytes
+        if len(sizes) < WAITING_PER_HEARTBEAT:
+            self._waiting_use, self._waiting_left = dict(self._waiting_counted), None
+        return self._waiting_use
+
+    def close(self, exhausted: Iterable[str], reserved: Iterable[str] = ()) -> None:
+        """Take the prefixes that have no room for new records; see `StorageUses`."""
+        self._reserved = frozenset(reserved)
+        now, before = self._reserved.union(exhausted), frozenset(self.exhausted)
         if now == before:
             return
         self.exhausted = TopicPrefixes(now)
@@ -91,16 +119,23 @@ class StorageQuotas:
         for prefix in sorted(before - now):
             log.info("storage_quota_has_room", topic_prefix=prefix)
 
-    def check(self, topic: str) -> None:
-        """Return if the topic may grow.
+    def check(self, topic: str, *, has_waited: bool = False) -> None:
+        """Return if there is room for more records of the topic.
+
+        Args:
+            has_waited: they were scheduled or prepared, and may use the room that is reserved.
 
         Raises:
-            StorageQuotaExceeded: it may not.
+            StorageQuotaExceeded: there is none.
         """
         for prefix in self.exhausted.of(topic):
+            is_reserved = prefix in self._reserved
+            if is_reserved and has_waited:
+                continue
             what = f"the topics whose names begin with {prefix!r}" if prefix else "all topics together"
+            counted = ", counting their scheduled and prepared records" if is_reserved else ""
             raise StorageQuotaExceeded(
-                f"{what} have used up what they may take of the disks",
+                f"{what} have used up what they may take of the disks{counted}",
                 topic=topic,
                 topic_prefix=prefix,
                 size_bytes_max=int(self._quotas.get(prefix, 0)),

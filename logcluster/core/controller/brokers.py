@@ -163,7 +163,9 @@ class Brokers:
         session.demands_proof_of_nodes = request.demands_proof_of_nodes
         self._sessions.machines[request.broker_id] = request.machine
         session.is_failed = session.is_failed or request.log_directory_failed
-        self._sessions.storage.note(broker.broker_id, request.storage_use, self._state.image.rights.quotas)
+        self._sessions.storage.note(
+            broker.broker_id, request.storage_use, request.waiting_use, self._state.image.rights.quotas
+        )
         failed = {(item.topic_id, item.partition): item.leader_epoch for item in request.failed_replicas}
         has_recovered = self._sessions.note_damaged(broker.broker_id, failed)
         records: list[MetadataRecord] = []

@@ -71,6 +71,8 @@ class Heartbeat:
     disk_full: bool = False
     storage_use: Mapping[str, int] = field(default_factory=dict)
     """What the partitions take that the broker leads, by topic prefix; see `core.rights.storage`."""
+    waiting_use: Mapping[str, int] = field(default_factory=dict)
+    """The same for the scheduled and prepared records that it coordinates."""
     demands_proof_of_nodes: bool = False
     machine: str = ""
     """What the broker calls its machine; empty: it does not say."""

@@ -1,6 +1,8 @@
 """Which topics may take no more of the disks: what their leaders say, against the quotas of topic prefixes.
 
 A topic counts for every prefix that its name begins with, and is closed as soon as one of them is used up.
+Scheduled and prepared records reserve room from the moment they are accepted. Reserved room is closed to all other
+records but not to them: otherwise records that fill a quota while they wait could never be delivered.
 """
 
 from __future__ import annotations
@@ -46,19 +48,27 @@ class StorageUses:
 
     Attributes:
         exhausted: prefixes whose quota is used up, in order; the same object as long as nothing changes.
+        reserved: likewise, the other prefixes whose quota is used up once waiting records are counted.
     """
 
     def __init__(self) -> None:
         self.exhausted: tuple[str, ...] = ()
+        self.reserved: tuple[str, ...] = ()
         self._quotas: Mapping[QuotaKey, Mapping[str, float]] = {}
-        self._uses: dict[int, Mapping[str, int]] = {}
+        self._uses: dict[int, tuple[Mapping[str, int], Mapping[str, int]]] = {}
 
-    def note(self, broker_id: int, use: Mapping[str, int], quotas: Mapping[QuotaKey, Mapping[str, float]]) -> None:
-        """A broker says what the partitions that it leads take, by prefix; these quotas hold now."""
-        if quotas is self._quotas and use == self._uses.get(broker_id, {}):
+    def note(
+        self,
+        broker_id: int,
+        use: Mapping[str, int],
+        waiting: Mapping[str, int],
+        quotas: Mapping[QuotaKey, Mapping[str, float]],
+    ) -> None:
+        """A broker reports, by prefix, the size of the partitions it leads and of the waiting records it holds."""
+        if quotas is self._quotas and (use, waiting) == self._uses.get(broker_id, ({}, {})):
             return
         self._quotas = quotas
-        self._uses[broker_id] = use
+        self._uses[broker_id] = use, waiting
         self._judge()
 
     def forget(self, broker_id: int) -> None:
@@ -67,12 +77,14 @@ class StorageUses:
             self._judge()
 
     def _judge(self) -> None:
-        exhausted = tuple(
-            sorted(
-                prefix
-                for prefix, size_bytes_max in storage_quotas(self._quotas).items()
-                if sum(use.get(prefix, 0) for use in self._uses.values()) >= size_bytes_max
-            )
-        )
-        if exhausted != self.exhausted:
-            self.exhausted = exhausted
+        exhausted, reserved = [], []
+        for prefix, size_bytes_max in sorted(storage_quotas(self._quotas).items()):
+            size_bytes = sum(use.get(prefix, 0) for use, _ in self._uses.values())
+            if size_bytes >= size_bytes_max:
+                exhausted.append(prefix)
+            elif size_bytes + sum(waiting.get(prefix, 0) for _, waiting in self._uses.values()) >= size_bytes_max:
+                reserved.append(prefix)
+        if tuple(exhausted) != self.exhausted:
+            self.exhausted = tuple(exhausted)
+        if tuple(reserved) != self.reserved:
+            self.reserved = tuple(reserved)

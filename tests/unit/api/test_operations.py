@@ -135,7 +135,7 @@ def servicers(access: Access) -> dict[str, Any]:
             QueueRequests(beyond, kept=beyond, locate_states=beyond, unpacker=beyond, access=access, quotas=beyond),
             turns=LoopTurns(),
         ),
-        "ScheduleService": ScheduleServicer(ScheduleRequests(beyond, access=access, quotas=beyond)),
+        "ScheduleService": ScheduleServicer(ScheduleRequests(beyond, access=access, quotas=beyond, storage=beyond)),
         "TransactionService": TransactionServicer(
             TransactionRequests(beyond, image=beyond, access=access),
             PreparedRequests(beyond, access=access, check_records=beyond),

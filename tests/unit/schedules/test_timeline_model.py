@@ -117,7 +117,9 @@ class Play:
             self.delivered += self.entity.flight.keys
             self.pending -= set(self.entity.flight.keys)
             terms = self.terms._replace(due_ms=self.now_ms)
-            self.accept(self.coordinator.finish(self.entity, self.entity.flight, terms, 0, self.now_ms))
+            flight = self.entity.flight
+            size_bytes = sum(len(key) + 1 for key in flight.keys)
+            self.accept(self.coordinator.finish(self.entity, flight, terms, 0, self.now_ms, size_bytes=size_bytes))
 
     def begin_page(self):
         after = self.entity.read_to
@@ -155,7 +157,8 @@ class Play:
         entity.check()
         assert len(self.delivered) == len(set(self.delivered)), "delivered twice"
         assert not self.cancelled & set(self.delivered), "cancelled, and delivered"
-        assert entity.counts == Counts(len(self.pending), len(self.delivered) + len(self.cancelled))
+        size_bytes = sum(len(key) + 1 for key in self.pending)
+        assert entity.counts == Counts(len(self.pending), len(self.delivered) + len(self.cancelled), size_bytes)
         flying = set() if entity.flight is None else set(entity.flight.keys)
         assert entity.order == sorted(key for key in self.pending - flying if key <= entity.read_to), "in memory"
 

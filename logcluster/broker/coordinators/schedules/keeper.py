@@ -11,6 +11,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
 from logcluster.broker.coordinators.listeners import Listener, ShardState
@@ -61,6 +62,8 @@ RETRIES_AT_ONCE_MAX: Final = 16
 """Of timelines whose last delivery failed: they do not take the places of the others."""
 REMOVED_AT_ONCE_MAX: Final = 1_000
 LATE_MS: Final = 1_000
+STORED_OVERHEAD_BYTES: Final = 64
+"""About what the key of a scheduled record takes in the internal topic."""
 _FOR_EVER_MS: Final = 1 << 62
 
 
@@ -162,6 +165,13 @@ class ScheduleKeeper(Listener):
             if first is not None:
                 late_ms = max(late_ms, wall_ms - time_of(first))
         return ScheduleStatistics(pending_count, late_count, late_ms)
+
+    def waiting_sizes(self) -> Iterator[tuple[str, int]]:
+        """Topic and size of what waits on each timeline here; for storage quotas."""
+        for _, name, timeline in self._served():
+            topic, counts = self._image().topics.get(partition_of_timeline(name).topic_id), timeline.counts
+            if topic is not None and counts.pending:
+                yield topic.name, counts.size_bytes + counts.pending * STORED_OVERHEAD_BYTES
 
     # -- the loop ----------------------------------------------------------------------------------------------------
 
@@ -276,7 +286,7 @@ class ScheduleKeeper(Listener):
             raise UnknownTopicId("the topic is not known here yet", topic_id=partition.topic_id.hex())
         room = room_of(TopicConfig.from_overrides(topic.config))
         new_id = await self._ids.take() if timeline.producer is None else None
-        compose, finish = self._coordinator.compose, self._coordinator.finish
+        compose = self._coordinator.compose
         terms = Terms(wall_ms, room, new_id)
         flight = await self._runtime.submit(
             name, lambda entity, *now: compose(entity, terms, *now), timeout_ms=SUBMIT_TIMEOUT_MS
@@ -285,14 +295,16 @@ class ScheduleKeeper(Listener):
             raise InvalidRecord("the topic's settings do not allow any of the records that are due")
         while flight is not None:
             failpoint("schedules.flight.committed")
-            batch = pack(flight, await self._contents(item, flight))
+            contents = await self._contents(item, flight)
+            batch = pack(flight, contents)
             await self._sender.send(topic.name, topic.topic_id, partition.partition, batch, timeout_ms=SEND_TIMEOUT_MS)
             failpoint("schedules.flight.sent")
             self.delivered_count += len(flight.keys)
             ended, terms = flight, terms._replace(due_ms=self._wall.now_ms())
+            finish = partial(self._coordinator.finish, size_bytes=sum(map(len, contents)))
             flight = await self._runtime.submit(
                 name,
-                lambda entity, *now, ended=ended, terms=terms: finish(entity, ended, terms, *now),
+                lambda entity, *now, ended=ended, terms=terms, finish=finish: finish(entity, ended, terms, *now),
                 timeout_ms=SUBMIT_TIMEOUT_MS,
             )
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator, Sequence
+from functools import partial
 
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.transactions.questions import Questions
@@ -41,13 +42,21 @@ class LocalPreparedHost:
         self._runtime = runtime
         self.questions = Questions(self._prepared, runtime, codec=codec, clock=clock, scope=scope)
 
-    async def prepare(self, token: str, content: bytes, record_count: int, *, timeout_ms: int) -> None:
+    async def prepare(
+        self,
+        token: str,
+        content: bytes,
+        record_count: int,
+        *,
+        topic_sizes: Sequence[tuple[str, int]] = (),
+        timeout_ms: int,
+    ) -> None:
         """Put records aside. Raises: as `PreparedTransactions.prepare`, `check_token` and `CoordinatorRuntime.submit`.
 
         Cancellation: it may be done.
         """
         check_token(token)
-        decide = self._prepared.prepare
+        decide = partial(self._prepared.prepare, topic_sizes=topic_sizes)
         await self._runtime.submit(
             token, lambda entity, *now: decide(entity, content, record_count, *now), timeout_ms=timeout_ms
         )
@@ -83,6 +92,11 @@ class LocalPreparedHost:
         """Undecided ones that this broker coordinates, the oldest first, and shards that cannot answer yet."""
         found = sorted(self.questions.undecided.items(), key=lambda item: (item[1].prepared_ms, item[0]))
         return found, self.questions.loading
+
+    def waiting_sizes(self) -> Iterator[tuple[str, int]]:
+        """Topic and size of the undecided records here; for storage quotas."""
+        for value in self.questions.undecided.values():
+            yield from value.topic_sizes
 
     def next_question_ms(self, value: PreparedValue) -> int | None:
         """When a client is to be asked next, by the wall clock."""

@@ -90,7 +90,8 @@ class ScheduleCoordinator(Coordinator[Timeline, TimelineRecord]):
             probe("schedules.schedule.repeated")
         if not new:
             return Result(response=True)
-        counts = timeline.counts._replace(pending=timeline.counts.pending + len(new))
+        pending, over, size_bytes = timeline.counts
+        counts = Counts(pending + len(new), over, size_bytes + sum(map(len, new.values())))
         return Result(
             records=(
                 *(ScheduledRecord(timeline.name, key, content) for key, content in new.items()),
@@ -108,7 +109,7 @@ class ScheduleCoordinator(Coordinator[Timeline, TimelineRecord]):
             return Result(response=None)
         flying = frozenset(() if timeline.flight is None else timeline.flight.keys)
         answers: list[bool] = []
-        cancelled: dict[bytes, None] = {}
+        cancelled: dict[bytes, int] = {}
         for key in keys:
             state = timeline.recent.resolve(key, stored)
             if key in flying:
@@ -119,9 +120,9 @@ class ScheduleCoordinator(Coordinator[Timeline, TimelineRecord]):
             else:
                 answers.append(state is not None)
                 if state is not None:
-                    cancelled[key] = None
+                    cancelled[key] = len(state)
         end = End(is_cancelled=True, forget_at_ms=wall_ms + END_REMEMBERED_MS)
-        return Result(records=_ended(timeline, cancelled, end), response=answers)
+        return Result(records=_ended(timeline, cancelled, end, sum(cancelled.values())), response=answers)
 
     # -- delivery ----------------------------------------------------------------------------------------------------
 
@@ -140,13 +141,17 @@ class ScheduleCoordinator(Coordinator[Timeline, TimelineRecord]):
         return _taking_off(timeline, flight)
 
     def finish(
-        self, timeline: Timeline, flight: Flight, terms: Terms, now_ms: int, wall_ms: int
+        self, timeline: Timeline, flight: Flight, terms: Terms, now_ms: int, wall_ms: int, *, size_bytes: int = 0
     ) -> Result[TimelineRecord, Flight | None]:
-        """A batch is in its partition. When others have waited meanwhile, the next one follows, as by `compose`."""
+        """A batch is in its partition. When others have waited meanwhile, the next one follows, as by `compose`.
+
+        Args:
+            size_bytes: of its records' contents, which need not be in memory.
+        """
         if timeline.flight != flight:
             return self.compose(timeline, terms, now_ms, wall_ms)
         end = End(is_cancelled=False, forget_at_ms=wall_ms + END_REMEMBERED_MS)
-        ended = _ended(timeline, flight.keys, end)
+        ended = _ended(timeline, flight.keys, end, size_bytes)
         has_waited = timeline.due_count(terms.due_ms - WAITED_MS) > 0
         following = _next_flight(timeline, terms) if has_waited else None
         if following is None:
@@ -178,10 +183,10 @@ class ScheduleCoordinator(Coordinator[Timeline, TimelineRecord]):
         stored = _stored(timeline, look)
         if stored is None:
             return Result(response=None)
-        known = [key for key in stored if isinstance(timeline.recent.resolve(key, stored), bytes)]
+        known = {key: len(state) for key in stored if isinstance(state := timeline.recent.resolve(key, stored), bytes)}
         if not known:
             return Result(response=True)
-        counts = timeline.counts._replace(pending=timeline.counts.pending - len(known))
+        counts = timeline.counts.without(len(known), sum(known.values()))
         return Result(
             records=(*(ScheduledRecord(timeline.name, key, None) for key in known), _counted(timeline, counts)),
             response=True,
@@ -231,7 +236,7 @@ def _taking_off(
     )
 
 
-def _ended(timeline: Timeline, keys: Iterable[bytes], end: End) -> tuple[TimelineRecord, ...]:
+def _ended(timeline: Timeline, keys: Iterable[bytes], end: End, size_bytes: int) -> tuple[TimelineRecord, ...]:
     """Records that wait no more, and what is remembered of them."""
     records: list[TimelineRecord] = []
     for key in keys:
@@ -240,7 +245,7 @@ def _ended(timeline: Timeline, keys: Iterable[bytes], end: End) -> tuple[Timelin
     if not records:
         return ()
     count = len(records) // 2
-    counts = Counts(timeline.counts.pending - count, timeline.counts.over + count)
+    counts = timeline.counts.without(count, size_bytes)._replace(over=timeline.counts.over + count)
     return (*records, CountsRecord(timeline.name, counts))
 
 

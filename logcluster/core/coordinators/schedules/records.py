@@ -69,6 +69,13 @@ class Counts(NamedTuple):
     pending: int = 0
     over: int = 0
     """Records of which it is remembered that they are over."""
+    size_bytes: int = 0
+    """Of the pending records' contents. A lower bound while records scheduled by release 0.2.0 are among them."""
+
+    def without(self, count: int, size_bytes: int) -> Counts:
+        """After so many pending records, of this size together, are gone."""
+        pending = self.pending - count
+        return Counts(pending, self.over, max(0, self.size_bytes - size_bytes) if pending else 0)
 
 
 class End(NamedTuple):

@@ -7,7 +7,10 @@ transaction whose transactional id is the token; the record that commits that tr
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections import Counter
+from collections.abc import Iterable
+from os.path import commonprefix
+from typing import Final, NamedTuple
 
 from logcluster.core.coordinators.machine import Result
 from logcluster.core.coordinators.transactions.coordinator import TransactionCoordinator
@@ -23,6 +26,9 @@ from logcluster.model.errors import InvalidRequest, InvalidTransactionState, Mes
 from logcluster.model.limits import PREPARED_SIZE_BYTES_MAX, TRANSACTION_EPOCH_MAX
 from logcluster.model.probes import probe
 from logcluster.model.transactions import Outcome, is_token
+
+TOPIC_SIZES_MAX: Final = 64
+"""Keeps a `PreparedValue` small, however many topics its records are for."""
 
 
 class PreparedContent(NamedTuple):
@@ -62,7 +68,14 @@ class PreparedTransactions:
         self._coordinator = coordinator
 
     def prepare(
-        self, entity: TransactionalId, content: bytes, record_count: int, _now_ms: int, wall_ms: int
+        self,
+        entity: TransactionalId,
+        content: bytes,
+        record_count: int,
+        _now_ms: int,
+        wall_ms: int,
+        *,
+        topic_sizes: Iterable[tuple[str, int]] = (),
     ) -> Result[TransactionRecord, None]:
         """Put records aside; asked again, it changes nothing.
 
@@ -81,7 +94,7 @@ class PreparedTransactions:
             probe("transactions.prepare.repeated")
             entity.check_undecided()
             return Result(response=None)
-        value = PreparedValue(None, wall_ms, record_count, len(content), 0, wall_ms)
+        value = PreparedValue(None, wall_ms, record_count, len(content), 0, wall_ms, _summarised(topic_sizes))
         return Result(
             records=(PreparedRecord(entity.name, value), ContentRecord(entity.name, content)),
             response=None,
@@ -127,3 +140,14 @@ class PreparedTransactions:
             return Result(response=False)
         asked = prepared._replace(asked_count=prepared.asked_count + 1, changed_ms=wall_ms)
         return Result(records=(PreparedRecord(entity.name, asked),), response=True)
+
+
+def _summarised(topic_sizes: Iterable[tuple[str, int]]) -> tuple[tuple[str, int], ...]:
+    """Bytes by topic; beyond the largest topics, the rest is counted for the prefix that their names share."""
+    sums: Counter[str] = Counter()
+    for topic, size_bytes in topic_sizes:
+        sums[topic] += size_bytes
+    ordered = sums.most_common()
+    rest = dict(ordered[TOPIC_SIZES_MAX:])
+    shared = [(commonprefix(list(rest)), sum(rest.values()))] if rest else []  # noqa: RUF071 - not paths
+    return (*ordered[:TOPIC_SIZES_MAX], *shared)

@@ -116,6 +116,7 @@ class PreparedValue(NamedTuple):
         size_bytes: of the records.
         asked_count: how often a client was asked.
         changed_ms: when it was prepared, asked about or decided last.
+        topic_sizes: bytes by topic, for storage quotas; empty if release 0.2.0 wrote the value.
     """
 
     outcome: Outcome | None
@@ -124,6 +125,7 @@ class PreparedValue(NamedTuple):
     size_bytes: int
     asked_count: int
     changed_ms: int
+    topic_sizes: tuple[tuple[str, int], ...] = ()
 
 
 class PreparedRecord(NamedTuple):

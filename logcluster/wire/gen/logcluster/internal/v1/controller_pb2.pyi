@@ -246,6 +246,7 @@ class BrokerSessionRequest(_message.Message):
     DISK_FULL_FIELD_NUMBER: _builtins.int
     TAKES_SNAPSHOT_PARTS_FIELD_NUMBER: _builtins.int
     STORAGE_USE_FIELD_NUMBER: _builtins.int
+    WAITING_USE_FIELD_NUMBER: _builtins.int
     DEMANDS_PROOF_OF_NODES_FIELD_NUMBER: _builtins.int
     MACHINE_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
@@ -276,6 +277,10 @@ class BrokerSessionRequest(_message.Message):
     def storage_use(self) -> _containers.RepeatedCompositeFieldContainer[Global___StorageUse]:
         """For each topic prefix with a storage quota: what the partitions that this broker leads take."""
 
+    @_builtins.property
+    def waiting_use(self) -> _containers.RepeatedCompositeFieldContainer[Global___StorageUse]:
+        """The same for the scheduled and prepared records that it coordinates."""
+
     def __init__(
         self,
         *,
@@ -291,12 +296,13 @@ class BrokerSessionRequest(_message.Message):
         disk_full: _builtins.bool = ...,
         takes_snapshot_parts: _builtins.bool = ...,
         storage_use: _abc.Iterable[Global___StorageUse] | None = ...,
+        waiting_use: _abc.Iterable[Global___StorageUse] | None = ...,
         demands_proof_of_nodes: _builtins.bool = ...,
         machine: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "demands_proof_of_nodes", b"demands_proof_of_nodes", "disk_full", b"disk_full", "failed_replicas", b"failed_replicas", "feature_level_max", b"feature_level_max", "log_directory_failed", b"log_directory_failed", "machine", b"machine", "metadata_offset", b"metadata_offset", "metadata_term", b"metadata_term", "sequence", b"sequence", "storage_use", b"storage_use", "takes_snapshot_parts", b"takes_snapshot_parts", "want_shutdown", b"want_shutdown"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "demands_proof_of_nodes", b"demands_proof_of_nodes", "disk_full", b"disk_full", "failed_replicas", b"failed_replicas", "feature_level_max", b"feature_level_max", "log_directory_failed", b"log_directory_failed", "machine", b"machine", "metadata_offset", b"metadata_offset", "metadata_term", b"metadata_term", "sequence", b"sequence", "storage_use", b"storage_use", "takes_snapshot_parts", b"takes_snapshot_parts", "waiting_use", b"waiting_use", "want_shutdown", b"want_shutdown"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -363,6 +369,7 @@ class BrokerSessionResponse(_message.Message):
     SEQUENCE_FIELD_NUMBER: _builtins.int
     FULL_BROKERS_FIELD_NUMBER: _builtins.int
     EXHAUSTED_PREFIXES_FIELD_NUMBER: _builtins.int
+    RESERVED_PREFIXES_FIELD_NUMBER: _builtins.int
     is_fenced: _builtins.bool
     may_shut_down: _builtins.bool
     """The controlled shutdown is complete: leave."""
@@ -386,6 +393,10 @@ class BrokerSessionResponse(_message.Message):
     def exhausted_prefixes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Topics whose names begin so take no more records of producers: their storage quota is used up."""
 
+    @_builtins.property
+    def reserved_prefixes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The rest of their quota is reserved for scheduled and prepared records; they take no others."""
+
     def __init__(
         self,
         *,
@@ -398,10 +409,11 @@ class BrokerSessionResponse(_message.Message):
         sequence: _builtins.int = ...,
         full_brokers: _abc.Iterable[_builtins.int] | None = ...,
         exhausted_prefixes: _abc.Iterable[_builtins.str] | None = ...,
+        reserved_prefixes: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["snapshot", b"snapshot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "entries", b"entries", "exhausted_prefixes", b"exhausted_prefixes", "full_brokers", b"full_brokers", "is_fenced", b"is_fenced", "may_shut_down", b"may_shut_down", "sequence", b"sequence", "snapshot", b"snapshot", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "entries", b"entries", "exhausted_prefixes", b"exhausted_prefixes", "full_brokers", b"full_brokers", "is_fenced", b"is_fenced", "may_shut_down", b"may_shut_down", "reserved_prefixes", b"reserved_prefixes", "sequence", b"sequence", "snapshot", b"snapshot", "term", b"term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

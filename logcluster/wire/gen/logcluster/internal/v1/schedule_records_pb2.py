@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n-logcluster/internal/v1/schedule_records.proto\x12\x16logcluster.internal.v1\"/\n\x0eScheduleCounts\x12\x0f\n\x07pending\x18\x01 \x01(\x03\x12\x0c\n\x04over\x18\x02 \x01(\x03\"`\n\x0eScheduleFlight\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x15\n\rbase_sequence\x18\x02 \x01(\x05\x12\x14\n\x0ctimestamp_ms\x18\x03 \x01(\x03\x12\x0c\n\x04keys\x18\x04 \x01(\x0c\"6\n\x0bScheduleEnd\x12\x11\n\tcancelled\x18\x01 \x01(\x08\x12\x14\n\x0c\x66orget_at_ms\x18\x02 \x01(\x03\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n-logcluster/internal/v1/schedule_records.proto\x12\x16logcluster.internal.v1\"C\n\x0eScheduleCounts\x12\x0f\n\x07pending\x18\x01 \x01(\x03\x12\x0c\n\x04over\x18\x02 \x01(\x03\x12\x12\n\nsize_bytes\x18\x03 \x01(\x03\"`\n\x0eScheduleFlight\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x15\n\rbase_sequence\x18\x02 \x01(\x05\x12\x14\n\x0ctimestamp_ms\x18\x03 \x01(\x03\x12\x0c\n\x04keys\x18\x04 \x01(\x0c\"6\n\x0bScheduleEnd\x12\x11\n\tcancelled\x18\x01 \x01(\x08\x12\x14\n\x0c\x66orget_at_ms\x18\x02 \x01(\x03\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -22,9 +22,9 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.internal.v1.sche
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_SCHEDULECOUNTS']._serialized_start=73
-  _globals['_SCHEDULECOUNTS']._serialized_end=120
-  _globals['_SCHEDULEFLIGHT']._serialized_start=122
-  _globals['_SCHEDULEFLIGHT']._serialized_end=218
-  _globals['_SCHEDULEEND']._serialized_start=220
-  _globals['_SCHEDULEEND']._serialized_end=274
+  _globals['_SCHEDULECOUNTS']._serialized_end=140
+  _globals['_SCHEDULEFLIGHT']._serialized_start=142
+  _globals['_SCHEDULEFLIGHT']._serialized_end=238
+  _globals['_SCHEDULEEND']._serialized_start=240
+  _globals['_SCHEDULEEND']._serialized_end=294
 # @@protoc_insertion_point(module_scope)

@@ -28,18 +28,22 @@ class ScheduleCounts(_message.Message):
 
     PENDING_FIELD_NUMBER: _builtins.int
     OVER_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
     pending: _builtins.int
     over: _builtins.int
     """Of which it is remembered that they are over."""
+    size_bytes: _builtins.int
+    """Of the pending records. A lower bound: release 0.2.0 does not maintain it."""
     def __init__(
         self,
         *,
         pending: _builtins.int = ...,
         over: _builtins.int = ...,
+        size_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["over", b"over", "pending", b"pending"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["over", b"over", "pending", b"pending", "size_bytes", b"size_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -209,6 +209,7 @@ class PreparedTransactionValue(_message.Message):
     SIZE_BYTES_FIELD_NUMBER: _builtins.int
     ASKED_COUNT_FIELD_NUMBER: _builtins.int
     CHANGED_MS_FIELD_NUMBER: _builtins.int
+    TOPIC_SIZES_FIELD_NUMBER: _builtins.int
     outcome: _builtins.str
     """"commit", "abort"; empty: undecided."""
     prepared_ms: _builtins.int
@@ -218,6 +219,10 @@ class PreparedTransactionValue(_message.Message):
     asked_count: _builtins.int
     changed_ms: _builtins.int
     """Wall clock: prepared, asked about or decided last."""
+    @_builtins.property
+    def topic_sizes(self) -> _containers.RepeatedCompositeFieldContainer[Global___PreparedTopicSize]:
+        """For storage quotas. Release 0.2.0 does not write it; those records are not counted."""
+
     def __init__(
         self,
         *,
@@ -227,11 +232,34 @@ class PreparedTransactionValue(_message.Message):
         size_bytes: _builtins.int = ...,
         asked_count: _builtins.int = ...,
         changed_ms: _builtins.int = ...,
+        topic_sizes: _abc.Iterable[Global___PreparedTopicSize] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["asked_count", b"asked_count", "changed_ms", b"changed_ms", "outcome", b"outcome", "prepared_ms", b"prepared_ms", "record_count", b"record_count", "size_bytes", b"size_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["asked_count", b"asked_count", "changed_ms", b"changed_ms", "outcome", b"outcome", "prepared_ms", b"prepared_ms", "record_count", b"record_count", "size_bytes", b"size_bytes", "topic_sizes", b"topic_sizes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PreparedTransactionValue: _TypeAlias = PreparedTransactionValue  # noqa: Y015
+
+@_typing.final
+class PreparedTopicSize(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    size_bytes: _builtins.int
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        size_bytes: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["size_bytes", b"size_bytes", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PreparedTopicSize: _TypeAlias = PreparedTopicSize  # noqa: Y015
