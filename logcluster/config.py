@@ -476,6 +476,14 @@ def _security_contradictions(config: NodeConfig) -> Iterator[Contradiction]:
                 hint="set security.secret_file with it, or leave it out",
             ),
         )
+    if security.require_authentication and not config.demands_proof_of_nodes:
+        yield (
+            {"security.require_authentication", "security.secret_file", "security.accept_unproven_nodes"},
+            InvalidConfig(
+                "security.require_authentication is set, and nodes do not have to authenticate",
+                hint="set security.secret_file or tls.node_subjects, without security.accept_unproven_nodes",
+            ),
+        )
     if security.oidc_issuer and not security.oidc_audience:
         yield (
             {"security.oidc_issuer", "security.oidc_audience"},

@@ -116,6 +116,8 @@ class SecuritySection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     """A secret of 32 characters or more, the same on every node: who knows it is a node of this cluster."""
     accept_unproven_nodes: bool = False
     """Take callers for nodes that do not know the secret; only while the nodes get it, one after the other."""
+    require_authentication: bool = False
+    """Refuse anonymous callers on every port, whatever the rules allow, and also before there are users."""
     principal_rules: tuple[str, ...] = ()
     """What subjects of certificates are called here: `PATTERN/NAME`, the first that fits; otherwise the subject."""
     oidc_issuer: str = ""

@@ -60,7 +60,9 @@ class NodeAuthentication:
             node_secrets=node_secrets,
             tokens=self._tokens,
         )
-        self._servicer = AuthenticationServicer(self.authenticator, rights=rights, now_ms=clock.now_ms)
+        self._servicer = AuthenticationServicer(
+            self.authenticator, rights=rights, now_ms=clock.now_ms, is_required=config.security.require_authentication
+        )
 
     def on_first_user(self, ask_again: Callable[[], None]) -> None:
         """Have `ask_again` called when the first user comes or the last one goes: who may act as a node changes then.

@@ -49,11 +49,17 @@ class AuthenticationServicer(authentication_pb2_grpc.AuthenticationServiceServic
     """
 
     def __init__(
-        self, authenticator: Authenticator, *, rights: Callable[[], RightsImage | None], now_ms: Callable[[], int]
+        self,
+        authenticator: Authenticator,
+        *,
+        rights: Callable[[], RightsImage | None],
+        now_ms: Callable[[], int],
+        is_required: bool = False,
     ) -> None:
         self._authenticator = authenticator
         self._rights = rights
         self._users = UserIndex()
+        self._is_required = is_required
         self._now_ms = now_ms
         self._proven: weakref.WeakKeyDictionary[ServerConnection, _Proven] = weakref.WeakKeyDictionary()
         authenticator.on_change(self.look_at_connections)
@@ -105,6 +111,7 @@ class AuthenticationServicer(authentication_pb2_grpc.AuthenticationServiceServic
             is_super=caller.is_node or (user is not None and user.is_super),
             address=caller.address,
             rights_apply=not rights.is_open,
+            requires_authentication=self._is_required,
         )
 
     def look_at_connections(self) -> None:

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Final
 
 from logcluster.cli.acl_text import Thing, rule_text, thing_text, word
 from logcluster.cli.doctor_checks import Check, failed, passed, warned
-from logcluster.cli.group_text import span_text
+from logcluster.cli.group_text import count_text, span_text
 from logcluster.model.caller import ANONYMOUS
 from logcluster.model.errors import AuthenticationFailed, TlsHandshakeFailed
-from logcluster.model.rights import AclOperation, ResourceType
+from logcluster.model.rights import EVERYBODY, Acl, AclOperation, Permission, ResourceType
 
 if TYPE_CHECKING:
     from logcluster.cli.command import Settings
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from logcluster.client.rights_admin import AclDecision, CallerFacts
 
 LOGIN: Final = "login"
+ANONYMOUS_ACCESS: Final = "anonymous-access"
 RIGHTS: Final = "rights"
 _NO_RIGHT: Final = "AuthorizationFailed"
 """How the names of all errors end that say so."""
@@ -95,7 +96,9 @@ def login(found: CallerFacts, *, is_far: bool) -> Check:
     Args:
         is_far: the cluster can be reached from other machines than its own.
     """
-    if not found.rights_apply:
+    if found.requires_authentication and found.principal == ANONYMOUS:
+        return failed(LOGIN, "", "the cluster requires authentication", f"say who you are: {_WAYS_IN}")
+    if not found.rights_apply and not found.requires_authentication:
         told = "there are no users: whoever reaches the cluster may do everything"
         if is_far:
             return warned(LOGIN, "", told, "make users and rules, or close its ports to others: docs/security.md")
@@ -106,6 +109,22 @@ def login(found: CallerFacts, *, is_far: bool) -> Check:
     roles = f", with the roles {', '.join(found.roles)}" if found.roles else ""
     may = ", a super user" if found.is_super else roles
     return passed(LOGIN, "", f"{found.principal}{may}, from {found.address}")
+
+
+async def ask_rules_for_everybody(client: Client) -> list[Acl]:
+    """The rules that allow `User:*` something."""
+    return [rule for rule in await client.admin.acls(principal=EVERYBODY) if rule.permission is Permission.ALLOW]
+
+
+def anonymous_access(rules: Sequence[Acl], nodes: Sequence[str]) -> Check:
+    """The warning that rules for `User:*` apply to anonymous callers at these nodes."""
+    return warned(
+        ANONYMOUS_ACCESS,
+        "",
+        f"{EVERYBODY} includes anonymous callers at {', '.join(nodes)}, and has {count_text(len(rules), 'rule')}: "
+        f"{rule_text(rules[0])}{', …' if rules[1:] else ''}",
+        f"set `security.require_authentication = true` on every node, or see `logcluster acl ls '{EVERYBODY}'`",
+    )
 
 
 async def ask_rights(client: Client, thing: Thing) -> Answers:

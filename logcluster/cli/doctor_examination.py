@@ -16,7 +16,9 @@ from logcluster.cli.command import Settings
 from logcluster.cli.doctor_access import (
     LOGIN,
     RIGHTS,
+    anonymous_access,
     ask_rights,
+    ask_rules_for_everybody,
     ask_who,
     is_about_rights,
     login,
@@ -101,7 +103,7 @@ class Examination:
             return [*results, *(not_checked(name) for name in ("advertised", "cluster-id", *OF_THE_CLUSTER))]
         asked, newest = [endpoint for endpoint, _ in answers], answers[0][1]
         brokers = sorted(newest.brokers, key=lambda broker: broker.broker_id)
-        results += await self._access(asked[0])
+        results += await self._access(asked[0], nodes=[broker.grpc_endpoint for broker in brokers if broker.is_active])
         results += await self._all([self._advertised(broker) for broker in brokers])
         results.append(cluster_ids(self._cluster_ids))
         results += await self._quorum(asked, brokers)
@@ -239,7 +241,7 @@ class Examination:
             found += part or ()
         return transactions(found)
 
-    async def _access(self, endpoint: Endpoint) -> list[Check]:
+    async def _access(self, endpoint: Endpoint, *, nodes: Sequence[Endpoint]) -> list[Check]:
         """Who this is to the cluster, and whether it may do what it wants to."""
         found, problem = await self._try(self._network.ask(endpoint, ask_who))
         if found is None:
@@ -248,6 +250,8 @@ class Examination:
             step = self._next_step(problem, "")
             return [failed(LOGIN, "", problem, step) if step else not_checked(LOGIN, problem)]
         results = [login(found, is_far=self._is_far)]
+        if found.rights_apply:
+            results += await self._anonymous_access(endpoint, nodes)
         for thing in self._things:
             answers, problem = await self._try(self._network.ask(endpoint, partial(ask_rights, thing=thing)))
             if answers is None:
@@ -255,6 +259,18 @@ class Examination:
             else:
                 results.append(rights(thing, answers, found.principal))
         return results
+
+    async def _anonymous_access(self, asked: Endpoint, endpoints: Sequence[Endpoint]) -> list[Check]:
+        """A warning, if there is reason for one and the caller may see the rules. Each node has its own setting."""
+        rules, _ = await self._try(self._network.ask(asked, ask_rules_for_everybody))
+        if not rules:
+            return []
+        nodes = []
+        for endpoint in endpoints:
+            found, _ = await self._try(self._network.ask(endpoint, ask_who))
+            if found is not None and not found.requires_authentication:
+                nodes.append(str(endpoint))
+        return [anonymous_access(rules, nodes)] if nodes else []
 
     def _next_step(self, problem: str, otherwise: str) -> str:
         return next_step(problem, otherwise, self._settings, self._clock.now_ms())

@@ -55,6 +55,8 @@ class CallerFacts:
     """Where the broker sees it."""
     rights_apply: bool
     """False: there are no users, and everybody may do everything."""
+    requires_authentication: bool = False
+    """The node that responded refuses anonymous callers."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,6 +85,7 @@ class RightsAdmin(AdminCalls):
             is_super=found.is_super,
             address=found.address,
             rights_apply=found.rights_apply,
+            requires_authentication=found.requires_authentication,
         )
 
     # Users.

@@ -4,9 +4,10 @@ import pytest
 
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.cli.acl_text import rules_for_everybody
+from logcluster.config import load
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.model.caller import ANONYMOUS, THIS_NODE, Caller
-from logcluster.model.errors import LogClusterError
+from logcluster.model.errors import InvalidConfig, LogClusterError
 from logcluster.model.rights import Acl, AclOperation, ResourceType, User
 
 STRANGER, ANN = Caller(ANONYMOUS, "lane", "::1", ""), Caller("ann", "lane", "::1", "")
@@ -36,3 +37,11 @@ def test_only_authenticated_callers_have_the_rights_of_everybody(rights):
     access.check(ANN, Operation.WRITE_TOPIC, "orders")
     assert not access.sees_all(STRANGER)
     assert not access.allowed_operations(STRANGER, ResourceType.TOPIC, "orders")
+
+
+def test_the_setting_needs_nodes_that_authenticate():
+    settings = ["cluster.id=c", "node.id=0", "data.dir=/data", 'quorum.voters=["0@127.0.0.1:7071"]']
+    settings.append("security.require_authentication=true")
+    assert load(None, [*settings, "security.secret_file=/secret"]).security.require_authentication
+    with pytest.raises(InvalidConfig, match="nodes do not have to authenticate"):
+        load(None, settings)

@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"logcluster/v1/authentication.proto\x12\rlogcluster.v1\"9\n\x13\x41uthenticateRequest\x12\x11\n\tmechanism\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\x0c\"i\n\x14\x41uthenticateResponse\x12\x0f\n\x07message\x18\x01 \x01(\x0c\x12\x0c\n\x04\x64one\x18\x02 \x01(\x08\x12\x1b\n\x13session_lifetime_ms\x18\x03 \x01(\x03\x12\x15\n\rsession_token\x18\x04 \x01(\t\"\x0f\n\rWhoAmIRequest\"k\n\x0eWhoAmIResponse\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12\r\n\x05roles\x18\x02 \x03(\t\x12\x10\n\x08is_super\x18\x03 \x01(\x08\x12\x0f\n\x07\x61\x64\x64ress\x18\x04 \x01(\t\x12\x14\n\x0crights_apply\x18\x05 \x01(\x08\x32\xbb\x01\n\x15\x41uthenticationService\x12[\n\x0c\x41uthenticate\x12\".logcluster.v1.AuthenticateRequest\x1a#.logcluster.v1.AuthenticateResponse(\x01\x30\x01\x12\x45\n\x06WhoAmI\x12\x1c.logcluster.v1.WhoAmIRequest\x1a\x1d.logcluster.v1.WhoAmIResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"logcluster/v1/authentication.proto\x12\rlogcluster.v1\"9\n\x13\x41uthenticateRequest\x12\x11\n\tmechanism\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\x0c\"i\n\x14\x41uthenticateResponse\x12\x0f\n\x07message\x18\x01 \x01(\x0c\x12\x0c\n\x04\x64one\x18\x02 \x01(\x08\x12\x1b\n\x13session_lifetime_ms\x18\x03 \x01(\x03\x12\x15\n\rsession_token\x18\x04 \x01(\t\"\x0f\n\rWhoAmIRequest\"\x8c\x01\n\x0eWhoAmIResponse\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12\r\n\x05roles\x18\x02 \x03(\t\x12\x10\n\x08is_super\x18\x03 \x01(\x08\x12\x0f\n\x07\x61\x64\x64ress\x18\x04 \x01(\t\x12\x14\n\x0crights_apply\x18\x05 \x01(\x08\x12\x1f\n\x17requires_authentication\x18\x06 \x01(\x08\x32\xbb\x01\n\x15\x41uthenticationService\x12[\n\x0c\x41uthenticate\x12\".logcluster.v1.AuthenticateRequest\x1a#.logcluster.v1.AuthenticateResponse(\x01\x30\x01\x12\x45\n\x06WhoAmI\x12\x1c.logcluster.v1.WhoAmIRequest\x1a\x1d.logcluster.v1.WhoAmIResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -27,8 +27,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_AUTHENTICATERESPONSE']._serialized_end=217
   _globals['_WHOAMIREQUEST']._serialized_start=219
   _globals['_WHOAMIREQUEST']._serialized_end=234
-  _globals['_WHOAMIRESPONSE']._serialized_start=236
-  _globals['_WHOAMIRESPONSE']._serialized_end=343
-  _globals['_AUTHENTICATIONSERVICE']._serialized_start=346
-  _globals['_AUTHENTICATIONSERVICE']._serialized_end=533
+  _globals['_WHOAMIRESPONSE']._serialized_start=237
+  _globals['_WHOAMIRESPONSE']._serialized_end=377
+  _globals['_AUTHENTICATIONSERVICE']._serialized_start=380
+  _globals['_AUTHENTICATIONSERVICE']._serialized_end=567
 # @@protoc_insertion_point(module_scope)

@@ -98,12 +98,15 @@ class WhoAmIResponse(_message.Message):
     IS_SUPER_FIELD_NUMBER: _builtins.int
     ADDRESS_FIELD_NUMBER: _builtins.int
     RIGHTS_APPLY_FIELD_NUMBER: _builtins.int
+    REQUIRES_AUTHENTICATION_FIELD_NUMBER: _builtins.int
     principal: _builtins.str
     is_super: _builtins.bool
     address: _builtins.str
     """The address that this broker sees."""
     rights_apply: _builtins.bool
     """False: the cluster has no users yet, and everybody may do everything."""
+    requires_authentication: _builtins.bool
+    """This node refuses anonymous callers: `security.require_authentication`."""
     @_builtins.property
     def roles(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -114,10 +117,11 @@ class WhoAmIResponse(_message.Message):
         is_super: _builtins.bool = ...,
         address: _builtins.str = ...,
         rights_apply: _builtins.bool = ...,
+        requires_authentication: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "is_super", b"is_super", "principal", b"principal", "rights_apply", b"rights_apply", "roles", b"roles"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "is_super", b"is_super", "principal", b"principal", "requires_authentication", b"requires_authentication", "rights_apply", b"rights_apply", "roles", b"roles"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
