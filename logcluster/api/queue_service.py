@@ -254,9 +254,13 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
     ) -> pb.DecideRecordsResponse:
         """Let an operator say what becomes of records. Cancellation: it may be decided."""
         item, decision = FetchPartition(request.topic, request.partition, 0), _DECISIONS.get(request.decision)
-        refused = await self._requests.decide(
-            caller_of(context), request.group, item, request.offsets, decision, timeout_ms=remaining_ms(context)
-        )
+        caller, group, timeout_ms = caller_of(context), request.group, remaining_ms(context)
+        if request.decision == pb.QUEUE_DECISION_REQUEUE:
+            refused = await self._requests.requeue(
+                caller, group, item, request.offsets, request.checksums, timeout_ms=timeout_ms
+            )
+        else:
+            refused = await self._requests.decide(caller, group, item, request.offsets, decision, timeout_ms=timeout_ms)
         response = pb.DecideRecordsResponse()
         for first_offset, last_offset, reason in refused:
             detail = error_detail(InvalidRecordState(reason))

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -13,7 +14,7 @@ from logcluster.cli.admin import DryRunOption
 from logcluster.cli.command import Settings, command, new_group
 from logcluster.cli.connection import open_client
 from logcluster.cli.group_text import count_text, time_text
-from logcluster.cli.output import confirm, done, note, print_rows, progress
+from logcluster.cli.output import confirm, done, note, print_rows, progress, require_yes
 from logcluster.cli.values import settings_map
 
 if TYPE_CHECKING:
@@ -79,24 +80,52 @@ async def show(
 @command(
     letters,
     "redrive",
-    example="logcluster dlq redrive workers --dry-run\nlogcluster dlq redrive workers --where error=Timeout --rate 100",
+    example="logcluster dlq redrive workers --dry-run\nlogcluster dlq redrive workers --only-group\n"
+    "logcluster dlq redrive workers --where error=Timeout --rate 100",
 )
 async def redrive(
     settings: Settings,
     group: GroupArgument,
     where: WhereOption = None,
     topic: TopicOption = None,
+    only_group: Annotated[
+        bool, typer.Option("--only-group", help="Deliver the original records again to this group's queue alone.")
+    ] = False,
+    to: Annotated[
+        str | None, typer.Option("--to", metavar="TOPIC", help="Write the records to this topic instead.")
+    ] = None,
+    yes: YesOption = False,
     rate: Annotated[float | None, typer.Option("--rate", min=0.001, help="Letters a second, at most.")] = None,
     dry_run: DryRunOption = False,
 ) -> None:
     """Send letters back to the partitions that they come from. Interrupted and run again, it goes on."""
+    if only_group and to is not None:
+        raise typer.BadParameter("--only-group and --to cannot be combined")
     chosen = settings_map(where or [])
     async with open_client(settings) as client:
-        with _told(f"sending back letters of {group}", "sent back") as on_progress:
-            receipt = await client.dead_letters.redrive(
-                group, where=chosen, topic=topic, rate=rate, dry_run=dry_run, on_progress=on_progress
-            )
-    _report(settings, receipt, "would send back" if dry_run else "sent back", "to")
+        send = partial(
+            client.dead_letters.redrive, group, where=chosen, topic=topic, only_group=only_group, to=to, rate=rate
+        )
+        other_groups: Mapping[str, tuple[str, ...]] = {}
+        if dry_run or not only_group:
+            with _told(f"counting letters of {group}", "counted") as on_progress:
+                receipt = await send(dry_run=True, on_progress=on_progress)
+            other_groups = receipt.other_groups
+            _name_other_groups(group, other_groups)
+        if not dry_run:
+            if other_groups:
+                require_yes(settings, "Send the records to these groups, too?", yes=yes)
+            with _told(f"sending back letters of {group}", "sent back") as on_progress:
+                receipt = await send(dry_run=False, on_progress=on_progress)
+    verb = "would send back" if dry_run else "sent back"
+    _report(settings, receipt, verb, "to", other_groups={name: list(groups) for name, groups in other_groups.items()})
+
+
+def _name_other_groups(group: str, other_groups: Mapping[str, tuple[str, ...]]) -> None:
+    for topic, groups in sorted(other_groups.items()):
+        note(f"other groups read {topic} and receive the records, too: {', '.join(groups)}")
+    if other_groups:
+        note(f"to reach only {group}, use --only-group (queues) or --to TOPIC (consumer groups)")
 
 
 @command(
@@ -145,7 +174,7 @@ def _told(title: str, verb: str) -> Iterator[OnProgress]:
             raise
 
 
-def _report(settings: Settings, receipt: DeadLetterReceipt, verb: str, preposition: str) -> None:
+def _report(settings: Settings, receipt: DeadLetterReceipt, verb: str, preposition: str, **more: object) -> None:
     places = ", ".join(f"{count} {preposition} {topic}" for topic, count in sorted(receipt.topics.items()))
     text = f"{verb} {count_text(receipt.count, 'letter')} of {receipt.group}" + (f": {places}" if places else "")
     facts = {
@@ -155,6 +184,7 @@ def _report(settings: Settings, receipt: DeadLetterReceipt, verb: str, prepositi
         "topics": dict(receipt.topics),
         "left": dict(receipt.left),
         "dry_run": receipt.is_dry_run,
+        **more,
     }
     done(settings, facts, text)
     for why, count in receipt.left.items():

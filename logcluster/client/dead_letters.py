@@ -15,8 +15,10 @@ from typing import TYPE_CHECKING, Final, Literal
 
 from logcluster.client.context import Context
 from logcluster.client.records import ConsumerRecord, RecordsLost
+from logcluster.client.redrive_targets import RedriveTargets
+from logcluster.client.topic_readers import groups_reading
 from logcluster.model.error_families import RequestError
-from logcluster.model.errors import InvalidRequest, TransactionAborted
+from logcluster.model.errors import InvalidRequest, QueueNotFound, TransactionAborted, UnknownTopicOrPartition
 from logcluster.model.names import DEAD_LETTER_TOPICS
 from logcluster.record.dead_letters import (
     SETTLED_HEADER,
@@ -84,6 +86,8 @@ class DeadLetterReceipt:
     left: Mapping[str, int] = field(default_factory=dict)
     """Why others could not be sent back, with how many; they stay undecided."""
     is_dry_run: bool = False
+    other_groups: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """Of a redrive with `dry_run`: by topic, the other groups that would receive the records, too."""
 
 
 OnProgress = Callable[[DeadLetterReceipt], object]
@@ -102,14 +106,18 @@ class DeadLetters:
         Looks into topics called `dlq.…`, and into those that the settings of queues name.
 
         Raises:
+            TopicAuthorizationFailed: the caller may see a queue, but not its dead letters.
             LogClusterError: some broker did not answer within the client's request timeout.
         """
         topics = await self._client.admin.list_topics()
         names = {name for name in topics if name.startswith(DEAD_LETTER_TOPICS)}
+        # The list omits topics that the caller may not see; asking for one by name raises the error.
         for group in {queue.group for queue in await self._client.admin.queues.list()}:
             names.add(await self._topic_of(group))
         found: builtins.list[DeadLetterListing] = []
-        for name in names & topics.keys():
+        for name in sorted(names):
+            if name not in topics and not await self._exists(name):
+                continue
             survey = await self._survey(name, await self._client.admin.list_offsets(name))
             found += survey.listings(name)
         return sorted(found, key=lambda listing: (listing.group, listing.topic))
@@ -130,7 +138,7 @@ class DeadLetters:
         """
         is_wanted = _filter(group, where)
         name = topic or await self._topic_of(group)
-        if name not in await self._client.admin.list_topics():
+        if not await self._exists(name):
             return
         ends = await self._client.admin.list_offsets(name)
         async for letter in self._undecided(name, ends, is_wanted):
@@ -142,6 +150,8 @@ class DeadLetters:
         *,
         where: Where | None = None,
         topic: str | None = None,
+        only_group: bool = False,
+        to: str | None = None,
         rate: float | None = None,
         dry_run: bool = False,
         on_progress: OnProgress | None = None,
@@ -149,10 +159,14 @@ class DeadLetters:
         """Send undecided letters back to the partitions that they come from, each once.
 
         They go without their history, with a header `dlq.redrive-count`, and every group that reads the topic gets
-        them. Letters that are made meanwhile stay. Called again after it was interrupted, it goes on.
+        them; `dry_run` names these groups. A letter only returns to a topic that its group reads, or that `where`
+        names. Letters that are made meanwhile stay. Called again after it was interrupted, it goes on.
 
         Args:
             where, topic: as `read`.
+            only_group: write no copy; the group's queue delivers the original record again, if it is still in the
+                log. After an interruption, the last 500 records at most may be delivered twice.
+            to: write the records to this existing topic instead, for example one that only this group reads.
             rate: letters a second, at most.
             dry_run: only count them.
             on_progress: told what has been done after each transaction.
@@ -162,8 +176,20 @@ class DeadLetters:
             LogClusterError: as `Transaction.commit`; what was done before stays.
         Cancellation: the last transaction may be committed.
         """
-        work = _Work("redriven", rate=rate, on_progress=on_progress)
-        return await self._settle(group, work, where=where, topic=topic, dry_run=dry_run)
+        if only_group and to is not None:
+            raise InvalidRequest("`only_group` and `to` cannot be combined")
+        admin = self._client.admin
+        work = _Work("redriven", rate=rate, on_progress=on_progress, only_group=only_group, to=to)
+        if to is None:
+            work.targets = RedriveTargets(admin, group, named_topic=(where or {}).get("topic"), only_group=only_group)
+        else:
+            await admin.describe_topic(to)
+        receipt = await self._settle(group, work, where=where, topic=topic, dry_run=dry_run)
+        if not dry_run or only_group:
+            return receipt
+        readers = await groups_reading(admin, receipt.topics)
+        others = {name: tuple(sorted(groups - {group})) for name, groups in readers.items() if groups - {group}}
+        return replace(receipt, other_groups=others)
 
     async def purge(
         self,
@@ -176,7 +202,7 @@ class DeadLetters:
     ) -> DeadLetterReceipt:
         """Give undecided letters up: nobody sees them again.
 
-        What is settled at the beginning of a partition of the dead letters is also deleted there.
+        Settled letters at the beginning of a partition are also deleted from it; other records never are.
 
         Args and Raises: as `redrive`.
         Cancellation: the last transaction may be committed.
@@ -188,6 +214,14 @@ class DeadLetters:
 
     async def _topic_of(self, group: str) -> str:
         return (await self._client.admin.describe_group_config(group))[_TOPIC_SETTING].value
+
+    async def _exists(self, topic: str) -> bool:
+        """Raises TopicAuthorizationFailed for a topic that is hidden from the caller."""
+        try:
+            await self._client.admin.describe_topic(topic)
+        except UnknownTopicOrPartition:
+            return False
+        return True
 
     async def _records(
         self, topic: str, starts: Mapping[int, int], ends: Sequence[int]
@@ -235,14 +269,15 @@ class DeadLetters:
         is_wanted = _filter(group, where)
         name = topic or await self._topic_of(group)
         work.receipt = DeadLetterReceipt(group=group, topic=name, is_dry_run=dry_run)
-        topics = await self._client.admin.list_topics()
-        if name not in topics:
+        if name == work.to:
+            raise InvalidRequest(f"dead letters cannot be sent to {name!r}, the topic that holds them")
+        if not await self._exists(name):
             return work.receipt
-        counts = {known: len(facts.partitions) for known, facts in topics.items()}
         if dry_run:
             ends = await self._client.admin.list_offsets(name)
             async for letter in self._undecided(name, ends, is_wanted):
-                work.count([letter], counts)
+                if await work.admits(letter):
+                    work.count([letter])
             return work.receipt
         # Whoever has settled letters before is fenced when the block is entered, and has written nothing behind `ends`.
         async with self._client.producer(transactional_id=f"{SETTLED_HEADER}:{name}") as producer:
@@ -250,71 +285,99 @@ class DeadLetters:
             batch: builtins.list[DeadLetter] = []
             size_bytes = 0
             async for letter in self._undecided(name, ends, is_wanted):
-                if work.misses(letter, counts):
+                if not await work.admits(letter):
                     continue
                 batch.append(letter)
                 size_bytes += len(letter.record.value or b"")
                 if len(batch) >= work.batch_records_max or size_bytes >= BATCH_SIZE_BYTES_MAX:
-                    await self._settle_batch(producer, work, batch, counts)
+                    await self._settle_batch(producer, work, batch)
                     batch, size_bytes = [], 0
             if batch:
-                await self._settle_batch(producer, work, batch, counts)
+                await self._settle_batch(producer, work, batch)
         if work.how == "purged":
             await self._delete_settled(name)
         return work.receipt
 
-    async def _settle_batch(
-        self, producer: Producer, work: _Work, batch: builtins.list[DeadLetter], counts: Mapping[str, int]
-    ) -> None:
-        """Settle letters in one transaction; those that their topic does not take are left out, and counted."""
+    async def _settle_batch(self, producer: Producer, work: _Work, batch: Sequence[DeadLetter]) -> None:
+        """Settle letters, and pause for as long as the rate requires."""
         began_ms = self._context.clock.monotonic_ms()
+        if work.only_group:
+            # Before the marks are written: an interruption in between repeats records, and loses none.
+            batch = await self._requeue(work, batch)
+        if batch:
+            await self._commit(producer, work, batch)
+        if work.rate is not None:
+            passed_ms = self._context.clock.monotonic_ms() - began_ms
+            await self._context.clock.sleep_ms(max(0, int(1000 * len(batch) / work.rate) - passed_ms))
+
+    async def _requeue(self, work: _Work, batch: Sequence[DeadLetter]) -> Sequence[DeadLetter]:
+        """Put the originals back into the group's queue; return the letters for which that was done."""
+        by_partition: dict[tuple[str, int], builtins.list[DeadLetter]] = {}
+        for letter in batch:
+            by_partition.setdefault((letter.history.topic, letter.history.partition), []).append(letter)
+        requeued: builtins.list[DeadLetter] = []
+        for (topic, partition), letters in by_partition.items():
+            copies = {letter.history.offset: letter.record for letter in letters}
+            try:
+                refused = await self._client.admin.queues.requeue(work.receipt.group, topic, partition, copies)
+            except QueueNotFound:
+                refused = dict.fromkeys(copies, f"the group has no queue on {topic}-{partition}")
+            for letter in letters:
+                offset, record = letter.history.offset, letter.record
+                if offset in refused:
+                    work.leave(refused[offset])
+                elif (record.key, record.value) != (copies[offset].key, copies[offset].value):
+                    work.leave("another letter with different contents names the same original record")
+                else:
+                    requeued.append(letter)
+        return sorted(requeued, key=lambda letter: letter.record.offset)
+
+    async def _commit(self, producer: Producer, work: _Work, batch: Sequence[DeadLetter]) -> None:
+        """Settle letters in one transaction; those that their topic does not take are left out, and counted."""
         for attempt in range(1, ATTEMPTS_MAX + 1):
             try:
                 async with producer.transaction() as transaction:
-                    _write(transaction, batch, work.how)
+                    _write(transaction, batch, work)
                 break
             except (RecordsLost, RequestError) as error:
+                if not work.writes_copies:
+                    raise
                 if len(batch) == 1:
-                    work.leave(f"{batch[0].history.topic} does not take it: {error.message}")
+                    work.leave(f"{work.to or batch[0].history.topic} does not take it: {error.message}")
                     return
                 middle = len(batch) // 2
-                await self._settle_batch(producer, work, batch[:middle], counts)
-                await self._settle_batch(producer, work, batch[middle:], counts)
+                await self._commit(producer, work, batch[:middle])
+                await self._commit(producer, work, batch[middle:])
                 return
             except TransactionAborted:
                 if attempt == ATTEMPTS_MAX:
                     raise
                 await self._context.clock.sleep_ms(PAUSE_MS)
-        work.count(batch, counts)
-        if work.rate is not None:
-            passed_ms = self._context.clock.monotonic_ms() - began_ms
-            await self._context.clock.sleep_ms(max(0, int(1000 * len(batch) / work.rate) - passed_ms))
+        work.count(batch)
 
     async def _delete_settled(self, topic: str) -> None:
-        """Free what lies before the first undecided letter of each partition."""
+        """Delete the settled letters and marks at the beginning of each partition."""
         ends = await self._client.admin.list_offsets(topic)
         begins = await self._client.admin.list_offsets(topic, "earliest")
-        undecided = (await self._survey(topic, ends)).undecided
-        before = {
-            (topic, partition): min(undecided.get(partition) or [end])
-            for partition, end in enumerate(ends)
-            if end > begins[partition]
-        }
+        survey = await self._survey(topic, ends)
+        kept = [survey.first_kept_offset(partition, end) for partition, end in enumerate(ends)]
+        before = {(topic, partition): offset for partition, offset in enumerate(kept) if offset > begins[partition]}
         if before:
             await self._client.admin.delete_records(before)
 
 
-def _write(transaction: Producer, batch: Sequence[DeadLetter], how: Settled) -> None:
+def _write(transaction: Producer, batch: Sequence[DeadLetter], work: _Work) -> None:
     """Send records back, and say in each partition of the dead letters what is settled there."""
     settled: dict[int, builtins.list[int]] = {}
     for letter in batch:
         record, history = letter.record, letter.history
         settled.setdefault(record.partition, []).append(record.offset)
-        if how == "redriven":
+        if work.writes_copies:
+            target, target_partition = (history.topic, history.partition) if work.to is None else (work.to, None)
             headers = redriven_headers(record.headers)
-            transaction.send_nowait(history.topic, record.value, record.key, headers, history.partition)
+            transaction.send_nowait(target, record.value, record.key, headers, target_partition)
     for partition, offsets in settled.items():
-        headers = [(SETTLED_HEADER, how.encode())]
+        headers = [(SETTLED_HEADER, work.how.encode())]
         transaction.send_nowait(batch[0].record.topic, settled_value(offsets), None, headers, partition)
 
 
@@ -325,6 +388,12 @@ class _Survey:
         self.undecided: dict[int, dict[int, tuple[str, int]]] = {}
         """By partition and offset: whose letter it is, and when it was made."""
         self._settled: Counter[str] = Counter()
+        self._first_foreign: dict[int, int] = {}
+        """By partition: the offset of the first record that is neither a letter nor a mark."""
+
+    def first_kept_offset(self, partition: int, end_offset: int) -> int:
+        """Everything below it is a settled letter or a mark."""
+        return min([*self.undecided.get(partition, ()), self._first_foreign.get(partition, end_offset)])
 
     def add(self, record: ConsumerRecord) -> None:
         letters = self.undecided.setdefault(record.partition, {})
@@ -332,7 +401,10 @@ class _Survey:
         if history is not None:
             letters[record.offset] = history.group, history.time_ms
             return
-        for offsets in settled_offsets(record.headers, record.value) or ():
+        marked = settled_offsets(record.headers, record.value)
+        if marked is None:
+            self._first_foreign.setdefault(record.partition, record.offset)
+        for offsets in marked or ():
             for offset in offsets if len(offsets) <= len(letters) else [one for one in letters if one in offsets]:
                 letter = letters.pop(offset, None)
                 if letter is not None:
@@ -358,31 +430,41 @@ class _Survey:
 class _Work:
     """One call that settles letters: how, how fast, and how far it has come."""
 
-    def __init__(self, how: Settled, *, rate: float | None, on_progress: OnProgress | None) -> None:
+    def __init__(
+        self,
+        how: Settled,
+        *,
+        rate: float | None,
+        on_progress: OnProgress | None,
+        only_group: bool = False,
+        to: str | None = None,
+    ) -> None:
         if rate is not None and not rate > 0:
             raise InvalidRequest(f"rate={rate!r} is no number of letters a second")
         self.how: Settled = how
+        self.only_group = only_group
+        self.to = to
+        self.writes_copies = how == "redriven" and not only_group
+        self.targets: RedriveTargets | None = None
         self.rate = rate
         self.batch_records_max = BATCH_RECORDS_MAX if rate is None else max(1, min(BATCH_RECORDS_MAX, int(rate)))
         self.receipt = DeadLetterReceipt(group="", topic="")
         self._on_progress = on_progress
 
-    def misses(self, letter: DeadLetter, counts: Mapping[str, int]) -> bool:
-        """Whether the place that the letter comes from is gone, which is then counted."""
-        history = letter.history
-        if self.how == "purged" or history.partition < counts.get(history.topic, 0):
-            return False
-        self.leave(f"{history.topic}-{history.partition} does not exist")
-        return True
+    async def admits(self, letter: DeadLetter) -> bool:
+        """Whether the letter can be settled; if not, the reason is counted."""
+        obstacle = None if self.targets is None else await self.targets.obstacle(letter.history)
+        if obstacle is not None:
+            self.leave(obstacle)
+        return obstacle is None
 
     def leave(self, why: str) -> None:
         left = {**self.receipt.left, why: self.receipt.left.get(why, 0) + 1}
         self.receipt = replace(self.receipt, left=left)
 
-    def count(self, batch: Sequence[DeadLetter], counts: Mapping[str, int]) -> None:
+    def count(self, batch: Sequence[DeadLetter]) -> None:
         """These are settled, or would be."""
-        batch = [letter for letter in batch if not self.receipt.is_dry_run or not self.misses(letter, counts)]
-        topics = Counter(self.receipt.topics) + Counter(letter.history.topic for letter in batch)
+        topics = Counter(self.receipt.topics) + Counter(self.to or letter.history.topic for letter in batch)
         self.receipt = replace(self.receipt, count=self.receipt.count + len(batch), topics=dict(topics))
         if self._on_progress is not None:
             self._on_progress(self.receipt)

@@ -7,7 +7,7 @@ So a list and a description ask every broker. Rules: docs/protocol/queues.md.
 from __future__ import annotations
 
 import builtins
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final
 
 from logcluster.client.connections import call
@@ -24,6 +24,7 @@ from logcluster.client.queue_descriptions import (
     partition_facts,
     queued_record,
 )
+from logcluster.client.records import ConsumerRecord
 from logcluster.client.retry import Doubt, retry
 from logcluster.model.errors import (
     InvalidRecordState,
@@ -34,6 +35,7 @@ from logcluster.model.errors import (
     UnknownTopicOrPartition,
 )
 from logcluster.model.ids import TopicPartition
+from logcluster.record.dead_letters import content_checksum
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
 from logcluster.wire.status import error_from_detail
@@ -192,6 +194,35 @@ class QueueAdmin:
                 first = error_from_detail(answer.refused[0].error)
                 refused = [str(item.first_offset) for item in answer.refused]
                 raise InvalidRecordState(f"offset {', '.join(refused)}: {first.message}", hint=hint)
+
+    async def requeue(
+        self, group: str, topic: str, partition: int, copies: Mapping[int, ConsumerRecord]
+    ) -> dict[int, str]:
+        """Let a group's queue deliver finished records again; `dead_letters.redrive(only_group=True)` calls this.
+
+        Args:
+            copies: by offset, a record with the key and value that the one in the log must have; at most 1,000.
+
+        Returns:
+            The offsets that were refused, each with the reason.
+
+        Raises:
+            QueueNotFound: no worker of the group has taken records of the partition.
+        Cancellation: they may be requeued.
+        """
+        request = pb.DecideRecordsRequest(
+            group=group,
+            topic=topic,
+            partition=partition,
+            offsets=list(copies),
+            decision=pb.QUEUE_DECISION_REQUEUE,
+            checksums=[content_checksum(record.key, record.value) for record in copies.values()],
+        )
+        with Doubt("the records were requeued") as doubt:
+            answer = await self._ask_leader(
+                topic, partition, lambda queues: queues.DecideRecords, request, on_failure=doubt.note
+            )
+        return {item.first_offset: error_from_detail(item.error).message for item in answer.refused}
 
     async def delete(self, group: str, *topics: str) -> None:
         """Forget how far a group's queues are; whoever comes next begins where `queue.start` says.

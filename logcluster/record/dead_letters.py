@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
+from zlib import crc32
 
 from logcluster.model.header_names import EXPIRES_AT_HEADER, LETTER_HEADERS
 from logcluster.model.limits import HEADERS_PER_RECORD_MAX
@@ -100,6 +101,11 @@ def redrive_count(headers: Iterable[tuple[str, bytes | None]]) -> int:
         if name == REDRIVE_COUNT_HEADER and value is not None and value.isdigit() and len(value) <= _DIGITS_MAX:
             count = int(value)
     return count
+
+
+def content_checksum(key: bytes | None, value: bytes | None) -> int:
+    """Identifies the original of a letter: after a topic was recreated, its offset holds another record."""
+    return crc32(value or b"", crc32(key or b""))
 
 
 def settled_value(offsets: Sequence[int]) -> bytes:

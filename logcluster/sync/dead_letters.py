@@ -27,6 +27,7 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
         Looks into topics called `dlq.…`, and into those that the settings of queues name.
 
         Raises:
+            TopicAuthorizationFailed: the caller may see a queue, but not its dead letters.
             LogClusterError: some broker did not answer within the client's request timeout.
         """
         return self._wait(self._target.groups())
@@ -51,6 +52,8 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
         *,
         where: Where | None = None,
         topic: str | None = None,
+        only_group: bool = False,
+        to: str | None = None,
         rate: float | None = None,
         dry_run: bool = False,
         on_progress: OnProgress | None = None,
@@ -58,10 +61,14 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
         """Send undecided letters back to the partitions that they come from, each once.
 
         They go without their history, with a header `dlq.redrive-count`, and every group that reads the topic gets
-        them. Letters that are made meanwhile stay. Called again after it was interrupted, it goes on.
+        them; `dry_run` names these groups. A letter only returns to a topic that its group reads, or that `where`
+        names. Letters that are made meanwhile stay. Called again after it was interrupted, it goes on.
 
         Args:
             where, topic: as `read`.
+            only_group: write no copy; the group's queue delivers the original record again, if it is still in the
+                log. After an interruption, the last 500 records at most may be delivered twice.
+            to: write the records to this existing topic instead, for example one that only this group reads.
             rate: letters a second, at most.
             dry_run: only count them.
             on_progress: told what has been done after each transaction.
@@ -72,7 +79,16 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
         Ctrl-C: the last transaction may be committed.
         """
         return self._wait(
-            self._target.redrive(group, where=where, topic=topic, rate=rate, dry_run=dry_run, on_progress=on_progress)
+            self._target.redrive(
+                group,
+                where=where,
+                topic=topic,
+                only_group=only_group,
+                to=to,
+                rate=rate,
+                dry_run=dry_run,
+                on_progress=on_progress,
+            )
         )
 
     def purge(
@@ -86,7 +102,7 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
     ) -> DeadLetterReceipt:
         """Give undecided letters up: nobody sees them again.
 
-        What is settled at the beginning of a partition of the dead letters is also deleted there.
+        Settled letters at the beginning of a partition are also deleted from it; other records never are.
 
         Args and Raises: as `redrive`.
         Ctrl-C: the last transaction may be committed.

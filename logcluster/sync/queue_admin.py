@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import builtins
+from collections.abc import Mapping
 
 from logcluster.client.queue_admin import QueueAdmin as _QueueAdmin
 from logcluster.client.queue_descriptions import Decision, QueuedRecord, QueueFacts, QueueListing
+from logcluster.client.records import ConsumerRecord
 from logcluster.sync.blocking import Blocking
 
 
@@ -63,6 +65,21 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
         Ctrl-C: it may be decided.
         """
         self._wait(self._target.decide(group, topic, partition, *offsets, decision=decision))
+
+    def requeue(self, group: str, topic: str, partition: int, copies: Mapping[int, ConsumerRecord]) -> dict[int, str]:
+        """Let a group's queue deliver finished records again; `dead_letters.redrive(only_group=True)` calls this.
+
+        Args:
+            copies: by offset, a record with the key and value that the one in the log must have; at most 1,000.
+
+        Returns:
+            The offsets that were refused, each with the reason.
+
+        Raises:
+            QueueNotFound: no worker of the group has taken records of the partition.
+        Ctrl-C: they may be requeued.
+        """
+        return self._wait(self._target.requeue(group, topic, partition, copies))
 
     def delete(self, group: str, *topics: str) -> None:
         """Forget how far a group's queues are; whoever comes next begins where `queue.start` says.

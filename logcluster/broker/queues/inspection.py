@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from logcluster.broker.queues.group_queues import GroupQueues
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_queue import PartitionQueue
+from logcluster.broker.queues.requeueing import requeue
 from logcluster.broker.queues.window import Portion
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.requests.partitions import NamesPartition
@@ -167,6 +168,18 @@ class QueueInspector:
                 return await kept
         except TimeoutError:
             raise RequestTimedOut("the decision is not stored yet") from None
+
+    async def requeue(
+        self, group: str, item: NamesPartition, checksums: Mapping[int, int], *, timeout_ms: int
+    ) -> list[Refusal]:
+        """Deliver finished records again; see `requeueing.requeue`. Raises and cancellation: as `decide`."""
+        queue = await self._find(group, item, timeout_ms=timeout_ms)
+        core = await queue.require_core(timeout_ms=timeout_ms)
+        try:
+            async with asyncio.timeout(timeout_ms / 1000):
+                return await requeue(queue, core, checksums, self._queues.disk)
+        except TimeoutError:
+            raise RequestTimedOut("the requeued records are not stored yet") from None
 
     async def _find(self, group: str, item: NamesPartition, *, timeout_ms: int) -> PartitionQueue:
         queue = await self._queues.existing(group, self._queues.leadership(item), timeout_ms=timeout_ms)

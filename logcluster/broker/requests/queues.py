@@ -151,16 +151,39 @@ class QueueRequests:
         timeout_ms: int,
     ) -> list[Refusal]:
         """Retry, dead-letter or drop records on an operator's request. Cancellation: it may be decided."""
-        self._access.check(caller, Operation.ALTER_GROUP, group)
-        self._access.check(caller, Operation.READ_TOPIC, item.topic)
+        ordered = self._check_decision(caller, group, item, offsets)
         if decision is None:
             raise InvalidRequest("a record is delivered again, goes to the dead letters, or is dropped")
-        ordered = sorted(set(offsets))
-        if not 0 < len(ordered) <= DECIDED_MAX or ordered[0] < 0:
-            raise InvalidRequest(f"one decides about 1 to {DECIDED_MAX} offsets at once, and none is negative")
         partition = f"{item.topic}-{item.partition}"
         with audited(caller, "decide_records", group, partition=partition, offsets=ordered, decision=decision):
             return await self._inspector.decide(group, item, ordered, decision, timeout_ms=timeout_ms)
+
+    async def requeue(
+        self,
+        caller: Caller,
+        group: str,
+        item: NamesPartition,
+        offsets: Sequence[int],
+        checksums: Sequence[int],
+        *,
+        timeout_ms: int,
+    ) -> list[Refusal]:
+        """Deliver finished records again on an operator's request. Cancellation: they may be requeued."""
+        ordered = self._check_decision(caller, group, item, offsets)
+        if len(checksums) != len(offsets):
+            raise InvalidRequest("one checksum is required for each offset")
+        partition, expected = f"{item.topic}-{item.partition}", dict(zip(offsets, checksums, strict=True))
+        with audited(caller, "decide_records", group, partition=partition, offsets=ordered, decision="requeue"):
+            return await self._inspector.requeue(group, item, expected, timeout_ms=timeout_ms)
+
+    def _check_decision(self, caller: Caller, group: str, item: NamesPartition, offsets: Iterable[int]) -> list[int]:
+        """Check the rights and limits of an operator's decision; return its offsets in order."""
+        self._access.check(caller, Operation.ALTER_GROUP, group)
+        self._access.check(caller, Operation.READ_TOPIC, item.topic)
+        ordered = sorted(set(offsets))
+        if not 0 < len(ordered) <= DECIDED_MAX or ordered[0] < 0:
+            raise InvalidRequest(f"a decision requires 1 to {DECIDED_MAX} offsets, none of them negative")
+        return ordered
 
     async def list_queues(self, caller: Caller) -> QueueList:
         """The queues and groups that the caller may describe. Cancellation: atomic."""

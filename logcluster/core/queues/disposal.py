@@ -25,6 +25,8 @@ class QueueDisposal(QueueView):
     has_abandoned = False
     _counts: QueueCounts
     _idleness: Idleness
+    _expiring_offset = 0
+    """Retention is about to delete the records below it."""
     _policy: QueuePolicy
 
     def _apply_policy(self) -> None:
@@ -98,6 +100,27 @@ class QueueDisposal(QueueView):
         self._backlog.finish(offsets)
         self._endings.remember(offsets)
 
+    def requeue(self, offset: int, key_hash: int | None) -> str:
+        """Deliver a finished record of the log again, as if it were new; return why not, or an empty string.
+
+        A record that is going to be delivered anyway is left as it is, so the call can be repeated.
+        """
+        backlog = self._backlog
+        if offset < self._expiring_offset:
+            return "retention is about to delete the original record"
+        history = backlog.histories.kept.get(offset)
+        if not self.is_finished(offset) and (history is None or history.end_reason is None):
+            return ""
+        if offset in backlog.order:  # its end is not stored yet, or an earlier record with its key is unfinished
+            return "the queue has not finished the record yet; try again"
+        if self._pace.is_full:
+            return "the queue has too many unfinished records; try again when its workers have caught up"
+        self._idleness.end()  # an abandoned queue would drop the record when it expires
+        self._endings.remembered.pop(offset, None)
+        backlog.order.add((offset,), (key_hash,))
+        backlog.rest(backlog.histories.begin(offset, key_hash, 0))
+        return ""
+
     def decide(self, offset: int, decision: Decision) -> bool:
         """Say from outside what becomes of a record. False: it is finished, in somebody's hands, or being copied."""
         backlog = self._backlog
@@ -162,6 +185,7 @@ class QueueDisposal(QueueView):
         Args:
             count_max: of records that are on their way to the dead letters at a time.
         """
+        self._expiring_offset = max(self._expiring_offset, end_offset)
         histories = self._backlog.histories
         if self._is_abandoned(wall_ms):
             # The others need not even be read: `forget_deleted` finishes them.

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from typing import Any, Self
 
 import pytest
+import typer
 from typer.testing import CliRunner, Result
 
 from logcluster.cli import dlq
@@ -28,6 +29,7 @@ class FakeLetters:
     def __init__(self) -> None:
         self.calls: list[tuple[str, str, dict[str, Any]]] = []
         self.failure: Exception | None = None
+        self.other_groups = {}
 
     async def groups(self) -> list[DeadLetterListing]:
         return [
@@ -57,9 +59,10 @@ class FakeLetters:
             topics={"jobs": 4, "mails": 1},
             left={"old-0 does not exist": 2},
             is_dry_run=options["dry_run"],
+            other_groups=self.other_groups if options["dry_run"] else {},
         )
         on_progress(receipt)
-        if self.failure is not None:
+        if self.failure is not None and not options["dry_run"]:
             raise self.failure
         return receipt
 
@@ -109,8 +112,8 @@ def test_letters_are_shown_with_their_history(letters: FakeLetters) -> None:
 
 def test_sending_back_gives_a_receipt(letters: FakeLetters) -> None:
     result = run("redrive", "workers", "--where", "error=Timeout", "--rate", "2.5")
-    options = {"where": {"error": "Timeout"}, "topic": None, "rate": 2.5, "dry_run": False}
-    assert letters.calls == [("redrive", "workers", options)]
+    options = {"where": {"error": "Timeout"}, "topic": None, "only_group": False, "to": None, "rate": 2.5}
+    assert letters.calls == [("redrive", "workers", {**options, "dry_run": dry_run}) for dry_run in (True, False)]
     assert "sent back 5 letters of workers: 4 to jobs, 1 to mails" in result.output
     assert "2 letters left: old-0 does not exist" in result.output
     assert json.loads(run("redrive", "workers", "--dry-run", "-o", "json").stdout) == {
@@ -120,7 +123,28 @@ def test_sending_back_gives_a_receipt(letters: FakeLetters) -> None:
         "topics": {"jobs": 4, "mails": 1},
         "left": {"old-0 does not exist": 2},
         "dry_run": True,
+        "other_groups": {},
     }
+
+
+def test_other_groups_are_named_before_anything_is_sent(letters, monkeypatch):
+    letters.other_groups = {"jobs": ("audit", "billing")}
+
+    def decline(*_, **__):
+        raise typer.Abort
+
+    output = run("redrive", "workers").output
+    assert output.index("other groups read jobs and receive the records, too: audit, billing") < output.index("sent")
+    letters.calls.clear()
+    monkeypatch.setattr(dlq, "require_yes", decline)
+    assert run("redrive", "workers").exit_code != 0
+    assert [options["dry_run"] for _, _, options in letters.calls] == [True]
+
+
+def test_a_redrive_has_one_destination(letters):
+    assert run("redrive", "workers", "--only-group", "--to", "retries").exit_code == 2
+    assert run("redrive", "workers", "--only-group").exit_code == 0
+    assert [(options["only_group"], options["dry_run"]) for _, _, options in letters.calls] == [(True, False)]
 
 
 def test_what_was_done_is_said_when_the_command_fails(letters: FakeLetters) -> None:

@@ -85,6 +85,8 @@ class _QueueDecisionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_QueueDe
     QUEUE_DECISION_DEAD_LETTER: _QueueDecision.ValueType  # 2
     QUEUE_DECISION_DROP: _QueueDecision.ValueType  # 3
     """Finished, without having been processed."""
+    QUEUE_DECISION_REQUEUE: _QueueDecision.ValueType  # 4
+    """Deliver a finished record again, as if it were new. Requires `checksums`."""
 
 class QueueDecision(_QueueDecision, metaclass=_QueueDecisionEnumTypeWrapper): ...
 
@@ -94,6 +96,8 @@ QUEUE_DECISION_RETRY: QueueDecision.ValueType  # 1
 QUEUE_DECISION_DEAD_LETTER: QueueDecision.ValueType  # 2
 QUEUE_DECISION_DROP: QueueDecision.ValueType  # 3
 """Finished, without having been processed."""
+QUEUE_DECISION_REQUEUE: QueueDecision.ValueType  # 4
+"""Deliver a finished record again, as if it were new. Requires `checksums`."""
 Global___QueueDecision: _TypeAlias = QueueDecision  # noqa: Y015
 
 @_typing.final
@@ -849,12 +853,17 @@ class DecideRecordsRequest(_message.Message):
     PARTITION_FIELD_NUMBER: _builtins.int
     OFFSETS_FIELD_NUMBER: _builtins.int
     DECISION_FIELD_NUMBER: _builtins.int
+    CHECKSUMS_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     topic: _builtins.str
     partition: _builtins.int
     decision: Global___QueueDecision.ValueType
     @_builtins.property
     def offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def checksums(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """For REQUEUE, one per offset: the CRC-32 of the key followed by the value that the record must have."""
+
     def __init__(
         self,
         *,
@@ -863,10 +872,11 @@ class DecideRecordsRequest(_message.Message):
         partition: _builtins.int = ...,
         offsets: _abc.Iterable[_builtins.int] | None = ...,
         decision: Global___QueueDecision.ValueType = ...,
+        checksums: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["decision", b"decision", "group", b"group", "offsets", b"offsets", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["checksums", b"checksums", "decision", b"decision", "group", b"group", "offsets", b"offsets", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

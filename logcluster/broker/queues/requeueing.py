@@ -1,0 +1,65 @@
+"""Checks that dead letters match their original records, and puts those back into a queue."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from logcluster.broker.queues.partition_queue import PartitionQueue
+from logcluster.broker.queues.window import Portion
+from logcluster.core.queues.deliveries import Refusal
+from logcluster.core.queues.queue_partition import QueuePartition as QueueCore
+from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
+from logcluster.record.batch import decode_records
+from logcluster.record.dead_letters import content_checksum
+from logcluster.runtime.disk import DiskExecutor
+
+
+async def requeue(
+    queue: PartitionQueue, core: QueueCore, checksums: Mapping[int, int], disk: DiskExecutor
+) -> list[Refusal]:
+    """Deliver the records at these offsets again, and return when that is stored.
+
+    Args:
+        checksums: by offset, the `content_checksum` that the record must have.
+
+    Returns:
+        The records that were not requeued.
+
+    Raises:
+        LogClusterError: the log cannot be read, or the leadership has ended.
+    Cancellation: they may be requeued.
+    """
+    replica = queue.leadership.replica
+    offsets = sorted(offset for offset in checksums if offset < replica.last_stable_offset)
+    originals: dict[int, tuple[int, int | None]] = {}
+    while offsets:
+        # Each record may be in a large batch of its own; these are not held all at once.
+        portions, gone = await queue.reader.look(offsets, BATCH_SIZE_BYTES_MAX)
+        originals.update(await disk.run(partial(_identify, portions)))
+        offsets = offsets[len(gone) + sum(len(portion.offsets) for portion in portions) :]
+    refused = []
+    for offset in sorted(checksums):
+        if offset not in originals or offset < replica.log.log_start_offset:
+            reason = "the original record is no longer in the log"
+        elif originals[offset][0] != checksums[offset]:
+            reason = "the record at the original offset differs from the letter"
+        else:
+            reason = core.requeue(offset, originals[offset][1])
+        if reason:
+            refused.append(Refusal(offset, offset, reason))
+    queue.look_again()
+    await queue.keep()
+    return refused
+
+
+def _identify(portions: Sequence[Portion]) -> dict[int, tuple[int, int | None]]:
+    """Checksum and key hash of each record, by offset."""
+    found = {}
+    for portion in portions:
+        cut = portion.batch.cut
+        for record in decode_records(portion.encode()):
+            key_hash = cut.key_hashes[bisect_left(cut.offsets, record.offset)]
+            found[record.offset] = content_checksum(record.key, record.value), key_hash
+    return found

@@ -1,0 +1,37 @@
+"""Which groups read which topics, as far as the caller may see them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from logcluster.client.admin import Admin
+from logcluster.model.errors import GroupIdNotFound
+
+
+async def queued_topics(admin: Admin, group: str) -> set[str]:
+    """The topics on which the group has a queue."""
+    return {queue.topic for queue in await admin.queues.list() if queue.group == group}
+
+
+async def committed_topics(admin: Admin, group: str) -> set[str]:
+    """The topics for which the group has committed offsets. Committing requires the right to read the topic."""
+    return {name.topic for name in await admin.groups.offsets(group)}
+
+
+async def groups_reading(admin: Admin, topics: Collection[str]) -> dict[str, set[str]]:
+    """For each topic, the groups that have a queue, an offset or an assigned partition there."""
+    readers: dict[str, set[str]] = {topic: set() for topic in topics}
+    if not topics:
+        return readers
+    pairs = {(queue.topic, queue.group) for queue in await admin.queues.list()}
+    for listing in await admin.groups.list():
+        try:
+            [facts] = await admin.groups.describe(listing.group)
+        except GroupIdNotFound:
+            continue  # deleted since it was listed
+        pairs.update((offset.topic, facts.group) for offset in facts.offsets)
+        pairs.update((name.topic, facts.group) for member in facts.members for name in member.target)
+    for topic, group in pairs:
+        if topic in readers:
+            readers[topic].add(group)
+    return readers

@@ -1,0 +1,162 @@
+"""Redrive and purge on whole nodes: who receives the records, where they may go, and what may be deleted."""
+
+from __future__ import annotations
+
+import pytest
+from judged_broker import JudgedBroker
+
+from logcluster.core.metadata.records import AclRecord, UserRecord
+from logcluster.model.errors import InvalidRequest, TopicAuthorizationFailed, UnknownTopicOrPartition
+from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, ResourceType, User
+from logcluster.record.dead_letters import LetterHistory, letter_headers
+from logcluster.sim.world import World, WorldOptions
+
+SETTINGS = {f"{name}.partitions": 1 for name in ("groups", "queues", "transactions", "schedules")}
+
+
+def simulated(script):
+    """Run the test on one simulated broker that has the topic `jobs`."""
+
+    def test():
+        world = World(1, WorldOptions(brokers=1, settings=SETTINGS))
+
+        async def main():
+            await world.start()
+            async with world.connect(world.driver) as client:
+                await client.admin.create_topic("jobs", partitions=1)
+                await script(world, client)
+
+        world.run(main)
+
+    return test
+
+
+async def send(client, topic, *values, key=None):
+    async with client.producer() as producer:
+        for value in values:
+            await producer.send(topic, value, key)
+
+
+async def forge(client, topic, *, offset=0, value=b"forged", into="dlq.g"):
+    await client.admin.create_topic(into, partitions=1, exist_ok=True)
+    history = LetterHistory(topic, 0, offset, 1, "g", "failed", "x", 1, 1, 1, 1)
+    async with client.producer() as producer:
+        await producer.send(into, value, headers=letter_headers([], history))
+
+
+async def work(world, client, group, *, rejects=()):
+    """Settle everything that the group's queue has; return the values."""
+    values = []
+    async with client.queue("jobs", group=group) as queue:
+        while deliveries := await queue.read(100, timeout_ms=2_000):
+            for delivery in deliveries:
+                values.append(delivery.value)
+                await (delivery.reject() if delivery.value in rejects else delivery.ack())
+    return values
+
+
+async def read(client, topic):
+    async with client.consumer(topic, start="earliest", until="end", isolation="read_committed") as consumer:
+        return [record.value async for record in consumer]
+
+
+async def undecided(client):
+    return [letter.record.value async for letter in client.dead_letters.read("g")]
+
+
+@simulated
+async def test_only_the_group_that_failed_receives_the_record_again(world, client):
+    await send(client, "jobs", b"a", b"b", b"c")
+    await work(world, client, "g", rejects=[b"b"])
+    await work(world, client, "other")
+    receipt = await client.dead_letters.redrive("g", only_group=True)
+    assert (receipt.count, receipt.topics, receipt.left) == (1, {"jobs": 1}, {})
+    assert await undecided(client) == []
+    world.nodes[0].crash()
+    world.nodes[0].start()
+    assert await work(world, client, "g", rejects=[b"b"]) == [b"b"]
+    assert await work(world, client, "other") == []
+    assert await read(client, "jobs") == [b"a", b"b", b"c"]
+    assert await undecided(client) == [b"b"], "a second failure makes a second letter"
+
+
+@simulated
+async def test_a_letter_stays_when_its_original_is_deleted_or_different(world, client):
+    await send(client, "jobs", b"a", b"b")
+    await work(world, client, "g", rejects=[b"a"])
+    await forge(client, "jobs", offset=1)
+    await forge(client, "jobs", offset=99)
+    await client.admin.delete_records({("jobs", 0): 1})
+    receipt = await client.dead_letters.redrive("g", only_group=True)
+    assert (receipt.count, sum(receipt.left.values())) == (0, 3)
+    assert any("`--to TOPIC`" in reason for reason in receipt.left)
+    assert await work(world, client, "g") == []
+    assert len(await undecided(client)) == 3
+
+
+@simulated
+async def test_a_dry_run_names_the_other_groups_of_the_topic(world, client):
+    await send(client, "jobs", b"a")
+    await work(world, client, "g", rejects=[b"a"])
+    assert (await client.dead_letters.redrive("g", dry_run=True)).other_groups == {}
+    await work(world, client, "workers")
+    await client.admin.groups.alter_offsets("billing", {("jobs", 0): 1})
+    receipt = await client.dead_letters.redrive("g", dry_run=True)
+    assert receipt.other_groups == {"jobs": ("billing", "workers")}
+    assert (await client.dead_letters.redrive("g", only_group=True, dry_run=True)).other_groups == {}
+
+
+@simulated
+async def test_letters_go_to_a_named_topic_instead(world, client):
+    await send(client, "jobs", b"a")
+    await work(world, client, "g", rejects=[b"a"])
+    with pytest.raises(UnknownTopicOrPartition):
+        await client.dead_letters.redrive("g", to="retries")
+    with pytest.raises(InvalidRequest):
+        await client.dead_letters.redrive("g", to="dlq.g")
+    await client.admin.create_topic("retries", partitions=2)
+    assert (await client.dead_letters.redrive("g", to="retries")).topics == {"retries": 1}
+    assert (await read(client, "jobs"), await read(client, "retries")) == ([b"a"], [b"a"])
+
+
+@simulated
+async def test_a_header_cannot_name_a_topic_that_the_group_does_not_read(world, client):
+    await client.admin.create_topic("payments", partitions=1)
+    await work(world, client, "g")
+    for topic in ("payments", "__consumer_offsets", "no such/topic"):
+        await forge(client, topic)
+    for options in ({"dry_run": True}, {"only_group": True}, {}):
+        receipt = await client.dead_letters.redrive("g", **options)
+        assert (receipt.count, sum(receipt.left.values())) == (0, 3)
+    assert await read(client, "payments") == []
+    assert any("`--where topic=payments`" in reason for reason in receipt.left)
+    assert (await client.dead_letters.redrive("g", where={"topic": "payments"})).topics == {"payments": 1}
+
+
+@simulated
+async def test_a_purge_deletes_no_record_of_another_program(world, client):
+    await client.admin.alter_group_config("g", {"queue.dead.letter.topic": "errors"})
+    await forge(client, "jobs", value=b"first", into="errors")
+    await send(client, "errors", b"foreign")
+    await forge(client, "jobs", value=b"second", into="errors")
+    assert (await client.dead_letters.purge("g", where={"error": "matches nothing"})).count == 0
+    assert await read(client, "errors") == [b"first", b"foreign", b"second"]
+    assert (await client.dead_letters.purge("g")).count == 2
+    assert (await read(client, "errors"))[:2] == [b"foreign", b"second"]
+    assert await undecided(client) == []
+
+
+@simulated
+async def test_hidden_letters_are_an_error_and_not_an_empty_result(world, client):
+    await send(client, "jobs", b"a")
+    await work(world, client, "g", rejects=[b"a"])
+
+    def allow(kind, name):
+        return AclRecord(acl=Acl("User:*", "*", Permission.ALLOW, AclOperation.ALL, kind, PatternType.LITERAL, name))
+
+    root = UserRecord(user=User(name="root", is_super=True))
+    JudgedBroker(world.nodes[0].node).publish([root, allow(ResourceType.GROUP, "g"), allow(ResourceType.TOPIC, "jobs")])
+    letters = client.dead_letters
+    for call in (letters.groups, lambda: undecided(client), lambda: letters.redrive("g"), lambda: letters.purge("g")):
+        with pytest.raises(TopicAuthorizationFailed):
+            await call()
