@@ -14,6 +14,7 @@ from typing import Any, Final, Literal
 
 from logcluster.core.metadata.config_keys import (
     DAY_MS,
+    INT64_MAX,
     ConfigKey,
     boolean,
     choice,
@@ -89,7 +90,7 @@ GROUP_CONFIG_KEYS: Final[Mapping[str, GroupConfigKey]] = {
             field="start",
             default="earliest",
             parse=choice("earliest", "latest"),
-            description="Where a queue begins that has no state yet.",
+            description="Where a new queue begins; partitions that are added later begin at their first record.",
         ),
         GroupConfigKey(
             name="queue.dead.letter.topic",
@@ -119,6 +120,15 @@ GROUP_CONFIG_KEYS: Final[Mapping[str, GroupConfigKey]] = {
             default="dead-letter",
             parse=choice("dead-letter", "drop"),
             description="What becomes of records that nobody has processed in their time.",
+        ),
+        GroupConfigKey(
+            name="queue.idle.expired.max",
+            field="idle_expired_count_max",
+            default="10000",
+            parse=integer(0, INT64_MAX),
+            description="While a queue has no workers or is paused, at most this many records of a partition expire "
+            "into the dead letters; further ones are dropped.",
+            feature_level=3,
         ),
         GroupConfigKey(
             name="queue.in.flight.max",
