@@ -8,15 +8,20 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
+import subprocess
+import sys
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 from e2e_support import ROOT, run_cli
 from recorded_releases import RELEASES, Release
 
+import logcluster
 from chaos.releases import for_release, take_release, why_no_release
 from logcluster.client.client import Client
 from logcluster.core.metadata.config_keys import ConfigKey
@@ -234,6 +239,51 @@ async def test_a_broker_of_the_release_is_refused_once_the_level_has_risen(recor
         ):
             await cluster.start(3)
         await replace(cluster, 3, ROOT)
+
+
+OLD_CLIENT = """
+import asyncio, json, os, sys, types
+from pathlib import Path
+
+import logcluster, {module}
+from logcluster.devcluster import processes
+
+assert not logcluster.__file__.startswith(sys.argv[1] + "/logcluster/")
+processes.logcluster = types.SimpleNamespace(__file__=sys.argv[1] + "/logcluster/__init__.py")
+
+async def main():
+    print(json.dumps(await {module}.write(Path(sys.argv[2]), is_killed=True)), flush=True)
+    os._exit(0)
+
+asyncio.run(main())
+"""
+
+
+def test_the_client_of_a_release_works_with_this_broker(recorded: Release, release: Path, tmp_path: Path) -> None:
+    """It runs the program that wrote the release's recorded data, and must see what it saw then."""
+    kind = "state" if recorded.feature_level >= QUEUES_LEVEL else "data"
+    finished = subprocess.run(
+        [sys.executable, "-c", OLD_CLIENT.format(module=f"stored_{kind}"), ROOT, tmp_path],
+        cwd=release,
+        env={**os.environ, "PYTHONPATH": f"{release}:{ROOT / 'tests' / 'compatibility'}"},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+
+    assert finished.returncode == 0, finished.stderr
+    assert f'"version": "{logcluster.__version__}"' in (tmp_path / "node-0" / "node.log").read_text()
+    assert repeatable(json.loads(finished.stdout)) == repeatable(recorded.read(f"{kind}-killed.json"))
+
+
+def repeatable(contents: dict[str, Any]) -> object:
+    """Without the ids, times and partitions that differ from run to run."""
+    if "topics" in contents:
+        return {name: sorted(str(one[3:]) for one in topic["records"]) for name, topic in contents["topics"].items()}
+    return {
+        name: len(found) if name in {"prepared", "producer_ids"} else found
+        for name, found in contents["lasting"].items()
+    }
 
 
 async def test_a_level_that_is_raised_by_hand_waits_for_the_command() -> None:
