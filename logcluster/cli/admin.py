@@ -10,6 +10,7 @@ from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, n
 from logcluster.cli.completion import complete_setting_names, complete_settings, complete_topics
 from logcluster.cli.connection import client_within, config_rows, partition_row, topic_row
 from logcluster.cli.output import ask, done, note, print_json, print_rows, print_table
+from logcluster.cli.terminal import echo
 from logcluster.cli.values import settings_map
 from logcluster.model.errors import TopicAuthorizationFailed
 
@@ -105,13 +106,14 @@ async def describe(settings: Settings, name: NameArgument) -> None:
         print_json({**topic_row(facts), "partitions": rows, "config": entries})
         return
     summary = topic_row(facts)
-    typer.echo(
+    echo(
         f"{name}   {summary['partitions']} partitions x {summary['replication_factor']} replicas   "
-        f"id {summary['topic_id']}\n"
+        f"id {summary['topic_id']}",
+        "",
     )
     columns = ["partition", "leader", "leader_epoch", "replicas", "in_sync_replicas", "log_start_offset"]
     print_table([*columns, "high_watermark", "state"], rows)
-    typer.echo()
+    echo()
     print_table(["key", "value", "is_default"], entries)
 
 

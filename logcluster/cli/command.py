@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
-import json
 import os
 import sys
 from collections.abc import Callable, Coroutine
@@ -31,6 +30,7 @@ from logcluster.cli.failures import (
     is_closed_pipe,
     silence,
 )
+from logcluster.cli.terminal import echo, echo_json, hanging
 from logcluster.cli.values import duration_ms
 from logcluster.model.errors import LogClusterError
 
@@ -348,7 +348,7 @@ def run_reporting(settings: Settings, work: Callable[[], object]) -> None:
     except typer.Abort as error:
         if not isinstance(error.__context__, KeyboardInterrupt):
             raise  # the end of the input at a prompt
-        typer.echo(err=True)  # the shell's prompt begins on a line of its own
+        echo(err=True)  # the shell's prompt begins on a line of its own
         raise typer.Exit(ExitCode.INTERRUPTED) from None
 
 
@@ -376,6 +376,9 @@ def report_error(settings: Settings, error: LogClusterError) -> None:
         silence(sys.stderr)
 
 
+_INDENT = " " * len("error: ")
+
+
 def _print_error(settings: Settings, error: LogClusterError) -> None:
     if settings.is_json:
         document = {
@@ -389,12 +392,12 @@ def _print_error(settings: Settings, error: LogClusterError) -> None:
                 "facts": {name: str(value) for name, value in error.facts.items()},
             }
         }
-        typer.echo(json.dumps(document), err=True)
+        echo_json(document, err=True)
         return
-    typer.secho("error: ", fg="red", bold=True, err=True, nl=False)
+    echo("error: ", fg="red", bold=True, err=True, nl=False)
     name = "" if isinstance(error, CommandFailed) else f" ({type(error).__name__}, code {error.code})"
-    typer.echo(f"{error.message}{name}", err=True)
+    echo(*hanging(f"{error.message}{name}", _INDENT), err=True)
     if not error.definite and not isinstance(error, CommandFailed):
-        typer.echo("       it is not known whether the request was applied", err=True)
+        echo(f"{_INDENT}it is not known whether the request was applied", err=True)
     if error.hint:
-        typer.echo(f"next:  {error.hint}", err=True)
+        echo(*hanging(f"next:  {error.hint}", _INDENT), err=True)

@@ -14,6 +14,7 @@ from logcluster.cli.command import CommandFailed, Settings, command, new_group
 from logcluster.cli.connection import open_client
 from logcluster.cli.debug_bundle import Part, archive, cluster_parts, log_part, machine_part, unreachable_parts
 from logcluster.cli.output import note, print_json, print_table
+from logcluster.cli.terminal import echo
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.clock import SystemClock
 
@@ -82,7 +83,7 @@ def report(settings: Settings, path: Path, parts: list[Part]) -> None:
         print_json({"path": str(path), "size_bytes": path.stat().st_size, "files": rows})
         return
     print_table(["name", "size_bytes", "what"], rows)
-    typer.echo(f"\nwrote {path} ({path.stat().st_size:,} bytes)")
+    echo("", f"wrote {path} ({path.stat().st_size:,} bytes)")
     for part in parts:
         if part.problem:
             note(f"not in it: {part.name}: {part.problem}")

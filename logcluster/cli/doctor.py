@@ -24,6 +24,7 @@ from logcluster.cli.doctor_node import node_checks, read_config, token_checks
 from logcluster.cli.output import print_json, print_table
 from logcluster.cli.passwords import login_options
 from logcluster.cli.server_extra import require_server_extra
+from logcluster.cli.terminal import echo
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import ThreadedDisk
 
@@ -112,10 +113,10 @@ def report(settings: Settings, results: Sequence[Check]) -> None:
         print_table(["status", "check", "subject", "found"], [check.row() for check in results])
         for check in results:
             if check.next_step:
-                typer.echo()
-                typer.secho(f"{check.status.value}: ", fg=COLOURS[check.status], nl=False)
-                typer.echo(f"{f'{check.name} {check.subject}'.rstrip()}: {check.found}\n  next: {check.next_step}")
-        typer.echo(f"\n{count(len(results), 'check')}: {len(bad)} failed, {count(warnings, 'warning')}")
+                echo()
+                echo(f"{check.status.value}: ", fg=COLOURS[check.status], nl=False)
+                echo(f"{f'{check.name} {check.subject}'.rstrip()}: {check.found}", f"  next: {check.next_step}")
+        echo("", f"{count(len(results), 'check')}: {len(bad)} failed, {count(warnings, 'warning')}")
     if bad:
         which = [f"{check.name} {check.subject}".rstrip() for check in bad]
         raise CommandFailed(f"{len(bad)} of {count(len(results), 'check')} failed: {names(which)}")

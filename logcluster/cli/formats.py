@@ -10,7 +10,6 @@ A format is compiled once into a list of pieces; per record it is a join.
 from __future__ import annotations
 
 import base64
-import json
 import re
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
@@ -18,6 +17,7 @@ from typing import Final, Protocol
 import typer
 
 from logcluster.cli.values import unescape
+from logcluster.model.printable import printable_json
 
 Formatter = Callable[["RecordView"], bytes]
 
@@ -105,7 +105,7 @@ def value_per_line(record: RecordView) -> bytes:
 
 def json_line(record: RecordView) -> bytes:
     """One JSON object and a line feed."""
-    return json.dumps(record_json(record), ensure_ascii=False).encode() + b"\n"
+    return printable_json(record_json(record)).encode() + b"\n"
 
 
 def record_json(record: RecordView) -> dict[str, object]:

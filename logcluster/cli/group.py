@@ -43,6 +43,7 @@ from logcluster.cli.group_watch import (
 )
 from logcluster.cli.output import ask, confirm, done, note, print_json, print_rows, print_table
 from logcluster.cli.places import say_local_day
+from logcluster.cli.terminal import echo
 from logcluster.cli.values import duration_ms
 from logcluster.client.lag import total_lag
 from logcluster.runtime.clock import SystemClock
@@ -120,17 +121,17 @@ async def describe(settings: Settings, group: GroupArgument) -> None:
             )
         print_json({**group_json(facts), **total_json(total), "offsets": rows})
         return
-    typer.echo(f"{group_line(facts)}\n")
+    echo(group_line(facts), "")
     if facts.members:
         print_table(MEMBER_COLUMNS, [member_row(member, now_ms=clock.now_ms()) for member in facts.members])
     else:
-        typer.echo("no members")
-    typer.echo()
+        echo("no members")
+    echo()
     if lags:
         print_table(OFFSET_COLUMNS, [lag_row(lag) for lag in lags])
-        typer.echo(f"\n{total_line(total)}")
+        echo("", total_line(total))
     else:
-        typer.echo("no committed offsets")
+        echo("no committed offsets")
 
 
 @command(groups, "lag", example="logcluster group lag billing\nlogcluster group lag billing --watch --interval 5s")
@@ -191,7 +192,8 @@ async def reset(
     """Set committed offsets: what the group reads next. Only while it has no members.
 
     By default all partitions with a committed offset; with --topic also those without. Places outside of a log become
-    the nearest in it; an offset beyond the end of all partitions is refused. Asks on a terminal, unless --yes is given.
+    the nearest in it; an offset beyond the end of all partitions gives a warning, and is refused if it looks like a
+    time. Asks on a terminal, unless --yes is given.
     """
     clock = SystemClock()
     point, chosen = reset_point(to, now_ms=clock.now_ms()), reset_topics(topics)

@@ -7,12 +7,9 @@ its own, so that it can be piped and kept. All loops end with Ctrl-C, or with an
 from __future__ import annotations
 
 import functools
-import json
 import sys
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
-
-import typer
 
 from logcluster.cli.command import Settings
 from logcluster.cli.group_text import (
@@ -31,6 +28,7 @@ from logcluster.cli.group_text import (
     total_line,
 )
 from logcluster.cli.output import print_table
+from logcluster.cli.terminal import clear_screen, echo, echo_json
 from logcluster.client.lag import LagReport, LagSample, compare
 
 if TYPE_CHECKING:
@@ -39,7 +37,6 @@ if TYPE_CHECKING:
     from logcluster.runtime.clock import Clock
 
 EVENTS_SHOWN: Final = 12
-_CLEAR: Final = "\x1b[H\x1b[2J"
 
 
 class Screen:
@@ -52,7 +49,7 @@ class Screen:
         """Let `write` fill the emptied screen, unless `content`, which it shows, is what is there."""
         if content != self._shown:
             self._shown = content
-            typer.echo(_CLEAR, nl=False)
+            clear_screen()
             write()
             sys.stdout.flush()
 
@@ -64,7 +61,7 @@ def open_screen(settings: Settings) -> Screen | None:
 
 def print_json_line(value: object) -> None:
     """One JSON document on one line, at once."""
-    typer.echo(json.dumps(value, ensure_ascii=False))
+    echo_json(value)
     sys.stdout.flush()
 
 
@@ -91,7 +88,7 @@ def report_json(group: str, report: LagReport) -> dict[str, object]:
 
 def print_report(group: str, report: LagReport) -> None:
     """A report as a table under a line that sums it up."""
-    typer.echo(f"{group}   {total_line(report.total, report)}\n")
+    echo(f"{group}   {total_line(report.total, report)}", "")
     print_table(LAG_COLUMNS, [lag_row(lag, trend) for lag, trend in zip(report.lags, report.trends, strict=True)])
 
 
@@ -109,7 +106,7 @@ async def watch_lag(settings: Settings, client: Client, group: str, clock: Clock
         elif screen is not None:
             screen.draw(report, functools.partial(print_report, group, report))
         else:
-            typer.echo(f"{time_text(now_ms)[:19]}  {group}  {total_line(report.total, report)}")
+            echo(f"{time_text(now_ms)[:19]}  {group}  {total_line(report.total, report)}")
             sys.stdout.flush()
         before = after
 
@@ -131,7 +128,7 @@ def print_event(settings: Settings, event: GroupEvent) -> None:
     if settings.is_json:
         print_json_line(event_json(event))
     else:
-        typer.echo(event_line(event))
+        echo(event_line(event))
         sys.stdout.flush()
 
 
@@ -177,18 +174,18 @@ def _print_state(settings: Settings, facts: GroupFacts, rows: Sequence[dict[str,
         print_json_line({"time_ms": now_ms, **group_json(facts)})
         return
     members = "; ".join(f"{row['member']} {row['state']} {row['partitions']}" for row in rows)
-    typer.echo(f"{time_text(now_ms)[:19]}  {group_line(facts)}" + (f"   {members}" if members else ""))
+    echo(f"{time_text(now_ms)[:19]}  {group_line(facts)}" + (f"   {members}" if members else ""))
     sys.stdout.flush()
 
 
 def _print_group(facts: GroupFacts, rows: Sequence[dict[str, object]], events: Sequence[GroupEvent]) -> None:
     """State, members and the newest events, on an empty screen."""
-    typer.echo(f"{group_line(facts)}\n")
+    echo(group_line(facts), "")
     if rows:
         print_table(MEMBER_COLUMNS, rows)
     else:
         offsets = partitions_text((offset.topic, offset.partition) for offset in facts.offsets)
-        typer.echo(f"no members; committed offsets: {offsets}")
-    typer.echo()
+        echo(f"no members; committed offsets: {offsets}")
+    echo()
     for event in events:
-        typer.echo(event_line(event))
+        echo(event_line(event))

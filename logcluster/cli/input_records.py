@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from logcluster.cli.file_text import InputRefused, Say
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, MIB
+from logcluster.model.printable import printable
 
 Headers = list[tuple[str, bytes | None]]
 TIMESTAMP_MS_MAX: Final = 2**63 - 1
@@ -184,4 +185,4 @@ def _integer(document: dict[str, object], name: str, most: int) -> int | None:
 def _excerpt(found: object) -> str:
     text = found.decode(errors="replace") if isinstance(found, bytes) else json.dumps(found, ensure_ascii=False)
     shown = text if len(text) <= _EXCERPT_LENGTH_MAX else f"{text[:_EXCERPT_LENGTH_MAX]}…"
-    return "".join(letter if letter.isprintable() else repr(letter)[1:-1] for letter in shown)
+    return printable(shown)

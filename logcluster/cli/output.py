@@ -6,7 +6,6 @@ Colour and progress appear only on a terminal. JSON is one document per command 
 
 from __future__ import annotations
 
-import json
 import signal
 import sys
 from collections.abc import Iterable, Iterator, Sequence
@@ -17,11 +16,13 @@ import typer
 
 from logcluster.cli.command import Settings
 from logcluster.cli.failures import silence
+from logcluster.cli.terminal import echo, echo_json
+from logcluster.model.printable import printable
 
 
 def print_json(value: object) -> None:
     """One JSON document on standard output."""
-    typer.echo(json.dumps(value, indent=2, ensure_ascii=False))
+    echo_json(value, indent=2)
 
 
 def print_rows(settings: Settings, rows: Sequence[dict[str, object]], columns: Sequence[str] | None = None) -> None:
@@ -39,7 +40,7 @@ def print_facts(settings: Settings, facts: dict[str, object]) -> None:
         return
     width = max(len(name) for name in facts)
     for name, value in facts.items():
-        typer.echo(f"{name.replace('_', ' '):<{width}}  {cell(value)}")
+        echo(f"{name.replace('_', ' '):<{width}}  {cell(value)}")
 
 
 def print_table(columns: Sequence[str], rows: Iterable[dict[str, object]]) -> None:
@@ -57,7 +58,7 @@ def print_table(columns: Sequence[str], rows: Iterable[dict[str, object]]) -> No
             text.rjust(width) if right else text.ljust(width)
             for text, width, right in zip(line, widths, is_number, strict=True)
         ]
-        typer.secho("  ".join(parts).rstrip(), bold=number == 0)
+        echo("  ".join(parts).rstrip(), bold=number == 0)
 
 
 def cell(value: object) -> str:
@@ -71,14 +72,14 @@ def cell(value: object) -> str:
     if isinstance(value, list | tuple):
         return ",".join(cell(part) for part in value) or "-"
     if isinstance(value, dict):
-        return " ".join(f"{key}={cell(part)}" for key, part in value.items()) or "-"
-    return str(value)
+        return " ".join(f"{cell(key)}={cell(part)}" for key, part in value.items()) or "-"
+    return printable(str(value))
 
 
 def note(text: str) -> None:
     """A line for people, on standard error; a work that is done does not fail because the line cannot be written."""
     try:
-        typer.echo(text, err=True)
+        echo(text, err=True)
     except OSError:
         silence(sys.stderr)
 
@@ -86,13 +87,13 @@ def note(text: str) -> None:
 def ask(text: str, **options: Any) -> Any:
     """`typer.prompt` on standard error, which Ctrl-C ends at once."""
     with _interrupted_at_once():
-        return typer.prompt(text, err=True, **options)
+        return typer.prompt(printable(text), err=True, **options)
 
 
 def confirm(text: str) -> bool:
     """`typer.confirm` on standard error, which Ctrl-C ends at once."""
     with _interrupted_at_once():
-        return typer.confirm(text, err=True)
+        return typer.confirm(printable(text), err=True)
 
 
 def require_yes(settings: Settings, question: str, *, yes: bool) -> None:
@@ -125,7 +126,7 @@ def done(settings: Settings, facts: dict[str, object], text: str) -> None:
     if settings.is_json:
         print_json(facts)
     else:
-        typer.echo(text)
+        echo(text)
 
 
 class ProgressLine(Protocol):
@@ -165,24 +166,24 @@ def _rich_progress(title: str, total: int | None, unit: str) -> Iterator[Progres
             return Text(f"{speed:,.{1 if speed < 10 else 0}f} {unit}/s" if speed else "")
 
     display = Progress(
-        TextColumn("{task.description}"),
+        TextColumn("{task.description}", markup=False),
         BarColumn(),
         MofNCompleteColumn(),
         RateColumn(),
-        TextColumn("{task.fields[note]}"),
+        TextColumn("{task.fields[note]}", markup=False),
         console=Console(stderr=True),
         transient=False,
     )
-    task_id = display.add_task(title, total=total, note="")
+    task_id = display.add_task(printable(title), total=total, note="")
 
     class Line:
         """Adapter to the port above."""
 
         def update(self, completed: int, *, total: int | None = None, text: str = "") -> None:
             if total is None:
-                display.update(task_id, completed=completed, note=text)
+                display.update(task_id, completed=completed, note=printable(text))
             else:
-                display.update(task_id, completed=completed, total=total, note=text)
+                display.update(task_id, completed=completed, total=total, note=printable(text))
 
     with display:
         yield Line()

@@ -6,6 +6,7 @@ Commands and their options; texts are in `queue_text.py`.
 from __future__ import annotations
 
 import functools
+import shlex
 import sys
 from typing import TYPE_CHECKING, Annotated
 
@@ -34,6 +35,7 @@ from logcluster.cli.queue_text import (
     total_json,
     total_line,
 )
+from logcluster.cli.terminal import echo
 from logcluster.cli.values import settings_map
 from logcluster.runtime.clock import SystemClock
 
@@ -82,10 +84,10 @@ async def describe(settings: Settings, group: GroupArgument) -> None:
     if settings.is_json:
         print_json(describe_json(facts, policy, now_ms=now_ms))
         return
-    typer.echo(f"{group}   {total_line(facts, now_ms=now_ms)}\n{policy_line(policy)}\n")
+    echo(f"{group}   {total_line(facts, now_ms=now_ms)}", policy_line(policy), "")
     print_table(PARTITION_COLUMNS, [partition_row(item, now_ms=now_ms) for item in facts.partitions])
     if facts.sessions:
-        typer.echo()
+        echo()
         print_table(SESSION_COLUMNS, [session_row(session) for session in facts.sessions])
     for name, error in facts.failures.items():
         note(f"{name} is not known: {error.message}")
@@ -107,7 +109,7 @@ async def lag(
         if settings.is_json:
             print_json(total_json(facts, now_ms=clock.now_ms()))
         else:
-            typer.echo(f"{group}  {total_line(facts, now_ms=clock.now_ms())}")
+            echo(f"{group}  {total_line(facts, now_ms=clock.now_ms())}")
         return
     screen = open_screen(settings)
     async with open_client(settings) as client:
@@ -119,13 +121,13 @@ async def lag(
             elif screen is not None:
                 screen.draw((facts, now_ms), functools.partial(_draw, facts, now_ms))
             else:
-                typer.echo(f"{time_text(now_ms)[:19]}  {group}  {total_line(facts, now_ms=now_ms)}")
+                echo(f"{time_text(now_ms)[:19]}  {group}  {total_line(facts, now_ms=now_ms)}")
                 sys.stdout.flush()
             await clock.sleep_ms(interval_ms)
 
 
 def _draw(facts: QueueFacts, now_ms: int) -> None:
-    typer.echo(f"{facts.group}   {total_line(facts, now_ms=now_ms)}\n")
+    echo(f"{facts.group}   {total_line(facts, now_ms=now_ms)}", "")
     print_table(PARTITION_COLUMNS, [partition_row(item, now_ms=now_ms) for item in facts.partitions])
 
 
@@ -281,7 +283,11 @@ async def pause(settings: Settings, group: GroupArgument) -> None:
     """Hand out no more records to a group; what its workers have already, they may finish."""
     async with client_within(settings) as client:
         await client.admin.alter_group_config(group, set={PAUSED: True})
-    done(settings, {"group": group, "paused": True}, f"paused {group}   (later: logcluster queue resume {group})")
+    done(
+        settings,
+        {"group": group, "paused": True},
+        f"paused {group}   (later: logcluster queue resume {shlex.quote(group)})",
+    )
 
 
 @command(queues, "resume", example="logcluster queue resume workers")

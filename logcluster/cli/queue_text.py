@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from logcluster.cli.formats import record_json
 from logcluster.cli.group_text import count_text, span_text, time_text
+from logcluster.model.printable import printable
 
 if TYPE_CHECKING:
     from logcluster.client.descriptions import ConfigValue
@@ -31,7 +32,7 @@ _LETTERS_MAX: Final = 60
 
 def plain(text: str, length_max: int | None = None) -> str:
     """A user's text on one line; what cannot be printed is written out."""
-    shown = "".join([letter if letter.isprintable() else repr(letter)[1:-1] for letter in text[:length_max]])
+    shown = printable(text[:length_max])
     return shown if length_max is None or len(text) <= length_max else f"{shown}…"
 
 

@@ -16,6 +16,7 @@ import typer
 
 from logcluster.cli.command import Settings, report_os_error, taking_global_options
 from logcluster.cli.failures import silence
+from logcluster.cli.terminal import echo
 
 COMPLETION_VARIABLE: Final = "_LOGCLUSTER_COMPLETE"
 """Set by the shell that asks what Tab may offer."""
@@ -62,7 +63,7 @@ def _print_version(value: bool) -> None:
         from logcluster.runtime.build import running_build
         from logcluster.runtime.interpreter import running_interpreter
 
-        typer.echo(f"logcluster {__version__}\n{running_interpreter()}\n{running_build()} build")
+        echo(f"logcluster {__version__}", str(running_interpreter()), f"{running_build()} build")
         raise typer.Exit
 
 

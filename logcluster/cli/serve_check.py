@@ -20,6 +20,7 @@ from logcluster.cli.command import ExitCode, Settings
 from logcluster.cli.doctor_checks import Check, Status, count, failed, not_checked, passed, warned
 from logcluster.cli.doctor_node import certificate, cluster_secret, data_directory, token_checks
 from logcluster.cli.output import print_json
+from logcluster.cli.terminal import echo
 from logcluster.model.errors import CorruptLog, InconsistentClusterId, InvalidConfig, StorageFailure
 from logcluster.model.ids import Endpoint
 from logcluster.runtime.clock import SystemClock
@@ -62,16 +63,16 @@ def report(settings: Settings, examined: Examined, subject: str, checks: Sequenc
     else:
         for found in (*mistakes, *warnings):
             about = f"{found.subject}: " if found.subject not in found.found and found.name != "config-file" else ""
-            typer.echo(f"{'mistake' if found in mistakes else 'warning'}: {about}{found.found}")
+            echo(f"{'mistake' if found in mistakes else 'warning'}: {about}{found.found}")
             if found.next_step:
-                typer.echo(f"  next: {found.next_step}")
+                echo(f"  next: {found.next_step}")
         if not mistakes and examined.config is not None:
             node = examined.config.node
             more = "".join(f", broker {one.node.id}" for one in examined.config.each_process[1:])
             who = f"node {node.id} ({', '.join(node.roles)}){more}"
-            typer.echo(f"{subject} is valid: {who} of {examined.config.cluster.id}")
+            echo(f"{subject} is valid: {who} of {examined.config.cluster.id}")
         else:
-            typer.echo(f"{subject}: {count(len(mistakes), 'mistake')}, {count(len(warnings), 'warning')}")
+            echo(f"{subject}: {count(len(mistakes), 'mistake')}, {count(len(warnings), 'warning')}")
     if mistakes:
         raise typer.Exit(ExitCode.USAGE)
 

@@ -17,6 +17,7 @@ import typer
 from logcluster.cli.command import Settings, command, new_group
 from logcluster.cli.output import note, print_json, print_rows, print_table, progress
 from logcluster.cli.server_extra import require_server_extra
+from logcluster.cli.terminal import echo
 
 if TYPE_CHECKING:
     from logcluster.sim.campaign import Job
@@ -264,7 +265,7 @@ def _run_many(
         if failures:
             first = failures[0]
             sim_text.print_report(first, with_trace=False, replay_file=files[first.kind, first.seed])
-            typer.echo()
+            echo()
         sim_text.print_summary(summary, failures, files, known)
     sim_work.exit_unless_passed(has_failures=bool(failures), is_interrupted=done.is_interrupted)
 

@@ -6,9 +6,8 @@ import shlex
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-import typer
-
 from logcluster.cli.output import cell, print_table
+from logcluster.cli.terminal import echo
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -63,9 +62,9 @@ def print_report(report: SeedReport, *, with_trace: bool, replay_file: Path | No
 
 def _verdict(report: SeedReport) -> None:
     if report.passed:
-        typer.secho("passed", fg="green", bold=True)
+        echo("passed", fg="green", bold=True)
     else:
-        typer.secho(f"failed: {', '.join(report.finding_names)}", fg="red", bold=True)
+        echo(f"failed: {', '.join(report.finding_names)}", fg="red", bold=True)
 
 
 def again(report: SeedReport) -> list[str]:
@@ -103,9 +102,9 @@ def print_lines(title: str, lines: Sequence[str], *, lines_max: int | None) -> N
         return
     shown = lines if lines_max is None else lines[-lines_max:]
     is_cut = len(shown) < len(lines)
-    typer.secho(f"{title} (the last {len(shown)} of {len(lines)}; --trace shows all)" if is_cut else title, bold=True)
+    echo(f"{title} (the last {len(shown)} of {len(lines)}; --trace shows all)" if is_cut else title, bold=True)
     for line in shown:
-        typer.echo(line)
+        echo(line)
 
 
 def timeline_text(line: TimelineLine) -> str:
@@ -123,15 +122,15 @@ def print_problems(problems: Sequence[FoundProblem]) -> None:
             print_problem(problem)
     for name, count in seen.items():
         if count > SAME_NAME_SHOWN:
-            typer.echo(f"         and {count - SAME_NAME_SHOWN} more of {name}")
+            echo(f"         and {count - SAME_NAME_SHOWN} more of {name}")
 
 
 def print_problem(problem: FoundProblem) -> None:
     """One finding."""
     when = "" if problem.at_ms is None else f" at {seconds(problem.at_ms)} s"
-    typer.secho(f"finding  {problem.name}{when} ({problem.source})", fg="red")
+    echo(f"finding  {problem.name}{when} ({problem.source})", fg="red")
     for line in problem.detail.splitlines():
-        typer.echo(f"         {line}")
+        echo(f"         {line}")
 
 
 def print_replay_verdict(replay: Replay, report: SeedReport) -> None:
@@ -172,7 +171,7 @@ def print_summary(
             for report in failures
         ]
         print_table(["seed", "kind", "findings", "replay"], rows)
-        typer.echo()
+        echo()
     print_statistics(summary.statistics)
     if known_probes:
         never = summary.never_hit(known_probes)
@@ -190,9 +189,9 @@ def print_summary(
         f"{summary.seeds_per_s:.2f} seeds/s, {summary.speed:.1f} x real time per core",
     )
     if summary.failed_seeds:
-        typer.secho(f"failed: {len(summary.failed_seeds)} of {summary.seeds_done}", fg="red", bold=True)
+        echo(f"failed: {len(summary.failed_seeds)} of {summary.seeds_done}", fg="red", bold=True)
     else:
-        typer.secho("no failures", fg="green", bold=True)
+        echo("no failures", fg="green", bold=True)
 
 
 def shortened(names: Sequence[str]) -> str:
@@ -207,4 +206,4 @@ def seconds(time_ms: int) -> str:
 
 
 def _fact(name: str, text: str) -> None:
-    typer.echo(f"{name.replace('_', ' '):<10} {text}".rstrip())
+    echo(f"{name.replace('_', ' '):<10} {text}".rstrip())

@@ -227,6 +227,24 @@ def record_reader(
     )
 
 
+FormatOption = Annotated[
+    str | None,
+    typer.Option(
+        "-f",
+        "--format",
+        metavar="FORMAT",
+        help=r"%t topic %p partition %o offset %k key %v %s value %h headers %T time %K %S lengths, \n \t, "
+        "%v{hex}, %v{base64}. [default: %v\\n]",
+    ),
+]
+IsolationOption = Annotated[
+    IsolationChoice,
+    typer.Option(
+        "--isolation", help="read_committed skips aborted transactions, and stops at the first one that is open."
+    ),
+]
+
+
 async def consume_command(
     settings: Settings,
     topic: TopicArgument,
@@ -244,16 +262,7 @@ async def consume_command(
         typer.Option("--until", metavar="PLACE", help="Stop before this place; without it, wait for more records."),
     ] = None,
     count_max: Annotated[int | None, typer.Option("-n", "--max", min=1, help="Stop after so many records.")] = None,
-    record_format: Annotated[
-        str | None,
-        typer.Option(
-            "-f",
-            "--format",
-            metavar="FORMAT",
-            help=r"%t topic %p partition %o offset %k key %v %s value %h headers %T time %K %S lengths, \n \t, "
-            "%v{hex}, %v{base64}. [default: %v\\n]",
-        ),
-    ] = None,
+    record_format: FormatOption = None,
     partitions: Annotated[
         list[int] | None, typer.Option("-p", "--partition", min=0, help="Only this one; may be repeated.")
     ] = None,
@@ -266,12 +275,7 @@ async def consume_command(
     with_expired: Annotated[
         bool, typer.Option("--with-expired", help="Read also records whose time to live is over.")
     ] = False,
-    isolation: Annotated[
-        IsolationChoice,
-        typer.Option(
-            "--isolation", help="read_committed skips aborted transactions, and stops at the first one that is open."
-        ),
-    ] = IsolationChoice.READ_UNCOMMITTED,
+    isolation: IsolationOption = IsolationChoice.READ_UNCOMMITTED,
 ) -> None:
     """Read records: the value of each on a line, or by format, or as JSON lines with -o json.
 

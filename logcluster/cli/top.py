@@ -15,6 +15,7 @@ import typer
 from logcluster.cli.command import Settings, command
 from logcluster.cli.connection import open_client
 from logcluster.cli.output import print_json
+from logcluster.cli.terminal import echo
 from logcluster.cli.values import duration_ms
 
 if TYPE_CHECKING:
@@ -105,5 +106,5 @@ async def watch(settings: Settings, sampler: Sampler, clock: Clock, *, interval_
             screen.draw(document["time_ms"], write)
         else:
             write()
-            typer.echo()
+            echo()
             sys.stdout.flush()

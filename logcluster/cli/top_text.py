@@ -6,10 +6,9 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Final
 
-import typer
-
 from logcluster.cli.group_text import clear_text, count_text, seconds_text, time_text, total_json
 from logcluster.cli.output import print_table
+from logcluster.cli.terminal import echo
 
 if TYPE_CHECKING:
     from logcluster.cli.top_view import BrokerRow, GroupRow, TopicRow, View
@@ -86,40 +85,41 @@ def failed_json(time_ms: int, reason: str) -> dict[str, object]:
 def print_view(view: View, *, rows_max: int) -> None:
     """One snapshot: what is wrong, then brokers, partitions, topics and groups."""
     print_verdict(view.time_ms, problems_of(view))
-    typer.echo()
+    echo()
     print_table(BROKER_COLUMNS, [broker_row(broker) for broker in view.brokers])
     for broker in view.brokers:
         if broker.reachable and broker.error is not None:
-            typer.echo(f"broker {broker.broker_id}: {broker.error}")
+            echo(f"broker {broker.broker_id}: {broker.error}")
     partitions = view.partitions
     under_min = "-" if partitions.under_min_in_sync is None else partitions.under_min_in_sync
-    typer.echo(
-        f"\n{count_text(partitions.count, 'partition')}: {partitions.offline} offline, {under_min} under "
-        f"min.insync.replicas, {partitions.under_replicated} under-replicated"
+    echo(
+        "",
+        f"{count_text(partitions.count, 'partition')}: {partitions.offline} offline, {under_min} under "
+        f"min.insync.replicas, {partitions.under_replicated} under-replicated",
     )
     _print_block(TOPIC_COLUMNS, [topic_row(topic) for topic in view.topics], rows_max, "topic")
     _print_block(GROUP_COLUMNS, [group_row(group) for group in view.groups], rows_max, "group")
     if view.groups_error is not None:
-        typer.echo(f"groups are not up to date: {view.groups_error}")
+        echo(f"groups are not up to date: {view.groups_error}")
 
 
 def print_verdict(time_ms: int, problems: Sequence[str]) -> None:
     """The first line: whether all is well."""
-    typer.echo(f"{time_text(time_ms)[:19]}  ", nl=False)
+    echo(f"{time_text(time_ms)[:19]}  ", nl=False)
     if problems:
-        typer.secho("; ".join(problems), fg="red", bold=True)
+        echo("; ".join(problems), fg="red", bold=True)
     else:
-        typer.secho("all is well", fg="green", bold=True)
+        echo("all is well", fg="green", bold=True)
 
 
 def _print_block(columns: Sequence[str], rows: Sequence[dict[str, object]], rows_max: int, word: str) -> None:
-    typer.echo()
+    echo()
     if not rows:
-        typer.echo(f"no {word}s")
+        echo(f"no {word}s")
         return
     print_table(columns, rows[:rows_max])
     if len(rows) > rows_max:
-        typer.echo(f"and {count_text(len(rows) - rows_max, f'more {word}')}")
+        echo(f"and {count_text(len(rows) - rows_max, f'more {word}')}")
 
 
 def broker_row(broker: BrokerRow) -> dict[str, object]:

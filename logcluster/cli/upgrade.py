@@ -9,6 +9,7 @@ import typer
 from logcluster.cli.command import CommandFailed, Settings, command
 from logcluster.cli.connection import open_client
 from logcluster.cli.output import print_json, print_table
+from logcluster.cli.terminal import echo
 
 
 def register(group: typer.Typer) -> None:
@@ -49,9 +50,9 @@ async def upgrade(
         )
     else:
         if after > before:
-            typer.echo(f"{'would raise' if dry_run else 'raised'} the feature level from {before} to {after}")
+            echo(f"{'would raise' if dry_run else 'raised'} the feature level from {before} to {after}")
         elif not facts.hindrance:
-            typer.echo(f"the cluster is at feature level {before}, the newest")
+            echo(f"the cluster is at feature level {before}, the newest")
         if dry_run:
             print_table(["node_id", "is_broker", "is_voter", "feature_level_max"], nodes)
     if facts.hindrance:

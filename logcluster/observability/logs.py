@@ -10,6 +10,7 @@ import logging
 import sys
 from typing import TYPE_CHECKING, Any
 
+from logcluster.model.printable import printable
 from logcluster.runtime.event_log import Event, get_logger
 
 if TYPE_CHECKING:
@@ -65,6 +66,8 @@ def formatter(*, format_name: str, node_id: int) -> logging.Formatter:
     if format_name == "json":
         # The console renderer makes its own; without the values of variables, which may be anybody's data.
         processors.append(structlog.processors.format_exc_info)
+    else:
+        processors.append(_escape_controls)
     made: logging.Formatter = structlog.stdlib.ProcessorFormatter(
         foreign_pre_chain=[
             structlog.stdlib.add_log_level,
@@ -74,6 +77,11 @@ def formatter(*, format_name: str, node_id: int) -> logging.Formatter:
         processors=[*processors, renderer],
     )
     return made
+
+
+def _escape_controls(_logger: Any, _method: str, line: dict[str, Any]) -> dict[str, Any]:
+    """The console renderer prints strings without spaces as they are, terminal escapes included."""
+    return {name: printable(value) if isinstance(value, str) else value for name, value in line.items()}
 
 
 def _structlog() -> ModuleType:
