@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any
@@ -240,8 +241,8 @@ def _print_answers(settings: Settings, rows: Sequence[dict[str, Any]], who: str)
     if first["rule"] is not None:
         hint = "remove the rule that denies it: `logcluster acl rm`"
     else:
-        name = "" if first["resource_type"] == "cluster" else f" {first['resource_name']}"
-        whom = who or "NAME"
+        name = "" if first["resource_type"] == "cluster" else f" {shlex.quote(first['resource_name'])}"
+        whom = shlex.quote(who or "NAME")
         hint = f"`logcluster acl add {whom} --operation {first['operation']} --{first['resource_type']}{name}`"
     what = ", ".join(f"{row['operation']} {row['thing']}" for row in refused)
     raise CommandFailed(f"{who or 'you'} may not {what}", hint=hint)

@@ -137,7 +137,7 @@ def kind_text(resource_type: ResourceType) -> str:
 
 
 def thing_text(resource_type: ResourceType, name: str, pattern_type: PatternType = PatternType.LITERAL) -> str:
-    """`topic orders`, `topics billing.*`, `every topic`, `the cluster`."""
+    """For example "topic orders", "topics billing.*", "every topic", "the cluster"."""
     if resource_type is ResourceType.CLUSTER:
         return "the cluster"
     if name == ANY:

@@ -10,13 +10,14 @@ import typer
 from logcluster.cli import drain, quorum, upgrade
 from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
 from logcluster.cli.connection import client_within, partition_row
-from logcluster.cli.output import note, print_facts, print_json, print_rows
+from logcluster.cli.output import done, note, print_facts, print_json, print_rows
+from logcluster.cli.terminal import echo
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client
     from logcluster.client.metadata_cache import BrokerFacts
 
-brokers = new_group("Brokers: list, describe, drain.")
+brokers = new_group("Brokers: list, describe, drain, unregister.")
 drain.register(brokers)
 partitions = new_group("Partitions: list, elect leaders.")
 clusters = new_group("The cluster as a whole: info, health, wait, upgrade, quorum.")
@@ -104,8 +105,16 @@ async def broker_describe(settings: Settings, broker_id: BrokerArgument) -> None
         print_json({**summary, "replicas": rows})
         return
     print_facts(settings, summary)
-    typer.echo()
+    echo()
     print_rows(settings, rows)
+
+
+@command(brokers, "unregister", example="logcluster broker unregister 4")
+async def broker_unregister(settings: Settings, broker_id: BrokerArgument) -> None:
+    """Forget a stopped broker that hosts no replicas. It registers again if it is started."""
+    async with client_within(settings) as client:
+        await client.admin.unregister_broker(broker_id)
+    done(settings, {"broker_id": broker_id, "unregistered": True}, f"unregistered broker {broker_id}")
 
 
 @command(partitions, "ls", example="logcluster partition ls orders\nlogcluster partition ls --unhealthy")

@@ -7,6 +7,8 @@ stays in the foreground and stops the brokers when it is interrupted; with it, t
 from __future__ import annotations
 
 import asyncio
+import re
+import shlex
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -18,6 +20,7 @@ import typer
 from logcluster.cli.command import BOOTSTRAP_DEFAULT, ExitCode, Settings, command, new_group
 from logcluster.cli.completion import complete_local_brokers
 from logcluster.cli.output import done, note, print_json, print_rows, progress
+from logcluster.cli.terminal import echo
 
 if TYPE_CHECKING:
     from logcluster.devcluster.state import DevCluster
@@ -78,7 +81,7 @@ async def up(
 
     directory = _directory(data)
     stop_requested = _stop_on_signals()
-    with locked(directory):
+    with locked(directory), _hints_for(directory):
         cluster = _open_or_create(directory, nodes, port, machines)
         try:
             started_ns = perf_counter_ns()
@@ -205,16 +208,16 @@ async def _report_up(settings: Settings, cluster: DevCluster, ready_ms: int, *, 
             }
         )
         return
-    typer.echo(f"{len(rows)} broker{'s' if len(rows) > 1 else ''} up in {ready_ms / 1000:.1f} s")
+    echo(f"{len(rows)} broker{'s' if len(rows) > 1 else ''} up in {ready_ms / 1000:.1f} s")
     for row in rows:
-        typer.echo(f"  broker {row['broker_id']}  gRPC {row['grpc']}  lane {row['lane_port']}  HTTP {row['http_port']}")
-    typer.echo(f"  bootstrap {cluster.bootstrap_servers}")
-    typer.echo(f"  for clients of Apache Kafka: {cluster.kafka_bootstrap_servers}")
-    typer.echo(f"  data in {cluster.directory}")
+        echo(f"  broker {row['broker_id']}  gRPC {row['grpc']}  lane {row['lane_port']}  HTTP {row['http_port']}")
+    echo(f"  bootstrap {cluster.bootstrap_servers}")
+    echo(f"  for clients of Apache Kafka: {cluster.kafka_bootstrap_servers}")
+    echo(f"  data in {cluster.directory}")
     prefix = _hint_prefix(cluster)
-    typer.echo(f"  next: {prefix}logcluster topic create orders -p 6 -r {min(3, len(rows))}")
-    typer.echo(f"  kill one: logcluster dev kill {len(rows) - 1}{_data_hint(cluster)}")
-    typer.echo(f"  stop: {'logcluster dev down' + _data_hint(cluster) if detach else 'Ctrl-C'}")
+    echo(f"  next: {prefix}logcluster topic create orders -p 6 -r {min(3, len(rows))}")
+    echo(f"  kill one: logcluster dev kill {len(rows) - 1}{_data_option(cluster.directory)}")
+    echo(f"  stop: {'logcluster dev down' + _data_option(cluster.directory) if detach else 'Ctrl-C'}")
 
 
 def _hint_prefix(cluster: DevCluster) -> str:
@@ -225,10 +228,24 @@ def _hint_prefix(cluster: DevCluster) -> str:
     return "" if is_found else f"LOGCLUSTER_BOOTSTRAP={cluster.bootstrap_servers} "
 
 
-def _data_hint(cluster: DevCluster) -> str:
+def _data_option(directory: Path) -> str:
     from logcluster.devcluster.state import default_directory
 
-    return "" if cluster.directory == default_directory().resolve() else f" --data {cluster.directory}"
+    return "" if directory.resolve() == default_directory().resolve() else f" --data {shlex.quote(str(directory))}"
+
+
+@contextmanager
+def _hints_for(directory: Path) -> Iterator[None]:
+    """Add `--data` to the `dev` commands in hints: without it they would stop or purge another cluster."""
+    from logcluster.model.errors import LogClusterError
+
+    try:
+        yield
+    except LogClusterError as error:
+        error.hint = re.sub(
+            r"(?<=`)(logcluster )?dev [^`]+", lambda found: found[0] + _data_option(directory), error.hint
+        )
+        raise
 
 
 async def _status_rows(cluster: DevCluster) -> list[dict[str, object]]:
@@ -293,7 +310,8 @@ async def kill(
     done(
         settings,
         {"broker_id": node_id, "process": "stopped", "pid": pid},
-        f"killed broker {node_id} (pid {pid})   start it again: logcluster dev start {node_id}{_data_hint(cluster)}",
+        f"killed broker {node_id} (pid {pid})   "
+        f"start it again: logcluster dev start {node_id}{_data_option(cluster.directory)}",
     )
 
 
@@ -324,7 +342,7 @@ async def pause(settings: Settings, node_id: NodeArgument, data: DataOption = No
     done(
         settings,
         {"broker_id": node_id, "process": "paused", "pid": cluster.processes.pid(node_id)},
-        f"paused broker {node_id}   go on: logcluster dev resume {node_id}{_data_hint(cluster)}",
+        f"paused broker {node_id}   go on: logcluster dev resume {node_id}{_data_option(cluster.directory)}",
     )
 
 
@@ -403,5 +421,5 @@ def _loaded(data: Path | None) -> Iterator[DevCluster]:
 
     directory = _directory(data)
     DevCluster.load(directory)
-    with locked(directory):
+    with locked(directory), _hints_for(directory):
         yield DevCluster.load(directory)

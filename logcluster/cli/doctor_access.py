@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import json
+import shlex
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -147,9 +148,9 @@ def rights(thing: Thing, answers: Answers, who: str) -> Check:
         return passed(RIGHTS, subject, told)
     if any(answer.rule is not None for _, answer in answers):
         return failed(RIGHTS, subject, told, "a rule that denies comes before all others: `logcluster acl rm`")
-    granted = _grant(who, word(answers[0][0]), f"--{word(thing.resource_type)} {thing.name}")
+    granted = _grant(who, word(answers[0][0]), f"--{word(thing.resource_type)} {shlex.quote(thing.name)}")
     return failed(RIGHTS, subject, told, f"let a super user type `{granted}`")
 
 
 def _grant(who: str, operation: str, thing: str) -> str:
-    return f"logcluster acl add {who} --operation {operation} {thing}"
+    return f"logcluster acl add {shlex.quote(who)} --operation {operation} {thing}"

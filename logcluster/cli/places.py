@@ -1,7 +1,7 @@
 """Places in a log as users type them: an end of it, an offset, the last records, a time.
 
-One reader for `consume --from/--until` and `group reset --to`. Times without a zone are local, as in every other tool
-on the machine; all times are milliseconds since 1970.
+One reader for `consume --from`, `consume --until` and `group reset --to`. Times without a zone are local, as in every
+other tool on the machine; all times are milliseconds since 1970.
 """
 
 from __future__ import annotations

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated
 
@@ -16,6 +17,7 @@ from logcluster.cli.group_text import count_text
 from logcluster.cli.output import done, note, print_facts, print_json, print_rows, print_table, require_yes
 from logcluster.cli.passwords import NewPasswordFileOption, login_options, new_password, without_strange_password
 from logcluster.cli.quota import COLUMNS as QUOTA_COLUMNS, quota_rows
+from logcluster.cli.terminal import echo
 from logcluster.model.errors import LogClusterError, UserNotFound
 from logcluster.model.rights import EVERYBODY, ROLE, USER, Acl
 
@@ -132,10 +134,10 @@ async def describe(settings: Settings, name: NameArgument) -> None:
         return
     print_facts(settings, facts)
     if rules:
-        typer.echo()
+        echo()
         print_table(RULE_COLUMNS, [rule_json(rule) for rule in rules])
     if quotas:
-        typer.echo()
+        echo()
         print_table(QUOTA_COLUMNS, quotas)
 
 
@@ -203,7 +205,9 @@ async def delete(
     done(settings, {"name": name, "deleted": True}, f"deleted user {name}")
     if rules:
         left = f"{count_text(len(rules), 'rule')} for {USER}{name} stay"
-        note(f"{left}, and would hold for another user of this name: `logcluster acl rm {name}` removes them")
+        note(
+            f"{left}, and would apply to a new user of this name: `logcluster acl rm {shlex.quote(name)}` removes them"
+        )
 
 
 @command(users, "whoami", example="logcluster user whoami\nlogcluster --user alice user whoami -o json")

@@ -7,6 +7,7 @@ each knows the groups that it coordinates. Rules: docs/protocol/groups.md.
 from __future__ import annotations
 
 import builtins
+import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
@@ -182,7 +183,7 @@ class GroupAdmin:
         request = groups_pb2.CommitOffsetsRequest(
             group=group, member_epoch=_NO_MEMBER_EPOCH, offsets=commits, allow_out_of_range=allow_out_of_range
         )
-        hint = f"see `logcluster group describe {group}`"
+        hint = f"see `logcluster group describe {shlex.quote(group)}`"
         with Doubt(f"the offsets of group {group!r} were set", hint=hint) as doubt:
             response = await self._ask(group, "CommitOffsets", request, on_failure=doubt.note)
             _raise_first(response.results, "set")

@@ -439,7 +439,7 @@ class BrokerNotAvailable(UnavailableError):
     retriable = True
     definite = True
     refresh_metadata = True
-    default_hint = "check the address and that the broker runs: `logcluster dev status`"
+    default_hint = "check the address and that the broker runs: `logcluster doctor`"
 
 
 class TlsHandshakeFailed(BrokerNotAvailable):

@@ -308,7 +308,8 @@ class Brokers:
         if hosted:
             raise InvalidRequest(
                 f"broker {request.broker_id} hosts {hosted} replicas",
-                hint="move them to other brokers first: `logcluster partition move`",
+                hint="replicas cannot be moved yet: start the broker again (an empty disk works), or delete the topics "
+                "that `logcluster partition ls` shows on it",
                 replicas=hosted,
             )
         self._sessions.forget(request.broker_id)

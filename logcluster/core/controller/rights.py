@@ -190,7 +190,8 @@ class Rights:
             raise InvalidRequest(
                 f"the first user needs all nodes, and the controller does not hear {away}: "
                 "one that lets anybody act as a node would make rights worth nothing",
-                hint="start them, or forget them: `logcluster broker unregister`, `logcluster cluster quorum remove`",
+                hint="start them, or forget them: `logcluster broker unregister ID` for a broker, "
+                "`logcluster cluster quorum remove ID` for a voter",
             )
 
     def _alter_user(self, request: AlterUser, *, index: int) -> Result:
