@@ -21,7 +21,6 @@ import pytest
 from e2e_support import ROOT, run_cli
 from recorded_releases import RELEASES, Release
 
-import logcluster
 from chaos.releases import for_release, take_release, why_no_release
 from logcluster.client.client import Client
 from logcluster.core.metadata.config_keys import ConfigKey
@@ -272,7 +271,7 @@ def test_the_client_of_a_release_works_with_this_broker(recorded: Release, relea
     )
 
     assert finished.returncode == 0, finished.stderr
-    assert f'"version": "{logcluster.__version__}"' in (tmp_path / "node-0" / "node.log").read_text()
+    assert f'"feature_level": {FEATURE_LEVEL_MAX}' in (tmp_path / "node-0" / "node.log").read_text()
     assert repeatable(json.loads(finished.stdout)) == repeatable(recorded.read(f"{kind}-killed.json"))
 
 
