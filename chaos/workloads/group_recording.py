@@ -160,6 +160,9 @@ class MemberRecorder:
         self._on_lost()
         await self._assignment.lost(partitions)
 
+    def refused(self, error: LogClusterError | None) -> None:
+        self._assignment.refused(error)
+
     def failed(self, error: LogClusterError) -> None:
         self._assignment.failed(error)
 
@@ -228,14 +231,18 @@ class RecordedCommits(Commits):
         return refused
 
     async def fetch(
-        self, partitions: Collection[AssignedPartition], *, timeout_ms: int = COMMIT_TIMEOUT_MS
+        self,
+        partitions: Collection[AssignedPartition],
+        *,
+        timeout_ms: int = COMMIT_TIMEOUT_MS,
+        on_refused: Callable[[str, LogClusterError], None] | None = None,
     ) -> dict[AssignedPartition, Position | None]:
         """As `Commits.fetch`."""
         voice = self._fetch_voice
         wanted = sorted(partitions)
         fetch = voice.invoke("fetch_offsets", [item_key(item) for item in wanted], **self._recorder.meta)
         try:
-            found = await super().fetch(wanted, timeout_ms=timeout_ms)
+            found = await super().fetch(wanted, timeout_ms=timeout_ms, on_refused=on_refused)
         except asyncio.CancelledError:
             voice.refused(fetch, "the membership ended meanwhile")
             raise

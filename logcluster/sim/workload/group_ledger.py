@@ -8,7 +8,7 @@ have gaps, so that nothing is said of them but that commits do not go back.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Final
@@ -240,12 +240,16 @@ class WatchedCommits(Commits):
         return refused
 
     async def fetch(
-        self, partitions: Iterable[AssignedPartition], *, timeout_ms: int = 10_000
+        self,
+        partitions: Iterable[AssignedPartition],
+        *,
+        timeout_ms: int = 10_000,
+        on_refused: Callable[[str, LogClusterError], None] | None = None,
     ) -> dict[AssignedPartition, Position | None]:
         """As `Commits.fetch`."""
         wanted = list(partitions)
         before = self._group_ledger.acknowledged(wanted)
-        found = await super().fetch(wanted, timeout_ms=timeout_ms)
+        found = await super().fetch(wanted, timeout_ms=timeout_ms, on_refused=on_refused)
         told = {key: offset for key, offset in before.items() if key in found}
         self._group_ledger.note_fetched(told, {key: place for key, place in found.items() if place is not None})
         return found
