@@ -127,5 +127,12 @@ CONNECT: Final = ForeignKind(
     steps=_java_steps("")[:1],
 )
 """A worker of Kafka Connect, with its connectors for files."""
+BROKER: Final = ForeignKind(
+    "broker",
+    lambda built: (*_JAVA, "-Xmx384m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", f"{built}/libs/*"),
+    tools=("java", "mvn"),
+    steps=_java_steps("")[:1],
+)
+"""Apache Kafka itself, for the differential test; append the name of a class."""
 IN_PYTHON: Final = ("confluent", "aiokafka", "kafka-python")
 """They are dependencies of the development environment, so they are always there."""
