@@ -36,7 +36,7 @@ class Cluster:
         self.deleted: list[Any] = []
         played: Any = self
         self.requests = AdminRequests(
-            broker_id=1, driver=played, client=played, loader=played, replicas=played, access=access
+            broker_id=1, driver=played, client=played, loader=played, replicas=played, access=access or Access()
         )
         self.brokers = KafkaBrokers(lambda: self.image, broker_id=1)
 
