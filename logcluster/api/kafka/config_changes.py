@@ -34,14 +34,11 @@ class ConfigChanges(NamedTuple):
     unset_keys: tuple[str, ...]
 
 
-def changes_of(
-    edits: Iterable[Edit], names: SettingNames, overrides: Mapping[str, str], defaults: Mapping[str, str]
-) -> ConfigChanges:
+def changes_of(edits: Iterable[Edit], names: SettingNames, overrides: Mapping[str, str]) -> ConfigChanges:
     """What operations change.
 
     Args:
         overrides: what is set at present.
-        defaults: what new things get as overrides when nobody says otherwise; this is what deleting a setting gives.
 
     Raises:
         InvalidRequest: a setting stands there twice, lacks its value, or the operation is unknown.
@@ -56,9 +53,7 @@ def changes_of(
             raise InvalidRequest(f"{edit.name} stands twice in the request")
         seen.add(key)
         if edit.change == Change.DELETE:
-            if key in defaults:
-                set_values[key] = defaults[key]
-            elif key in overrides:
+            if key in overrides:
                 unset_keys.append(key)
             continue  # to take back what is not set changes nothing, whatever it is
         if edit.value is None:

@@ -91,15 +91,12 @@ class SettingNames(NamedTuple):
         entries: list[ConfigEntry] = []
         for one in values:
             key = self.keys[one.key]
-            # New topics get some values of their own accord: to a client those are the defaults.
-            is_default = one.is_default or one.value == key.default_for_new_topics
-            default = key.default_for_new_topics if key.default_for_new_topics and not one.is_default else one.default
             entries.append(
                 ConfigEntry(
                     name=names.get(one.key, one.key),
                     value=theirs.get((one.key, one.value), one.value),
-                    default=theirs.get((one.key, default), default),
-                    source=ConfigSource.DEFAULT if is_default else self.source,
+                    default=theirs.get((one.key, one.default), one.default),
+                    source=ConfigSource.DEFAULT if one.is_default else self.source,
                     type=type_of(key),
                     documentation=one.description,
                 )

@@ -17,7 +17,6 @@ from logcluster.api.kafka.requests import Request, Served
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.broker.requests.metadata import MetadataRequests
 from logcluster.core.controller.requests import AlterGroupConfig, AlterTopicConfig
-from logcluster.core.metadata.topic_config import defaults_for_new_topics
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidConfig, InvalidRequest, LogClusterError
 from logcluster.model.names import check_topic_name
@@ -205,12 +204,11 @@ class ConfigRequests:
                 check_topic_name(name)
                 topic = image.topic_by_name(name)
                 overrides = {} if topic is None else topic.config
-                defaults = defaults_for_new_topics(image.feature_level)
-                changes = changes_of(edits(asked, overrides), OF_TOPICS, overrides, defaults)
+                changes = changes_of(edits(asked, overrides), OF_TOPICS, overrides)
                 return AlterTopicConfig(topic=name, validate_only=validate_only, **changes._asdict())
             case Resource.GROUP:
                 overrides = image.group_config(name)
-                changes = changes_of(edits(asked, overrides), OF_GROUPS, overrides, {})
+                changes = changes_of(edits(asked, overrides), OF_GROUPS, overrides)
                 return AlterGroupConfig(group=name, validate_only=validate_only, **changes._asdict())
             case Resource.BROKER:
                 self._metadata.check_alter_broker_config(caller)

@@ -41,7 +41,7 @@ from logcluster.core.controller.topics import PARTITIONS_DEFAULT
 from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.group_config import keys_of
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.core.metadata.topic_config import CONFIG_KEYS, TopicConfig, defaults_for_new_topics
+from logcluster.core.metadata.topic_config import CONFIG_KEYS, TopicConfig
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidConfig, NotController, UnknownTopicOrPartition
 from logcluster.model.internal_topics import is_internal
@@ -162,7 +162,7 @@ class AdminRequests:
 
     def new_topic_config(self, config: Mapping[str, str]) -> list[ConfigValue]:
         """All settings that a topic would have that is made with `config`, by key."""
-        return _config_values(CONFIG_KEYS, {**defaults_for_new_topics(self._loader.image.feature_level), **config})
+        return _config_values(CONFIG_KEYS, config)
 
     def group_config(self, caller: Caller, group: str) -> list[ConfigValue]:
         """All settings of a group by key, be there one or not.

@@ -41,7 +41,6 @@ from logcluster.core.metadata.topic_config import (
     CONFIG_KEYS,
     TopicConfig,
     check_internal_settings,
-    defaults_for_new_topics,
     settings_of_internal_topics,
     validate_overrides,
 )
@@ -160,7 +159,7 @@ class Topics:
         validate_overrides(topic.config, feature_level=feature_level)
         if is_internal(topic.name):
             return {**topic.config, **settings_of_internal_topics(feature_level)}
-        return {**defaults_for_new_topics(feature_level), **topic.config}
+        return dict(topic.config)
 
     def _check_count(self, count: int, *, pending: int) -> None:
         if not 1 <= count <= PARTITIONS_PER_TOPIC_MAX:

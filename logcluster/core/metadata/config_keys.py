@@ -30,8 +30,6 @@ class ConfigKey:
     description: str
     feature_level: int = 1
     """The cluster's feature level from which on the setting can be written (see `feature_levels`)."""
-    default_for_new_topics: str | None = None
-    """Written as an override when a topic is made, for a better default that existing topics must not get."""
     older_values: frozenset[str] | None = None
     """Values that can be written at every level although others need `feature_level`."""
 

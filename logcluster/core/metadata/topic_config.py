@@ -95,7 +95,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             description="Records stamped further ahead of the leader's clock are refused, in milliseconds; "
             "not with LogAppendTime.",
             feature_level=2,
-            default_for_new_topics=str(HOUR_MS),
         ),
         ConfigKey(
             name="message.timestamp.before.max.ms",
@@ -292,13 +291,4 @@ def safe_internal_settings(overrides: Mapping[str, str]) -> dict[str, str]:
         key: required.safe_value
         for key, required in _INTERNAL_REQUIREMENTS.items()
         if not required.allows(key, overrides.get(key))
-    }
-
-
-def defaults_for_new_topics(feature_level: int) -> dict[str, str]:
-    """The overrides that a topic gets when it is made and nobody says otherwise."""
-    return {
-        name: key.default_for_new_topics
-        for name, key in CONFIG_KEYS.items()
-        if key.default_for_new_topics is not None and key.feature_level <= feature_level
     }

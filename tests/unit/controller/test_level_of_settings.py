@@ -17,8 +17,8 @@ from logcluster.model.errors import InvalidConfig
 
 @pytest.fixture(autouse=True)
 def _newer_setting(monkeypatch):
-    """A setting that came with level 2, and that new topics get with another value than existing ones."""
-    key = replace(CONFIG_KEYS["segment.ms"], feature_level=2, default_for_new_topics="5000")
+    """A setting that came with level 2."""
+    key = replace(CONFIG_KEYS["segment.ms"], feature_level=2)
     monkeypatch.setitem(topic_config.CONFIG_KEYS, key.name, key)
 
 
@@ -29,16 +29,10 @@ def bench_at(feature_level):
     return Bench(3, image=image)
 
 
-def test_new_topics_get_their_own_defaults_from_the_level_on():
-    bench = bench_at(1)
-    bench.topic("before")
-    bench.do_records([FeatureLevelRecord(feature_level=2)])
-    bench.topic("after")
-    bench.topic("told", segment_ms="7")
-    configs = {name: bench.image.topic_by_name(name).config for name in ("before", "after", "told")}
-    assert configs["before"] == {}
-    assert configs["after"]["segment.ms"] == "5000"
-    assert configs["told"]["segment.ms"] == "7"
+def test_a_new_topic_has_no_limit_on_timestamps():
+    bench = bench_at(2)
+    bench.topic()
+    assert bench.image.topic_by_name("t").config == {}
 
 
 def test_a_newer_setting_waits_for_its_level():

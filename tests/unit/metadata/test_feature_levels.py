@@ -29,8 +29,8 @@ BASE = (ClusterRecord(cluster_id="c"), TopicRecord(name="t", topic_id=TopicId(b"
 
 @pytest.fixture
 def newer_setting(monkeypatch: pytest.MonkeyPatch) -> str:
-    """A setting that came with level 2, and that new topics get with another value than existing ones."""
-    key = replace(CONFIG_KEYS["segment.ms"], feature_level=2, default_for_new_topics="5000")
+    """A setting that came with level 2."""
+    key = replace(CONFIG_KEYS["segment.ms"], feature_level=2)
     monkeypatch.setitem(topic_config.CONFIG_KEYS, key.name, key)  # type: ignore[arg-type]  # a dict behind its Mapping
     return key.name
 
@@ -135,11 +135,9 @@ def test_a_committed_setting_of_another_version_changes_nothing() -> None:
         validate_overrides({"of.tomorrow": "1"}, feature_level=FEATURE_LEVEL_MAX)
 
 
-def test_defaults_for_new_topics_are_values_that_the_setting_allows() -> None:
+def test_no_setting_needs_a_level_that_does_not_exist() -> None:
     for key in CONFIG_KEYS.values():
         assert key.feature_level <= FEATURE_LEVEL_MAX, key.name
-        if key.default_for_new_topics is not None:
-            key.parse(key.default_for_new_topics)
 
 
 def test_a_service_that_some_nodes_do_not_know_is_refused_for_certain() -> None:

@@ -131,17 +131,6 @@ async def test_only_the_settings_that_are_asked_for_are_told() -> None:
     assert (result.configs[0].synonyms, result.configs[0].documentation) == ([], None)
 
 
-async def test_what_new_topics_get_by_themselves_is_a_default_to_clients() -> None:
-    configured = Configured()
-    assert configured.overrides == {"message.timestamp.after.max.ms": "3600000"}
-    result = await configured.describe()
-    assert {entry.config_source for entry in result.configs} == {ConfigSource.DEFAULT}
-    await configured.alter(("message.timestamp.after.max.ms", Change.SET, "5"))
-    assert configured.overrides == {"message.timestamp.after.max.ms": "5"}
-    await configured.alter(("message.timestamp.after.max.ms", Change.DELETE, None))
-    assert configured.overrides == {"message.timestamp.after.max.ms": "3600000"}
-
-
 @pytest.mark.parametrize(
     ("name", "kind", "code"),
     [("nobody", 2, 3), ("a b", 2, 17), ("7", 4, 42), ("x", 4, 42), ("1", 8, 42), ("", 16, 42), ("", 32, 24)],
@@ -165,7 +154,6 @@ async def test_single_settings_are_changed_and_the_others_stay(version: int) -> 
     assert configured.overrides == {
         "segment.ms": "7",
         "min.insync.replicas": "1",
-        "message.timestamp.after.max.ms": "3600000",
     }
 
 
@@ -216,7 +204,6 @@ async def test_settings_are_replaced_together(version: int) -> None:
     assert configured.overrides == {
         "retention.ms": "6",
         "min.insync.replicas": "1",
-        "message.timestamp.after.max.ms": "3600000",
     }
 
 
@@ -242,7 +229,6 @@ async def test_what_frameworks_set_is_taken_and_kept_only_where_it_does_somethin
         "retention.ms": "-1",
         "message.timestamp.type": "CreateTime",
         "compression.type": "none",
-        "message.timestamp.after.max.ms": "3600000",
     }
     assert values(await configured.describe())["compression.type"] == "uncompressed"
     assert await configured.alter(("remote.storage.enable", Change.SET, "true")) == 40
