@@ -28,6 +28,7 @@ from logcluster.api.kafka.requests import Served
 from logcluster.api.kafka.scram_users import ScramUserRequests
 from logcluster.api.kafka.share_fetch import ShareFetchRequests
 from logcluster.api.kafka.share_groups import ShareGroupRequests
+from logcluster.api.kafka.share_offsets import ShareOffsetRequests
 from logcluster.api.kafka.topics import TopicRequests
 from logcluster.api.kafka.transaction_admin import TransactionAdminRequests
 from logcluster.api.kafka.transactional_offsets import TransactionalOffsetRequests
@@ -51,6 +52,7 @@ from logcluster.broker.requests.producers import ProducerIdRequests, ProducerReq
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.rights import RightsRequests
 from logcluster.broker.requests.share_groups import ShareGroupAdmin
+from logcluster.broker.requests.share_offsets import ShareOffsetAdmin
 from logcluster.config import NodeConfig
 from logcluster.config_sections import GroupsSection
 from logcluster.core.metadata.feature_levels import NEGATIVE_OFFSETS_LEVEL, TRANSACTIONS_LEVEL
@@ -176,7 +178,9 @@ def _groups(
     access: Access,
 ) -> tuple[Served, ...]:
     """Everything that is asked about groups of every kind."""
-    shares = ShareGroupAdmin(coordinators.groups.share_members, coordinators.queues.everywhere, access=access)
+    members, queues = coordinators.groups.share_members, coordinators.queues.everywhere
+    shares = ShareGroupAdmin(members, queues, access=access)
+    share_offsets = ShareOffsetAdmin(members, queues, image=lambda: brokers.image, access=access)
     return (
         *GroupOffsetRequests(
             groups, allows_negative=lambda: brokers.image.feature_level >= NEGATIVE_OFFSETS_LEVEL
@@ -189,6 +193,7 @@ def _groups(
             session_timeout_ms=_session_timeout_ms(section),
         ).served(),
         *ShareGroupRequests(shares, brokers).served(),
+        *ShareOffsetRequests(share_offsets).served(),
     )
 
 

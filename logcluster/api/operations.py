@@ -93,6 +93,7 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         "DecideRecords": Operation.ALTER_GROUP,
         "ListQueues": Operation.CONNECT,
         "DeleteQueue": Operation.DELETE_GROUP,
+        "ResetQueue": Operation.READ_GROUP,
     },
     "logcluster.v1.ScheduleService": {
         "FindScheduleCoordinators": Operation.DESCRIBE_TOPIC,

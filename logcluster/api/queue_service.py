@@ -298,6 +298,14 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
         )
         return pb.DeleteQueueResponse(partition_count=count)
 
+    async def ResetQueue(self, request: pb.ResetQueueRequest, context: Context) -> pb.ResetQueueResponse:  # noqa: N802
+        """Restart a queue at an offset. Cancellation: it may be reset."""
+        item = FetchPartition(request.topic, request.partition, 0)
+        await self._requests.reset(
+            caller_of(context), request.group, item, request.start_offset, timeout_ms=remaining_ms(context)
+        )
+        return pb.ResetQueueResponse()
+
 
 def _settlement(item: pb.Settlement) -> Settlement:
     """Raises InvalidRequest."""

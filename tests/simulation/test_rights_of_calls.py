@@ -86,6 +86,7 @@ REQUESTS: dict[str, dict[str, Any]] = {
     "PeekQueue": {**IN_GROUP, **IN_ORDERS},
     "DecideRecords": {**IN_GROUP, **IN_ORDERS, "offsets": [0], "decision": queues_pb2.QUEUE_DECISION_RETRY},
     "DeleteQueue": {"group": GONE},
+    "ResetQueue": {**IN_GROUP, **IN_ORDERS},
     "FindScheduleCoordinators": {"partitions": [IN_ORDERS]},
     **{name: {"partition": IN_ORDERS} for name in ("ScheduleRecords", "CancelSchedules", "ListSchedules")},
 }
@@ -102,6 +103,7 @@ MORE: dict[str, list[tuple[AclOperation, ResourceType]]] = {
     "SettleRecords": [READ_TOPIC],
     "PeekQueue": [READ_TOPIC],
     "DecideRecords": [READ_TOPIC],
+    "ResetQueue": [READ_TOPIC],
 }
 """Rights that a call takes beside the one in the table."""
 SEEN_BY = {

@@ -5,19 +5,26 @@ Our own clients ask every broker themselves; those of Kafka ask the coordinator 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
-from typing import Any, NamedTuple
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Any, Final, NamedTuple
 
 import grpc
 
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.core.metadata.feature_levels import QUEUES_LEVEL
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.model.errors import CoordinatorLoadInProgress, LogClusterError
+from logcluster.model.errors import (
+    CoordinatorLoadInProgress,
+    LeaderNotAvailable,
+    LogClusterError,
+    UnknownTopicOrPartition,
+)
 from logcluster.model.ids import Endpoint, TopicPartition
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb, queues_pb2_grpc
 from logcluster.wire.status import error_from_detail, error_from_rpc
+
+RESETS_AT_ONCE_MAX: Final = 32
 
 
 class QueuedPartition(NamedTuple):
@@ -117,6 +124,54 @@ class AllQueues:
         """
         request = pb.DeleteQueueRequest(group=group, topics=topics)
         return sum([one.partition_count for one in await self._ask(lambda stub: stub.DeleteQueue, request, timeout_ms)])
+
+    async def reset(
+        self, group: str, offsets: Mapping[TopicPartition, int], *, timeout_ms: int
+    ) -> dict[TopicPartition, LogClusterError]:
+        """Have the leaders restart a group's queues at these offsets; returns the partitions that failed.
+
+        Cancellation: some may be reset.
+        """
+        errors: dict[TopicPartition, LogClusterError] = {}
+        unreachable: dict[Endpoint, LogClusterError] = {}
+        waiting = iter(offsets.items())
+
+        async def reset_each() -> None:
+            for key, offset in waiting:
+                try:
+                    endpoint = self._leader(key)
+                except LogClusterError as error:
+                    errors[key] = error
+                    continue
+                if endpoint in unreachable:
+                    errors[key] = unreachable[endpoint]
+                    continue
+                stub: Any = queues_pb2_grpc.QueueServiceStub(self._channels.channel(endpoint))
+                request = pb.ResetQueueRequest(
+                    group=group, topic=key.topic, partition=key.partition, start_offset=offset
+                )
+                try:
+                    await stub.ResetQueue(request, timeout=timeout_ms / 1000)
+                except grpc.aio.AioRpcError as error:
+                    errors[key] = error_from_rpc(error)
+                    if not errors[key].definite:
+                        unreachable[endpoint] = errors[key]  # do not wait for it once per partition
+
+        async with TaskScope("all-queues") as scope:
+            for task in [scope.spawn(reset_each(), name="reset") for _ in range(RESETS_AT_ONCE_MAX)]:
+                await task
+        return errors
+
+    def _leader(self, key: TopicPartition) -> Endpoint:
+        image = self._image()
+        topic = image.topic_by_name(key.topic)
+        partition = None if topic is None else topic.partitions.get(key.partition)
+        if partition is None:
+            raise UnknownTopicOrPartition(f"there is no partition {key.partition} of {key.topic!r}", topic=key.topic)
+        leader = None if partition.leader_id is None else image.brokers.get(partition.leader_id)
+        if leader is None:
+            raise LeaderNotAvailable(topic=key.topic, partition=key.partition)
+        return Endpoint(leader.host, leader.lane_port)
 
     async def _ask(self, method: Callable[[Any], Any], request: object, timeout_ms: int) -> list[Any]:
         """Ask every broker that is there."""

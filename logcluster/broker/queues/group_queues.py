@@ -17,7 +17,7 @@ from logcluster.broker.queues.stalls import StallWatch
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.queues.deliveries import Acquired
 from logcluster.model.caller import Caller
-from logcluster.model.errors import QueueSessionNotFound
+from logcluster.model.errors import NonEmptyGroup, QueueSessionNotFound
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.probes import probe
 from logcluster.model.queues import QueuePolicy
@@ -179,7 +179,20 @@ class GroupQueues:
         self._refresh_timer = None
         self.refresh()
 
-    def open(self, leadership: Leadership) -> PartitionQueue:
+    def reset(self, leadership: Leadership, start_offset: int) -> PartitionQueue:
+        """Replace the queue in a partition with one that begins at this offset.
+
+        Raises:
+            NonEmptyGroup: the group has workers on this broker.
+        """
+        if self.sessions.by_id:
+            raise NonEmptyGroup(f"queue {self.group!r} has workers", hint="stop them first")
+        old = self.queues.get(leadership.replica.topic_id_partition)
+        if old is not None:
+            old.close()
+        return self.open(leadership, reset_offset=start_offset)
+
+    def open(self, leadership: Leadership, *, reset_offset: int | None = None) -> PartitionQueue:
         """The queue in a partition that is led here; made if nobody has asked for it lately."""
         replica = leadership.replica
         key = replica.topic_id_partition
@@ -195,6 +208,7 @@ class GroupQueues:
             session_ids=lambda: self._sessions_of(replica.topic),
             on_available=self._on_available,
             on_over=self._on_queue_over,
+            reset_offset=reset_offset,
         )
         for session in self.sessions.by_id.values():
             if key in session.held:

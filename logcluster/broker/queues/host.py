@@ -23,6 +23,7 @@ from logcluster.core.queues.idleness import IDLE_MS_MAX
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
     BrokerNotAvailable,
+    InvalidRequest,
     LogClusterError,
     NotLeaderOrFollower,
     QueueSessionNotFound,
@@ -221,6 +222,21 @@ class LocalQueues:
             return awake.open(leadership)
         groups = await self.groups_of(leadership, timeout_ms=timeout_ms)
         return self.group(group).open(leadership) if group in groups and not leadership.is_over else None
+
+    async def reset(self, group: str, item: NamesPartition, start_offset: int, *, timeout_ms: int) -> None:
+        """Restart a group's queue in a partition at an offset; returns when that is stored.
+
+        Raises:
+            InvalidRequest: the offset is negative.
+            LogClusterError: as `leadership`, `GroupQueues.reset` and `PartitionQueue.keep`.
+        Cancellation: it may be reset.
+        """
+        if start_offset < 0:
+            raise InvalidRequest(f"a queue cannot start at the negative offset {start_offset}")
+        leadership = self.leadership(item)
+        queue = self.group(group).reset(leadership, start_offset)
+        await queue.require_core(timeout_ms=timeout_ms)
+        await queue.keep()
 
     async def groups_of(self, leadership: Leadership, *, timeout_ms: int) -> list[str]:
         """Groups that have a queue in a partition, awake or not.

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -54,6 +55,7 @@ class PartitionQueue:
         session_ids: who is there, whenever it is asked.
         on_available: told when there may be something to hand out.
         on_over: told once when it is over; the leadership may go on.
+        reset_offset: discard the stored state and begin here, or at the nearest offset that the log has.
 
     Attributes:
         core: None until the state is loaded, and after the end.
@@ -72,7 +74,9 @@ class PartitionQueue:
         session_ids: Callable[[], Iterable[str]],
         on_available: Callable[[PartitionQueue], None],
         on_over: Callable[[PartitionQueue], None],
+        reset_offset: int | None = None,
     ) -> None:
+        self._reset_offset = reset_offset
         replica = leadership.replica
         self.name = QueuePartition(group, replica.topic_id, replica.index)
         self.topic = replica.topic
@@ -117,7 +121,9 @@ class PartitionQueue:
             try:
                 stored = await environment.states.read(self.name, leader_epoch, timeout_ms=STATE_TIMEOUT_MS)
                 beginning = (
-                    Beginning() if stored.progress else await find_beginning(self.name, self._policy, environment)
+                    Beginning(first_partition_count=stored.progress.first_partition_count)
+                    if stored.progress
+                    else await find_beginning(self.name, self._policy, environment)
                 )
             except FencedQueueState as error:
                 self._lost(error)
@@ -139,11 +145,16 @@ class PartitionQueue:
         stored, gone = cut_to(stored, known_end_offset(self.leadership, self.name.group))
         if gone:
             probe("queue.state.cut")
+        start_offset = latest if beginning.is_at_end else earliest
+        if self._reset_offset is not None:
+            start_offset = min(max(self._reset_offset, earliest), latest)
+            gone += tuple([record.offset for record in stored.records])
+            stored = replace(stored, progress=None, records=())
         self.core = core = QueueCore(
             stored,
             policy=self._policy,
             order=self.order,
-            start_offset=latest if beginning.is_at_end else earliest,
+            start_offset=start_offset,
             end_offset=latest,
             random=environment.random,
             now_ms=now_ms,

@@ -245,6 +245,15 @@ class QueueRequests:
         with audited(caller, "delete_queue", group, topics=list(topics)):
             return await self._kept.delete(group, topic_ids, timeout_ms=timeout_ms)
 
+    async def reset(
+        self, caller: Caller, group: str, item: NamesPartition, start_offset: int, *, timeout_ms: int
+    ) -> None:
+        """Restart a queue at an offset; needs the same rights as a commit. Cancellation: it may be reset."""
+        self._access.check(caller, Operation.READ_GROUP, group)
+        self._access.check(caller, Operation.READ_TOPIC, item.topic)
+        with audited(caller, "reset_queue", group, partition=f"{item.topic}-{item.partition}", offset=start_offset):
+            await self._queues.reset(group, item, start_offset, timeout_ms=timeout_ms)
+
     async def locate_states(
         self, caller: Caller, queues: Iterable[QueuePartition]
     ) -> list[CoordinatorPlace | LogClusterError]:

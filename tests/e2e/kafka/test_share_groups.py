@@ -17,6 +17,7 @@ from kafka_support import PATIENCE_S, new_name
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.group_admin import DELETE_GROUPS, LIST_GROUPS
 from logcluster.api.kafka.share_groups import DESCRIBE_SHARE_GROUP_OFFSETS, SHARE_GROUP_DESCRIBE
+from logcluster.api.kafka.share_offsets import ALTER_SHARE_GROUP_OFFSETS, DELETE_SHARE_GROUP_OFFSETS
 from logcluster.sync import BlockingClient, connect
 from logcluster.testing import Cluster, SyncCluster
 
@@ -176,3 +177,37 @@ def test_tools_see_share_groups(cluster: SyncCluster, own: BlockingClient) -> No
     answers = ask(cluster, DELETE_GROUPS, 2, groups_names=[group])
     assert [answer.results[0].error_code for answer in answers].count(0) == 1
     assert listed() == []
+
+
+def test_share_offsets_are_reset_on_every_leader_and_deleted(cluster: SyncCluster, own: BlockingClient) -> None:
+    topic, group = fill(own, 40), new_name("workers")
+    kind = ALTER_SHARE_GROUP_OFFSETS.request.AlterShareGroupOffsetsRequestTopic
+    partitions = [
+        kind.AlterShareGroupOffsetsRequestPartition(partition_index=index, start_offset=9) for index in range(5)
+    ]
+    ask(cluster, MessageApi("FindCoordinator", (0, 6)), 0, key=group)
+    found: list[Any] = []
+
+    def change(api: MessageApi, asked: Any) -> Any:
+        found.clear()
+        work(
+            lambda: found.extend(
+                one for one in ask(cluster, api, 0, group_id=group, topics=[asked]) if not one.error_code
+            ),
+            lambda: found,
+            "no coordinator has accepted it",
+        )
+        return found[0].responses[0]
+
+    altered = change(ALTER_SHARE_GROUP_OFFSETS, kind(topic_name=topic, partitions=partitions))
+    assert [one.error_code for one in altered.partitions] == [0, 0, 0, 0, 3]
+    assert own.admin.queues.describe(group).depth == 4
+    deletion = DELETE_SHARE_GROUP_OFFSETS.request.DeleteShareGroupOffsetsRequestTopic(topic_name=topic)
+    assert change(DELETE_SHARE_GROUP_OFFSETS, deletion).error_code == 0
+    values: set[bytes | None] = set()
+    with own.queue(topic, group=group) as queue:
+        work(
+            lambda: values.update(one.value for one in queue.read(40, timeout_ms=200)),
+            lambda: len(values) == 40,
+            values,
+        )

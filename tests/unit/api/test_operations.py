@@ -87,7 +87,7 @@ REQUESTS: dict[str, Any] = {
         for method in (
             "Heartbeat", "WatchMembership", "CommitOffsets", "FetchOffsets", "DeleteOffsets", "ListGroupEvents",
             "AlterGroupConfig", "DescribeGroupConfig", "OpenQueueSession", "AcquireRecords", "SettleRecords",
-            "DescribeQueue", "PeekQueue", "DecideRecords", "DeleteQueue",
+            "DescribeQueue", "PeekQueue", "DecideRecords", "DeleteQueue", "ResetQueue",
         )
     },
 }  # fmt: skip

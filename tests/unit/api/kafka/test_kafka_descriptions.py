@@ -23,6 +23,8 @@ APIS = {
         MessageApi("ShareFetch", (1, 2)),
         MessageApi("ShareAcknowledge", (1, 2)),
         MessageApi("DescribeShareGroupOffsets", (0, 1)),
+        MessageApi("AlterShareGroupOffsets", (0, 0)),
+        MessageApi("DeleteShareGroupOffsets", (0, 0)),
     )
 }
 FRAMES = [

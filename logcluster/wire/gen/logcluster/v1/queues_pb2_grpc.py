@@ -60,6 +60,11 @@ class QueueServiceStub:
                 request_serializer=logcluster_dot_v1_dot_queues__pb2.DeleteQueueRequest.SerializeToString,
                 response_deserializer=logcluster_dot_v1_dot_queues__pb2.DeleteQueueResponse.FromString,
                 _registered_method=True)
+        self.ResetQueue = channel.unary_unary(
+                '/logcluster.v1.QueueService/ResetQueue',
+                request_serializer=logcluster_dot_v1_dot_queues__pb2.ResetQueueRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_queues__pb2.ResetQueueResponse.FromString,
+                _registered_method=True)
 
 
 class QueueServiceServicer:
@@ -126,6 +131,13 @@ class QueueServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ResetQueue(self, request, context):
+        """Restart a queue that has no workers at an offset, in a partition that this broker leads. Returns when it is durable.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_QueueServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -168,6 +180,11 @@ def add_QueueServiceServicer_to_server(servicer, server):
                     servicer.DeleteQueue,
                     request_deserializer=logcluster_dot_v1_dot_queues__pb2.DeleteQueueRequest.FromString,
                     response_serializer=logcluster_dot_v1_dot_queues__pb2.DeleteQueueResponse.SerializeToString,
+            ),
+            'ResetQueue': grpc.unary_unary_rpc_method_handler(
+                    servicer.ResetQueue,
+                    request_deserializer=logcluster_dot_v1_dot_queues__pb2.ResetQueueRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_queues__pb2.ResetQueueResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -390,6 +407,33 @@ class QueueService:
             '/logcluster.v1.QueueService/DeleteQueue',
             logcluster_dot_v1_dot_queues__pb2.DeleteQueueRequest.SerializeToString,
             logcluster_dot_v1_dot_queues__pb2.DeleteQueueResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ResetQueue(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.QueueService/ResetQueue',
+            logcluster_dot_v1_dot_queues__pb2.ResetQueueRequest.SerializeToString,
+            logcluster_dot_v1_dot_queues__pb2.ResetQueueResponse.FromString,
             options,
             channel_credentials,
             insecure,

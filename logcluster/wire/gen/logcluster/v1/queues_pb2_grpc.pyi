@@ -53,6 +53,8 @@ class QueueServiceStub:
     """The queues whose state this broker keeps; a queue has some of it with several brokers."""
     DeleteQueue: _grpc.UnaryUnaryMultiCallable[_queues_pb2.DeleteQueueRequest, _queues_pb2.DeleteQueueResponse]
     """Forget what this broker keeps of a queue that has no workers."""
+    ResetQueue: _grpc.UnaryUnaryMultiCallable[_queues_pb2.ResetQueueRequest, _queues_pb2.ResetQueueResponse]
+    """Restart a queue that has no workers at an offset, in a partition that this broker leads. Returns when it is durable."""
 
 @_typing.type_check_only
 class QueueServiceAsyncStub(QueueServiceStub):
@@ -81,6 +83,8 @@ class QueueServiceAsyncStub(QueueServiceStub):
     """The queues whose state this broker keeps; a queue has some of it with several brokers."""
     DeleteQueue: _aio.UnaryUnaryMultiCallable[_queues_pb2.DeleteQueueRequest, _queues_pb2.DeleteQueueResponse]  # type: ignore[assignment]
     """Forget what this broker keeps of a queue that has no workers."""
+    ResetQueue: _aio.UnaryUnaryMultiCallable[_queues_pb2.ResetQueueRequest, _queues_pb2.ResetQueueResponse]  # type: ignore[assignment]
+    """Restart a queue that has no workers at an offset, in a partition that this broker leads. Returns when it is durable."""
 
 class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
     """Queues: many workers share the partitions of a topic, and settle each record on its own. A queue is a group on a topic.
@@ -154,5 +158,13 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_queues_pb2.DeleteQueueResponse, _abc.Awaitable[_queues_pb2.DeleteQueueResponse]]:
         """Forget what this broker keeps of a queue that has no workers."""
+
+    @_abc_1.abstractmethod
+    def ResetQueue(
+        self,
+        request: _queues_pb2.ResetQueueRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_queues_pb2.ResetQueueResponse, _abc.Awaitable[_queues_pb2.ResetQueueResponse]]:
+        """Restart a queue that has no workers at an offset, in a partition that this broker leads. Returns when it is durable."""
 
 def add_QueueServiceServicer_to_server(servicer: QueueServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
