@@ -24,6 +24,7 @@ clusters = new_group("The cluster as a whole: info, health, wait, upgrade, quoru
 upgrade.register(clusters)
 clusters.add_typer(quorum.app, name="quorum")
 
+STALLS_TIMEOUT_MS: Final = 3_000
 POLL_MS: Final = 100
 BrokerArgument = Annotated[int, typer.Argument(metavar="ID", help="Broker id.")]
 
@@ -226,6 +227,22 @@ async def _health(client: Client) -> dict[str, object]:
     }
 
 
+async def _stalled_queues(client: Client, *, timeout_ms: int) -> list[str] | None:
+    """None if a broker does not respond in time; the other checks must not wait for it."""
+    import asyncio
+
+    from logcluster.cli.queue_text import stall_name
+    from logcluster.model.errors import LogClusterError, UnsupportedVersion
+
+    try:
+        async with asyncio.timeout(timeout_ms / 1000):
+            return [stall_name(stall) for stall in await client.admin.queues.stalls() if stall.is_fault]
+    except UnsupportedVersion:
+        return []  # a release without queues
+    except (LogClusterError, TimeoutError):
+        return None
+
+
 async def _sees_every_topic(client: Client) -> bool:
     """False when topics may be hidden for want of a right: what is not seen looks healthy."""
     from logcluster.model.errors import LogClusterError
@@ -245,8 +262,9 @@ def _what_is_wrong(health: dict[str, object]) -> str:
         ("offline", "partitions", "partitions without leader"),
         ("under_replicated", "partitions", "partitions with replicas out of sync"),
         ("missing_voters", "", "voters of the metadata quorum missing"),
+        ("stalled_queues", "", "queues that make no progress"),
     ):
-        found = health[name]
+        found = health.get(name)
         if isinstance(found, list) and found:
             shown = ", ".join(map(str, found[:10])) + (", ..." if len(found) > 10 else "")
             parts.append(f"{text}: {shown}" + (f" ({len(found)} of {health[total]})" if total else ""))
@@ -255,11 +273,16 @@ def _what_is_wrong(health: dict[str, object]) -> str:
 
 @command(clusters, "health", example="logcluster cluster health && echo fine")
 async def cluster_health(settings: Settings) -> None:
-    """Check that brokers are active with room on disk, voters there, partitions replicated. Exit code 5 if not."""
+    """Check brokers and their disks, voters, replicas and queues. Exit code 5 if something is wrong."""
     async with client_within(settings) as client:
         health = await _health(client)
         sees_all = await _sees_every_topic(client)
+        stalled = await _stalled_queues(client, timeout_ms=min(STALLS_TIMEOUT_MS, settings.timeout_ms // 3))
+    # Not part of `cluster wait`: a restart or a deployment need not wait for an application's queue.
+    health |= {"healthy": health["healthy"] and not stalled, "stalled_queues": stalled}
     print_facts(settings, health)
+    if stalled is None:
+        note("queues were not checked: a broker did not respond in time")
     if not sees_all:
         note(
             "only topics that you may describe are counted: `logcluster acl add NAME --operation describe --topic '*'`"
@@ -269,7 +292,8 @@ async def cluster_health(settings: Settings) -> None:
             _what_is_wrong(health),
             exit_code=ExitCode.UNAVAILABLE,
             hint="`logcluster broker ls` and `logcluster partition ls --unhealthy` show more"
-            + (f"; {quorum.REPLACE_HINT}" if health["missing_voters"] else ""),
+            + (f"; {quorum.REPLACE_HINT}" if health["missing_voters"] else "")
+            + ("; `logcluster queue describe GROUP` says why a queue is stalled" if stalled else ""),
         )
 
 

@@ -1,6 +1,6 @@
 """What `logcluster doctor` says of work that waits for somebody: prepared transactions, queues, dead letters.
 
-Nothing of it is broken, so each is a warning at worst. The questions are those of the client; judging is pure.
+Each is a warning at worst. The questions are those of the client; judging is pure.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from logcluster.cli.doctor_checks import Check, count, names, passed, warned
 from logcluster.cli.group_text import span_text
+from logcluster.cli.queue_text import stall_name
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client
@@ -59,7 +60,7 @@ async def _queues(client: Client) -> list[QueueFacts]:
 
 
 def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
-    """Whether partitions wait for an operator, and whether there is work without workers."""
+    """Whether partitions wait for an operator or are stalled, and whether there is work without workers."""
     blocked = [
         f"{item.topic}-{item.partition} of {facts.group} at {item.blocked_offset}"
         for facts in found
@@ -70,6 +71,7 @@ def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
     results = [
         passed("queues-blocked", "", f"none of {total}"),
         passed("queues-without-workers", "", f"none of {total}"),
+        passed("queues-stalled", "", f"none of {total}"),
     ]
     if blocked:
         step = (
@@ -80,6 +82,9 @@ def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
     if alone:
         step = "start workers, or `logcluster queue delete GROUP` if nobody uses it any more"
         results[1] = warned("queues-without-workers", "", f"work and no workers: {names(alone)}", step)
+    if stalled := [stall_name(stall) for facts in found for stall in facts.stalls if stall.reason != "blocked"]:
+        step = "`logcluster queue describe GROUP` says why, and what to do"
+        results[2] = warned("queues-stalled", "", f"no progress: {names(stalled)}", step)
     return results
 
 

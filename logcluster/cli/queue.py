@@ -32,6 +32,7 @@ from logcluster.cli.queue_text import (
     queued_json,
     queued_row,
     session_row,
+    stall_lines,
     total_json,
     total_line,
 )
@@ -89,6 +90,8 @@ async def describe(settings: Settings, group: GroupArgument) -> None:
     if facts.sessions:
         echo()
         print_table(SESSION_COLUMNS, [session_row(session) for session in facts.sessions])
+    if facts.stalls:
+        echo("", *stall_lines(facts.stalls))
     for name, error in facts.failures.items():
         note(f"{name} is not known: {error.message}")
 
@@ -205,7 +208,7 @@ async def delete(
 ) -> None:
     """Forget how far the queues of a group are; only while it has no workers. Records stay, and so does the policy.
 
-    Whoever comes next begins where `queue.start` says. Asks for the name on a terminal, unless --yes is given.
+    The next worker begins at `queue.auto.offset.reset`. Asks for the name on a terminal, unless --yes is given.
     """
     if not yes and not settings.is_json and sys.stdin.isatty():
         typed = ask(f"This forgets which records {group} has processed. Type its name to go on")

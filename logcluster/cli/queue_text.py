@@ -15,6 +15,7 @@ from logcluster.model.printable import printable
 if TYPE_CHECKING:
     from logcluster.client.descriptions import ConfigValue
     from logcluster.client.queue_descriptions import QueuedRecord, QueueFacts, QueuePartitionFacts, QueueSessionFacts
+    from logcluster.model.queues import QueueStall
 
 LISTING_COLUMNS: Final = ["group", "topic", "partitions"]
 PARTITION_COLUMNS: Final = [
@@ -52,6 +53,7 @@ def total_json(facts: QueueFacts, *, now_ms: int) -> dict[str, object]:
         "archiving": facts.archiving_count,
         "oldest_seconds": None if oldest_ms is None else oldest_ms / 1000,
         "blocked_partitions": len(facts.blocked),
+        "stalled_partitions": len(facts.stalls),
         "unknown_partitions": len(facts.failures),
         "hidden_partitions": facts.hidden_partition_count,
         "workers": len(facts.sessions),
@@ -76,6 +78,8 @@ def total_line(facts: QueueFacts, *, now_ms: int) -> str:
         parts.append(f"{len(blocked) - _BLOCKED_SHOWN_MAX} more blocked")
     if facts.hidden_partition_count:
         parts.append(f"without {count_text(facts.hidden_partition_count, 'partition')} that you may not describe")
+    if reasons := [stall.reason for stall in facts.stalls if stall.reason != "blocked"]:
+        parts.append(f"{count_text(len(reasons), 'partition')} stalled ({plain(', '.join(dict.fromkeys(reasons)))})")
     if facts.failures:
         parts.append(f"{count_text(len(facts.failures), 'partition')} not known")
     return "; ".join(parts)
@@ -95,7 +99,23 @@ def partition_json(item: QueuePartitionFacts) -> dict[str, object]:
         "archiving": item.archiving_count,
         "oldest_timestamp_ms": item.oldest_timestamp_ms,
         "blocked_at": item.blocked_offset,
+        "stall": None
+        if item.stall is None
+        else {"reason": item.stall.reason, "message": item.stall.message, "hint": item.stall.hint},
     }
+
+
+def stall_lines(stalls: Iterable[QueueStall]) -> list[str]:
+    """Why partitions make no progress, and what to do about it."""
+    lines: list[str] = []
+    for stall in stalls:
+        lines += [f"{stall.topic}-{stall.partition} is stalled: {stall.message}", f"  hint: {stall.hint}"]
+    return lines
+
+
+def stall_name(stall: QueueStall) -> str:
+    """`jobs-0 of workers (retry-limit)`."""
+    return plain(f"{stall.topic}-{stall.partition} of {stall.group} ({stall.reason})")
 
 
 def partition_row(item: QueuePartitionFacts, *, now_ms: int) -> dict[str, object]:

@@ -35,9 +35,11 @@ from logcluster.model.errors import (
     UnknownTopicOrPartition,
 )
 from logcluster.model.ids import TopicPartition
+from logcluster.model.queues import QueueStall
 from logcluster.record.dead_letters import content_checksum
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
+from logcluster.wire.queue_stalls import stall_from_message
 from logcluster.wire.status import error_from_detail
 
 _ATTEMPT_MS: Final = 5_000
@@ -71,6 +73,16 @@ class QueueAdmin:
             QueueListing(group=group, topic=topic, partitions=tuple(sorted(partitions)))
             for (group, topic), partitions in sorted(found.items())
         ]
+
+    async def stalls(self) -> builtins.list[QueueStall]:
+        """Partitions in which a queue has made no progress for some seconds, and why; of all groups.
+
+        Raises:
+            LogClusterError: some broker did not answer within the client's request timeout.
+        """
+        request = pb.ListQueuesRequest(stalls_only=True)
+        responses = await ask_every_broker(self._context, lambda stubs: stubs.queues.ListQueues, request)
+        return sorted(stall_from_message(item) for _, response in responses for item in response.stalls)
 
     async def describe(self, group: str) -> QueueFacts:
         """How much there is to do in each partition, and who does it.
@@ -225,7 +237,7 @@ class QueueAdmin:
         return {item.first_offset: error_from_detail(item.error).message for item in answer.refused}
 
     async def delete(self, group: str, *topics: str) -> None:
-        """Forget how far a group's queues are; whoever comes next begins where `queue.start` says.
+        """Forget how far a group's queues are; they then begin at `queue.auto.offset.reset`.
 
         Args:
             topics: by default all.

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from logcluster.client.queue_admin import QueueAdmin as _QueueAdmin
 from logcluster.client.queue_descriptions import Decision, QueuedRecord, QueueFacts, QueueListing
 from logcluster.client.records import ConsumerRecord
+from logcluster.model.queues import QueueStall
 from logcluster.sync.blocking import Blocking
 
 
@@ -25,6 +26,14 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
             LogClusterError: some broker did not answer within the client's request timeout.
         """
         return self._wait(self._target.list())
+
+    def stalls(self) -> builtins.list[QueueStall]:
+        """Partitions in which a queue has made no progress for some seconds, and why; of all groups.
+
+        Raises:
+            LogClusterError: some broker did not answer within the client's request timeout.
+        """
+        return self._wait(self._target.stalls())
 
     def describe(self, group: str) -> QueueFacts:
         """How much there is to do in each partition, and who does it.
@@ -82,7 +91,7 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
         return self._wait(self._target.requeue(group, topic, partition, copies))
 
     def delete(self, group: str, *topics: str) -> None:
-        """Forget how far a group's queues are; whoever comes next begins where `queue.start` says.
+        """Forget how far a group's queues are; they then begin at `queue.auto.offset.reset`.
 
         Args:
             topics: by default all.

@@ -10,7 +10,7 @@ import pytest_asyncio
 
 from logcluster.client.client import Client
 from logcluster.client.queue_descriptions import QueueFacts
-from logcluster.model.errors import InvalidRecordState, NonEmptyGroup, QueueNotFound
+from logcluster.model.errors import InvalidRecordState, NonEmptyGroup, QueueNotFound, QueueStalled
 from logcluster.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(120)]
@@ -89,3 +89,25 @@ async def blocked(client: Client, group: str) -> QueueFacts:
     while not (facts := await client.admin.queues.describe(group)).blocked:
         await asyncio.sleep(0.02)
     return facts
+
+
+async def test_a_stall_reaches_workers_and_operators_until_its_cause_is_gone(
+    cluster: Cluster, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with cluster.client() as client, asyncio.timeout(120):
+        await fill(client, "stalling", partitions=1, each=1)
+        await client.admin.create_topic("dlq.stalled", partitions=1, config={"cleanup.policy": "compact"})
+        async with client.queue("stalling", group="stalled") as queue:
+            await (await anext(aiter(queue))).reject()
+            while not queue.stalls:
+                await asyncio.sleep(0.05)
+            [stall] = queue.stalls
+            assert stall[:4] == ("stalled", "stalling", 0, "dead-letters") and "cleanup.policy=delete" in stall.hint
+            assert "stalling-0 is stalled: dead letters cannot be written" in caplog.text
+            assert isinstance(queue.last_error, QueueStalled)
+            assert (await client.admin.queues.describe("stalled")).stalls == (stall,)
+            assert stall in await client.admin.queues.stalls()
+            await client.admin.alter_topic("dlq.stalled", {"cleanup.policy": "delete"})
+            while queue.stalls:
+                await asyncio.sleep(0.05)
+        assert not (await client.admin.queues.describe("stalled")).stalls

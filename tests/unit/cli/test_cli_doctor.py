@@ -38,6 +38,7 @@ from logcluster.model.errors import (
     UnsupportedVersion,
 )
 from logcluster.model.ids import Endpoint, TopicPartition
+from logcluster.model.queues import QueueStall
 from logcluster.model.rights import ANY, Acl, AclOperation, PatternType, Permission, ResourceType
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.interpreter import OPTIMISED, PLAIN, UNKNOWN, Interpreter
@@ -257,7 +258,8 @@ def test_a_healthy_cluster_passes_every_check(network: FakeNetwork) -> None:
         "bootstrap-address", "bootstrap-dns", "bootstrap-tcp", "bootstrap-grpc", "login",
         "advertised-dns", "advertised-grpc", "advertised-lane", "cluster-id", "quorum-leader", "quorum-voter",
         "broker-state", "partitions-offline", "partitions-under-min-isr", "partitions-under-replicated",
-        "transactions", "transactions-undecided", "queues-blocked", "queues-without-workers", "dead-letters",
+        "transactions", "transactions-undecided", "queues-blocked", "queues-without-workers", "queues-stalled",
+        "dead-letters",
         "partitions-on-one-machine", "voters-on-one-machine",
     }  # fmt: skip
     assert network.is_closed
@@ -292,7 +294,7 @@ def test_the_table_shows_every_check_the_total_and_what_to_do(network: FakeNetwo
     finished = run()
     assert finished.exit_code == 0
     assert finished.stdout.splitlines()[0].split() == ["STATUS", "CHECK", "SUBJECT", "FOUND"]
-    assert "38 checks: 0 failed, 0 warnings" in finished.stdout
+    assert "39 checks: 0 failed, 0 warnings" in finished.stdout
     assert "next:" not in finished.stdout
     network.closed_ports[Endpoint("b1.example", 7071)] = ConnectionRefusedError()
     finished = run()
@@ -665,6 +667,15 @@ def test_work_that_waits_for_somebody_is_a_warning(network: FakeNetwork) -> None
     assert found["queues-blocked", ""]["found"].endswith("jobs-0 of strict at 17")
     assert found["queues-without-workers", ""]["found"] == "work and no workers: left (3 records)"
     assert found["dead-letters", ""]["found"].endswith("process: g (4)")
+
+
+def test_a_stalled_queue_is_a_warning(network: FakeNetwork) -> None:
+    facts = queue_of("g", 5, workers=1)
+    stalled = replace(facts.partitions[0], stall=QueueStall("g", "jobs", 0, "retry-limit", "", ""))
+    network.work.queues = {"g": replace(facts, partitions=(stalled,))}
+    found = checks(exit_code=0)
+    assert bad(found, "warning") == {("queues-stalled", "")}
+    assert found["queues-stalled", ""]["found"] == "no progress: jobs-0 of g (retry-limit)"
 
 
 def test_work_that_cannot_be_counted_in_time_is_said(network: FakeNetwork) -> None:

@@ -22,6 +22,7 @@ from logcluster.client.queue_descriptions import (
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import InvalidConfig, InvalidRecordState, LeaderNotAvailable, QueueNotFound
 from logcluster.model.ids import TopicPartition
+from logcluster.model.queues import QueueStall
 
 PAUSED = ConfigValue(key="queue.paused", value="true", is_default=False, default_value="false", description="Stop.")
 
@@ -40,6 +41,7 @@ FACTS = QueueFacts(
             blocked_offset=17,
             oldest_timestamp_ms=1_700_000_000_000,
             leader_id=2,
+            stall=QueueStall("workers", "jobs", 0, "read-failed", "records cannot be read: \x1b[2J", "see the log"),
         ),
     ),
     sessions=(
@@ -188,7 +190,8 @@ def test_queues_are_listed(admin: FakeAdmin) -> None:
 def test_a_description_names_what_is_blocked_and_what_is_not_known(admin: FakeAdmin) -> None:
     shown = run("describe", "workers")
     assert "1,200 records to do; 30 in flight; 2 delayed; 1 on the way to the dead letters" in shown.stdout
-    assert "jobs-0 blocked at 17; 1 partition not known" in shown.stdout
+    assert "jobs-0 blocked at 17; 1 partition stalled (read-failed); 1 partition not known" in shown.stdout
+    assert "jobs-0 is stalled: records cannot be read: \\x1b[2J\n  hint: see the log" in shown.stdout
     assert "policy: queue.paused=true" in shown.stdout
     assert "a\\nb/0f9a2c1e" in shown.stdout, "the client's name stays on its line"
     assert "jobs-1 is not known: jobs-1 has no leader that answers" in shown.stderr
@@ -196,6 +199,7 @@ def test_a_description_names_what_is_blocked_and_what_is_not_known(admin: FakeAd
     assert (document["depth"], document["blocked_partitions"], document["unknown_partitions"]) == (1_200, 1, 1)
     assert document["policy"] == {"queue.paused": "true"}
     assert document["partitions"][0]["blocked_at"] == 17
+    assert (document["stalled_partitions"], document["partitions"][0]["stall"]["reason"]) == (1, "read-failed")
     assert document["sessions"][0]["brokers"] == [0, 2]
 
 

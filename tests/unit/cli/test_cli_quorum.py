@@ -14,6 +14,7 @@ from logcluster.cli import brokers, quorum
 from logcluster.cli.app import app
 from logcluster.client.descriptions import ClusterFacts, QuorumFacts, VoterFacts
 from logcluster.model.errors import ClusterAuthorizationFailed, Disconnected, InvalidRequest, NotFound, RequestTimedOut
+from logcluster.model.queues import QueueStall
 
 
 def voter(node_id: int, *, match_index: int = 90, silence_ms: int | None = 50, disk_lost: bool = False) -> VoterFacts:
@@ -47,7 +48,9 @@ class FakeClient:
             describe_cluster=self._cluster,
             list_topics=self._topics,
             check_acl=self._check_acl,
+            queues=SimpleNamespace(stalls=self._stalls),
         )
+        self.stalls: list[QueueStall] | Exception = []
         self.sees_all = True
         self._quorum = described
 
@@ -55,6 +58,11 @@ class FakeClient:
         return self
 
     async def __aexit__(self, *_details: object) -> None: ...
+
+    async def _stalls(self) -> list[QueueStall]:
+        if isinstance(self.stalls, Exception):
+            raise self.stalls
+        return self.stalls
 
     def _change(self, name: str, answer: object) -> Any:
         async def change(node_id: int, **options: object) -> object:
@@ -167,3 +175,16 @@ def test_health_does_without_what_nobody_can_tell(monkeypatch: pytest.MonkeyPatc
     shown = run(monkeypatch, FakeClient(described=Disconnected("gone")), "health", "-o", "json")
     assert shown.exit_code == 0
     assert json.loads(shown.stdout)["missing_voters"] == []
+
+
+def test_health_names_the_queues_that_a_fault_stalls(monkeypatch: pytest.MonkeyPatch) -> None:
+    client = FakeClient()
+    client.stalls = [QueueStall("g", "jobs", 0, "blocked", "", ""), QueueStall("g", "jobs", 1, "retry-limit", "", "")]
+    shown = run(monkeypatch, client, "health")
+    assert shown.exit_code == 5
+    assert "queues that make no progress: jobs-1 of g (retry-limit)\n" in shown.stderr
+    waited = run(monkeypatch, client, "wait", "--timeout", "50ms")
+    assert "no progress" not in waited.stderr and "0 of 1 brokers are active" in waited.stderr
+    client.stalls = Disconnected("gone")
+    shown = run(monkeypatch, client, "health")
+    assert shown.exit_code == 0 and "queues were not checked" in shown.stderr
