@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from logcluster.client.connections import Stubs
 from logcluster.client.context import Context
-from logcluster.client.retry import AfterUnknownOutcome, Doubt, retry
+from logcluster.client.retry import AfterUnknownOutcome, Doubt, is_transient, retry
 from logcluster.model.errors import LogClusterError, UnknownTopicOrPartition
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2
 
@@ -46,7 +46,7 @@ class AdminCalls:
         def is_worth_it(error: LogClusterError) -> bool:
             if isinstance(error, UnknownTopicOrPartition):
                 return context.clock.monotonic_ms() < waits_until_ms
-            return error.retriable
+            return is_transient(error)
 
         async def attempt(left_ms: int) -> Any:
             response = await context.connections.ask_any(

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from logcluster.client.connections import Stubs, call
 from logcluster.client.context import Context
-from logcluster.client.retry import retry
+from logcluster.client.retry import is_transient, retry
 from logcluster.model.errors import (
     BrokerNotAvailable,
     Disconnected,
@@ -92,7 +92,7 @@ class Coordinators(ABC):
         timeout_ms: int | None = None,
         first_error: Callable[[Any], LogClusterError | None] | None = None,
         on_failure: Callable[[LogClusterError], None] | None = None,
-        is_worth_it: Callable[[LogClusterError], bool] = lambda error: error.retriable,
+        is_worth_it: Callable[[LogClusterError], bool] = is_transient,
     ) -> Any:
         """Call the coordinator until it answers, or time is over.
 

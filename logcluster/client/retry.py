@@ -12,7 +12,7 @@ from types import TracebackType
 from typing import Final, Self, TypeVar
 
 from logcluster.client.throttling import retry_after_ms
-from logcluster.model.errors import LogClusterError, RequestTimedOut
+from logcluster.model.errors import LogClusterError, RequestTimedOut, StorageQuotaExceeded
 from logcluster.runtime.clock import Clock
 
 Result = TypeVar("Result")
@@ -79,6 +79,11 @@ class Doubt:
     ) -> None:
         if isinstance(error, LogClusterError) and (told := self.about(error)) is not error:
             raise told from error
+
+
+def is_transient(error: LogClusterError) -> bool:
+    """Whether to repeat a call within its timeout. A full limit is retriable, but only after room has been made."""
+    return error.retriable and "limit" not in error.facts and not isinstance(error, StorageQuotaExceeded)
 
 
 async def retry(

@@ -25,6 +25,7 @@ from logcluster.model.errors import (
     NotCoordinator,
     ProducerFenced,
     RequestTimedOut,
+    StorageQuotaExceeded,
     TransactionAborted,
     TransactionalIdNotFound,
 )
@@ -618,3 +619,19 @@ async def coordinators(client: Client, *ids: str) -> list[int]:
         timeout_ms=5_000,
     )
     return [found.broker_id for found in answer.coordinators]
+
+
+def test_a_full_storage_quota_refuses_to_prepare_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    attempts = []
+
+    async def refuse(*arguments: Any) -> None:
+        attempts.append(arguments)
+        raise StorageQuotaExceeded
+
+    async def work(scene: Scene) -> None:
+        with pytest.raises(StorageQuotaExceeded):
+            await prepare(scene.client, b"1")
+
+    monkeypatch.setattr("logcluster.broker.requests.prepared_records.PreparedRecordChecks.__call__", refuse)
+    play(work, **SETTINGS)
+    assert len(attempts) == 1

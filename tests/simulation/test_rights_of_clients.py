@@ -13,10 +13,11 @@ from logcluster.core.metadata.records import AclRecord, UserRecord
 from logcluster.model.errors import (
     ClusterAuthorizationFailed,
     GroupAuthorizationFailed,
+    Overloaded,
     TopicAuthorizationFailed,
     UnknownTopicOrPartition,
 )
-from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, ResourceType, User
+from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, QuotaKey, ResourceType, User
 from logcluster.sim.world import World, WorldOptions
 
 ROOT = UserRecord(user=User(name="root", is_super=True))
@@ -216,5 +217,17 @@ def test_a_member_rejoins_when_its_right_to_the_group_is_given_back(caplog: pyte
             await world.sleep_ms(2_000)
             assert [record.value for record in await consumer.read(1, timeout_ms=10_000)] == [b"late"]
         assert "cannot take part in group g" in caplog.text
+
+    play(script)
+
+
+def test_a_full_limit_is_an_immediate_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def script(world: World, client: Client, broker: JudgedBroker) -> None:
+        monkeypatch.setattr("logcluster.core.controller.rights.QUOTAS_MAX", 0)
+        began_ms = world.now_ms
+        with pytest.raises(Overloaded, match="more than 0 quotas") as caught:
+            await client.admin.set_quotas({QuotaKey(user=""): {"producer_byte_rate": 1_000_000}})
+        assert caught.value.definite
+        assert world.now_ms - began_ms < 1_000
 
     play(script)

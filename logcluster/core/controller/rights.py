@@ -149,7 +149,7 @@ class Rights:
         if self._rights.is_open:
             self._check_nodes(request.voters, now_ms)
         elif len(self._rights.users) >= USERS_MAX:
-            raise Overloaded(f"the cluster has {USERS_MAX} users, the most there can be")
+            raise Overloaded(f"the cluster has {USERS_MAX} users, the most there can be", limit=USERS_MAX)
         user = User(
             name=request.name,
             verifiers=verifiers,
@@ -264,6 +264,7 @@ class Rights:
                         raise Overloaded(
                             f"the cluster has {ACLS_MAX} rules, the most there can be",
                             hint="use prefixes and roles: one rule for many",
+                            limit=ACLS_MAX,
                         )
                     added[acl] = None
             except LogClusterError as refusal:
@@ -295,7 +296,9 @@ class Rights:
             records[key, name] = QuotaRecord(key=key, name=name, value=value)
             added += value is not None and name not in quotas.get(key, {})
         if added and sum(map(len, quotas.values())) + added > QUOTAS_MAX:
-            raise Overloaded(f"the cluster would have more than {QUOTAS_MAX} quotas, the most there can be")
+            raise Overloaded(
+                f"the cluster would have more than {QUOTAS_MAX} quotas, the most there can be", limit=QUOTAS_MAX
+            )
         changed = tuple(
             record for record in records.values() if quotas.get(record.key, {}).get(record.name) != record.value
         )
@@ -320,6 +323,7 @@ class Rights:
             raise Overloaded(
                 f"the cluster would shut out more than {BLOCKED_CERTIFICATES_MAX} certificates, the most there can be",
                 hint="say when they end, so that they can be forgotten; or change the authority",
+                limit=BLOCKED_CERTIFICATES_MAX,
             )
         return Result(records=(*map(_unblocking, ended), *changed), response=None)
 
