@@ -2,10 +2,41 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from logcluster.broker.replication.replica import Replica
 from logcluster.model.errors import InvalidTimestamp
 from logcluster.record.header import BatchHeader
 from logcluster.record.timestamps import RecordTimes, check_times, correct_newest
+from logcluster.runtime.clock import Clock
+from logcluster.runtime.event_log import get_logger
+from logcluster.runtime.seldom import SeldomForEach
+
+log = get_logger("replicas")
+AHEAD_WARNING_MS: Final = 3_600_000
+"""A timestamp further ahead than this is probably a wrong clock or a wrong unit."""
+WARNING_INTERVAL_MS: Final = 600_000
+WARNINGS_PER_INTERVAL_MAX: Final = 20
+
+
+class AheadWarnings:
+    """Logs that a topic accepts timestamps far in the future, at most once per topic and interval."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._seldom = SeldomForEach(clock, WARNING_INTERVAL_MS, per_interval_max=WARNINGS_PER_INTERVAL_MAX)
+
+    def check(self, replica: Replica, timestamp_ms: int, now_ms: int) -> None:
+        """Call with the largest timestamp of a batch that is within the topic's limits."""
+        ahead_ms = timestamp_ms - now_ms
+        if ahead_ms > AHEAD_WARNING_MS and not replica.stamps_append_time and self._seldom.is_due(replica.topic):
+            log.warning(
+                "timestamps_ahead",
+                partition=str(replica.topic_partition),
+                timestamp_ms=timestamp_ms,
+                ahead_ms=ahead_ms,
+                hint="check that the producer's clock is right and that it sends milliseconds; "
+                "the topic setting message.timestamp.after.max.ms refuses such records",
+            )
 
 
 def plain_times(replica: Replica, now_ms: int) -> tuple[int, int]:

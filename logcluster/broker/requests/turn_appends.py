@@ -18,7 +18,7 @@ from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.ports import Appended
 from logcluster.broker.requests.batch_checks import CheckedBatch, unexpected
 from logcluster.broker.requests.batch_keys import check_keys
-from logcluster.broker.requests.batch_times import plain_times, settle_times
+from logcluster.broker.requests.batch_times import AHEAD_WARNING_MS, AheadWarnings, plain_times, settle_times
 from logcluster.broker.requests.partitions import NamesPartition
 from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError
@@ -94,6 +94,7 @@ class TurnAppends:
         self.places: dict[tuple[int, str, int, bytes], Place] = {}
         """Those of this turn, by the `id` of the caller, and topic, partition and topic id as named by the request."""
         self._clock = clock
+        self._ahead_warnings = AheadWarnings(clock)
         self._turns = turns
         self._end_turn = end_turn
         self._waiting: dict[Partition, list[Waiting]] = {}
@@ -135,6 +136,7 @@ class TurnAppends:
     def _append(self, partition: Partition, waiting: Sequence[Waiting], *, is_last: bool = False) -> None:
         now_ms = self._clock.now_ms()
         oldest_ms_min, newest_ms_max = plain_times(partition.replica, now_ms)
+        newest_ms_max = min(newest_ms_max, now_ms + AHEAD_WARNING_MS)
         leadership = partition.leadership
         batches: list[NewBatch] = []
         members: list[Member] = []
@@ -150,6 +152,7 @@ class TurnAppends:
                     new = batch, header
                 else:
                     new = settle_times(partition.replica, batch, header, times, now_ms)
+                    self._ahead_warnings.check(partition.replica, times[1], now_ms)
             except LogClusterError as error:
                 call.settle(part, error)
                 continue

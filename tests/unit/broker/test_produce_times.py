@@ -149,6 +149,18 @@ async def test_existing_topics_and_those_that_stamp_append_time_take_every_time(
     assert broker.partitions["orders"].log.log_end_offset == 1
 
 
+async def test_timestamps_hours_ahead_are_accepted_with_one_warning_per_topic(caplog: pytest.LogCaptureFixture) -> None:
+    broker = Broker(ahead={}, close={}, stamped={"message.timestamp.type": "LogAppendTime"})
+    ahead, close = batch(NOW_MS, NOW_MS + 5 * HOUR_MS), batch(NOW_MS + HOUR_MS)
+
+    results = await broker.produce(("ahead", ahead), ("close", close), ("stamped", ahead))
+    results += await broker.produce(("ahead", ahead))
+
+    assert [error for _, error in results] == [None] * 4
+    logged = [(one.msg.name, one.msg.fields["partition"], one.msg.fields["ahead_ms"]) for one in caplog.records]
+    assert logged == [("timestamps_ahead", "ahead-0", 5 * HOUR_MS)]
+
+
 async def test_retry_of_a_written_batch_is_answered_although_it_is_too_old_by_now() -> None:
     broker = Broker(orders={"message.timestamp.before.max.ms": "5000"})
     sent = batch(NOW_MS, producer_id=5, producer_epoch=0, base_sequence=0)
