@@ -1,4 +1,4 @@
-"""The version has one source, `logcluster.__version__`, and is higher than that of every release."""
+"""The version has one source, `logcluster.__version__`, and is higher than that of every release; dependency pins."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import re
 import tomllib
 from pathlib import Path
 
+import pytest
 from recorded_releases import RELEASES, version_numbers
 
 import logcluster
@@ -40,3 +41,14 @@ def test_deployment_files_and_the_manual_name_this_version() -> None:
 
     assert len(named) > 5
     assert [found for found in named if found[1] != logcluster.__version__] == []
+
+
+@pytest.mark.parametrize("name", ["aiokafka", "kafka-python", "scramp"])
+def test_a_library_whose_private_parts_are_used_is_pinned_to_one_minor_version(name: str) -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    requirements = [*project["dependencies"], *project["optional-dependencies"]["server"]]
+
+    (bounds,) = [one.removeprefix(f"{name}>=") for one in requirements if one.startswith(f"{name}>=")]
+    (major, minor, *_), upper = map(version_numbers, bounds.split(",<"))
+
+    assert upper == (major, minor + 1)
