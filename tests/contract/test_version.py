@@ -43,7 +43,7 @@ def test_deployment_files_and_the_manual_name_this_version() -> None:
     assert [found for found in named if found[1] != logcluster.__version__] == []
 
 
-@pytest.mark.parametrize("name", ["aiokafka", "kafka-python", "scramp"])
+@pytest.mark.parametrize("name", ["aiokafka", "google-crc32c", "kafka-python", "scramp"])
 def test_a_library_whose_private_parts_are_used_is_pinned_to_one_minor_version(name: str) -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     requirements = [*project["dependencies"], *project["optional-dependencies"]["server"]]
