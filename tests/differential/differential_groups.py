@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from differential_batches import batch, produce, some_records
 from differential_session import Session
 
 MEMBER_ID_REQUIRED = 79
@@ -230,4 +231,32 @@ def consumer_group(session: Session) -> None:
     beat("leave", member_epoch=-1)
 
 
-CASES = (coordinators, offsets, classic_group, static_members, consumer_group)
+def share_offsets(session: Session) -> None:
+    topic, other, group = session.topic(2), session.topic(), session.new_name()
+    produce(session, "valid batch", topic, batch(some_records(session, 6)))
+
+    def alter(situation: str, name: str, offset: int, partition: int = 0) -> None:
+        topics = [{"topic_name": name, "partitions": [{"partition_index": partition, "start_offset": offset}]}]
+        session.compare("AlterShareGroupOffsets", situation, group_id=group, topics=topics)
+
+    def delete(situation: str, name: str) -> None:
+        session.compare("DeleteShareGroupOffsets", situation, group_id=group, topics=[{"topic_name": name}])
+
+    def describe(situation: str) -> None:
+        groups = [{"group_id": group, "topics": [{"topic_name": topic, "partitions": [0]}]}]
+        session.compare("DescribeShareGroupOffsets", situation, groups=groups)
+
+    delete("unknown group", topic)
+    for situation in ("new group", "existing group"):
+        alter(situation, topic, session.random.randint(0, 6))
+        describe("after a reset")
+    alter("unknown topic", session.new_name(), 0)
+    alter("unknown partition", topic, 0, 2)
+    alter("offset beyond the end", topic, 99)
+    describe("after a reset beyond the end")
+    delete("unknown topic", session.new_name())
+    delete("topic without offsets", other)
+    delete("topic with offsets", topic)
+
+
+CASES = (coordinators, offsets, classic_group, static_members, consumer_group, share_offsets)

@@ -38,7 +38,11 @@ CASES = (
 SEED_COUNT = 15
 """Fetch has the most versions, 15. With as many seeds, every situation is sent in every version."""
 START_TIMEOUT_S = 240
-OWN_SETTINGS = {"groups": {"partitions": 1, "initial_rebalance_delay_ms": 0}, "transactions": {"partitions": 1}}
+OWN_SETTINGS = {
+    "groups": {"partitions": 1, "initial_rebalance_delay_ms": 0},
+    "transactions": {"partitions": 1},
+    "queues": {"partitions": 1},
+}
 KAFKA_SETTINGS = """
 process.roles=broker,controller
 node.id=0
@@ -50,6 +54,9 @@ log.cleaner.dedupe.buffer.size=2097152
 group.initial.rebalance.delay.ms=0
 offsets.topic.num.partitions=1
 offsets.topic.replication.factor=1
+share.coordinator.state.topic.min.isr=1
+share.coordinator.state.topic.num.partitions=1
+share.coordinator.state.topic.replication.factor=1
 transaction.state.log.min.isr=1
 transaction.state.log.num.partitions=1
 transaction.state.log.replication.factor=1
