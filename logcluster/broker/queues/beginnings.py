@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.state_writer import STATE_TIMEOUT_MS
 from logcluster.core.metadata.feature_levels import QUEUE_BEGINNINGS_LEVEL
-from logcluster.model.queues import QueuePartition, QueuePolicy
+from logcluster.model.queues import QueuePartition, QueuePolicy, StoredQueue
 
 PARTITIONS_ASKED_MAX: Final = 4
 """Any partition that has begun knows the count. More than one is asked in case the first had no leader then."""
@@ -23,6 +23,15 @@ class Beginning(NamedTuple):
 
     is_at_end: bool = False
     first_partition_count: int = 0
+
+
+async def beginning_of(
+    stored: StoredQueue, queue: QueuePartition, policy: QueuePolicy, environment: Environment
+) -> Beginning:
+    """As `find_beginning`; a queue with progress keeps its partition count, also through a reset."""
+    if stored.progress is not None:
+        return Beginning(first_partition_count=stored.progress.first_partition_count)
+    return await find_beginning(queue, policy, environment)
 
 
 async def find_beginning(queue: QueuePartition, policy: QueuePolicy, environment: Environment) -> Beginning:

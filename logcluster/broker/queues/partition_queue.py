@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from logcluster.broker.queues.beginnings import Beginning, find_beginning
+from logcluster.broker.queues.beginnings import Beginning, beginning_of
 from logcluster.broker.queues.cut_logs import cut_to, known_end_offset
 from logcluster.broker.queues.dead_letters import DeadLetterCopier
 from logcluster.broker.queues.environment import Environment
@@ -21,7 +21,7 @@ from logcluster.broker.queues.sessions import HeldRange
 from logcluster.broker.queues.state_writer import RETRY_PAUSE_MS, STATE_TIMEOUT_MS, StateWriter
 from logcluster.broker.queues.window import Portion
 from logcluster.broker.replication.leadership import Leadership
-from logcluster.core.queues.deliveries import Acquired, Refusal, Settlement
+from logcluster.core.queues.deliveries import Acquired, Refusal, Settlement, by_delivery_count
 from logcluster.core.queues.disposal import Decision
 from logcluster.core.queues.queue_partition import QueuePartition as QueueCore
 from logcluster.model.errors import (
@@ -120,11 +120,7 @@ class PartitionQueue:
                 continue
             try:
                 stored = await environment.states.read(self.name, leader_epoch, timeout_ms=STATE_TIMEOUT_MS)
-                beginning = (
-                    Beginning(first_partition_count=stored.progress.first_partition_count)
-                    if stored.progress
-                    else await find_beginning(self.name, self._policy, environment)
-                )
+                beginning = await beginning_of(stored, self.name, self._policy, environment)
             except FencedQueueState as error:
                 self._lost(error)
                 return
@@ -404,7 +400,7 @@ class PartitionQueue:
         if missing:
             probe("queue.record.deleted_before_delivery")
             self.settle_now(
-                session_id, [Settlement(part, count, "accept") for part, count in _split(acquired, missing)]
+                session_id, [Settlement(part, count, "accept") for part, count in by_delivery_count(acquired, missing)]
             )
         return portions
 
@@ -415,7 +411,7 @@ class PartitionQueue:
             session_id,
             [
                 Settlement(part, count, "release", is_returned=True)
-                for part, count in _split(acquired, acquired.offsets)
+                for part, count in by_delivery_count(acquired, acquired.offsets)
             ],
         )
 
@@ -601,14 +597,3 @@ class PartitionQueue:
         clock = self._environment.clock
         self.core.expire(clock.monotonic_ms(), clock.now_ms())
         self._touch()
-
-
-def _split(acquired: Acquired, offsets: Sequence[int]) -> Iterable[tuple[list[int], int]]:
-    """Some of the acquired offsets, by how often they were delivered."""
-    position = 0
-    for delivery in acquired.deliveries:
-        begin = position
-        while position < len(offsets) and offsets[position] <= delivery.last_offset:
-            position += 1
-        if position > begin:
-            yield list(offsets[begin:position]), delivery.delivery_count

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
@@ -100,3 +100,14 @@ class QueueDescription:
     is_full: bool
     blocked_offset: int | None
     oldest_offset: int | None
+
+
+def by_delivery_count(acquired: Acquired, offsets: Sequence[int]) -> Iterable[tuple[list[int], int]]:
+    """Group some of the acquired offsets by their delivery count."""
+    position = 0
+    for delivery in acquired.deliveries:
+        begin = position
+        while position < len(offsets) and offsets[position] <= delivery.last_offset:
+            position += 1
+        if position > begin:
+            yield list(offsets[begin:position]), delivery.delivery_count
