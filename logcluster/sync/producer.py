@@ -228,8 +228,9 @@ class BlockingTransaction(BlockingProducer, of=_Transaction):
     def ack(self, deliveries: BlockingDelivery | Sequence[BlockingDelivery]) -> None:
         """Accept records of a queue with this transaction: one delivery, or many.
 
-        They are finished when it is committed. If it is aborted, they come again, and that is no failure. Meanwhile
-        nobody gets them, and no lock runs out. A commit waits for this.
+        They are finished when it is committed. If it is aborted, they come again; that is a failure only if an
+        exception aborts it inside a delivery's block or a handler. Meanwhile no other worker gets them, and no lock
+        runs out. A commit waits for this.
 
         Raises:
             InvalidRecordState: one was not this worker's any more, and is finished, or somebody else has it; nothing of

@@ -22,9 +22,10 @@ from logcluster.client.group.transactional_offsets import TransactionalOffsets
 from logcluster.client.misuse import misuse
 from logcluster.client.producer import Producer
 from logcluster.client.queue.delivery import ACCEPT, Delivery
+from logcluster.client.queue.queue import Queue
 from logcluster.client.records import Headers, PartitionKey, RecordsLost
 from logcluster.client.retry import Doubt
-from logcluster.client.transactions.acknowledging import by_queue
+from logcluster.client.transactions.acknowledging import by_queue, fail_before_abort
 from logcluster.client.transactions.held_batches import HeldBatches
 from logcluster.client.transactions.instance import Instance
 from logcluster.client.transactions.intent import calls_prepare
@@ -89,6 +90,8 @@ class Transaction(Producer):
         self._has_offsets = False
         self._has_accepted = False
         """Records of queues."""
+        self._accepted: dict[Queue, list[Delivery]] = {}
+        """Those that their leaders have confirmed."""
         self._doubt = Doubt("the transaction was committed", hint=_ANSWERS["doubtful"][1])
         self._sending_count = 0
         self._all_sent: asyncio.Future[None] | None = None
@@ -230,8 +233,9 @@ class Transaction(Producer):
     async def ack(self, deliveries: Delivery | Sequence[Delivery]) -> None:
         """Accept records of a queue with this transaction: one delivery, or many.
 
-        They are finished when it is committed. If it is aborted, they come again, and that is no failure. Meanwhile
-        nobody gets them, and no lock runs out. A commit waits for this.
+        They are finished when it is committed. If it is aborted, they come again; that is a failure only if an
+        exception aborts it inside a delivery's block or a handler. Meanwhile no other worker gets them, and no lock
+        runs out. A commit waits for this.
 
         Raises:
             InvalidRecordState: one was not this worker's any more, and is finished, or somebody else has it; nothing of
@@ -248,6 +252,7 @@ class Transaction(Producer):
         with self._holding_up_commit(), self._losing("records may not be accepted: that was interrupted"):
             for queue, of_queue in found.items():
                 await queue.settle(of_queue, ACCEPT, self._identity)
+                self._accepted.setdefault(queue, []).extend(of_queue)
 
     @contextmanager
     def _losing(self, interrupted: str) -> Iterator[None]:
@@ -469,8 +474,12 @@ class Transaction(Producer):
         """
         says_little = isinstance(error, TransactionAborted | RecordsLost)
         loss = self._loss()
+        self._state = "ending"
         try:
-            await self._abort()
+            try:
+                await fail_before_abort(self._accepted, error)
+            finally:
+                await self._abort()
         except ProducerFenced as fenced:
             if says_little:
                 raise fenced from error

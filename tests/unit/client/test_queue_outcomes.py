@@ -160,6 +160,27 @@ async def test_the_end_of_a_block_returns_what_a_transaction_could_not_take():
     assert [(one.kind, one.returned) for one in sent(cluster)] == [(ACCEPT, False), (RELEASE, True)]
 
 
+@pytest.mark.parametrize("way", ["block", "process", "neither"])
+async def test_an_exception_after_txn_ack_is_reported_as_a_failure_before_the_abort(way):
+    before_abort = []
+
+    async def note(broker_id, method, request):
+        if method == "EndTransaction":
+            before_abort.extend(one.error for one in sent(cluster) if one.kind == RELEASE)
+
+    async def work(delivery):
+        queue.stop()
+        async with delivery if way == "block" else nullcontext(), producer.transaction() as txn:
+            await txn.ack(delivery)
+            raise KeyError
+
+    async with working(1) as (cluster, producer, queue):
+        cluster.before = note
+        with suppress(KeyError):
+            await (queue.process(work) if way == "process" else work(*await queue.read(1)))
+    assert before_abort == ([] if way == "neither" else ["KeyError"])
+
+
 # Text.
 
 
