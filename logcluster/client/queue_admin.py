@@ -32,6 +32,7 @@ from logcluster.model.errors import (
     LeaderNotAvailable,
     LogClusterError,
     QueueNotFound,
+    TopicAuthorizationFailed,
     UnknownTopicOrPartition,
 )
 from logcluster.model.ids import TopicPartition
@@ -62,8 +63,12 @@ class QueueAdmin:
         Raises:
             LogClusterError: some broker did not answer within the client's request timeout.
         """
+        return (await self._list(pb.ListQueuesRequest()))[0]
+
+    async def _list(self, request: pb.ListQueuesRequest) -> tuple[builtins.list[QueueListing], int]:
+        """The queues, and how many partitions of the requested group are hidden from the caller."""
         answers = await ask_every_coordinator(
-            self._context, lambda stubs: stubs.queues.ListQueues, pb.ListQueuesRequest(), what="queues"
+            self._context, lambda stubs: stubs.queues.ListQueues, request, what="queues"
         )
         found: dict[tuple[str, str], set[int]] = {}
         for _, answer in answers:
@@ -72,7 +77,7 @@ class QueueAdmin:
         return [
             QueueListing(group=group, topic=topic, partitions=tuple(sorted(partitions)))
             for (group, topic), partitions in sorted(found.items())
-        ]
+        ], sum(answer.hidden_partition_count for _, answer in answers)
 
     async def stalls(self) -> builtins.list[QueueStall]:
         """Partitions in which a queue has made no progress for some seconds, and why; of all groups.
@@ -91,13 +96,11 @@ class QueueAdmin:
 
         Raises:
             QueueNotFound: no worker of the group has taken records of any topic.
+            GroupAuthorizationFailed, TopicAuthorizationFailed: the caller may describe none of it.
             LogClusterError: some broker did not answer within the client's request timeout.
         """
-        wanted = {
-            TopicPartition(queue.topic, partition)
-            for queue in await self._of(group, ())
-            for partition in queue.partitions
-        }
+        queues, hidden_count = await self._of(group, ())
+        wanted = {TopicPartition(queue.topic, partition) for queue in queues for partition in queue.partitions}
         clock = self._context.clock
         deadline_ms = clock.monotonic_ms() + min(_PATIENCE_MS, self._context.options.request_timeout_ms)
         answers: dict[int, pb.DescribeQueueResponse] = {}
@@ -113,6 +116,7 @@ class QueueAdmin:
             partitions=tuple([found[name] for name in sorted(found)]),
             sessions=join_sessions(answers),
             failures={name: failures.get(name) or _no_leader(name) for name in sorted(missing)},
+            hidden_partition_count=hidden_count,
         )
 
     async def _describe(
@@ -167,7 +171,8 @@ class QueueAdmin:
         if limit < 1 or from_offset < 0:
             raise InvalidRequest("one looks at one record at least, from offset 0 or later")
         if partition is None:
-            partitions = [number for queue in await self._of(group, (topic,)) for number in queue.partitions]
+            queues, _ = await self._of(group, (topic,))
+            partitions = [number for queue in queues for number in queue.partitions]
         else:
             partitions = [partition]
         found: builtins.list[QueuedRecord] = []
@@ -252,17 +257,21 @@ class QueueAdmin:
             self._context, lambda stubs: stubs.queues.DeleteQueue, pb.DeleteQueueRequest(group=group, topics=topics)
         )
 
-    async def _of(self, group: str, topics: Collection[str]) -> builtins.list[QueueListing]:
-        """The group's queues, at least one.
+    async def _of(self, group: str, topics: Collection[str]) -> tuple[builtins.list[QueueListing], int]:
+        """The group's queues, at least one, and the number of its partitions that are hidden from the caller.
 
         Args:
             topics: none: of all.
         """
-        found = [queue for queue in await self.list() if queue.group == group and (not topics or queue.topic in topics)]
+        listed, hidden_count = await self._list(pb.ListQueuesRequest(group=group, topics=topics))
+        # Brokers before 0.3.0 list the queues of all groups.
+        found = [queue for queue in listed if queue.group == group and (not topics or queue.topic in topics)]
+        if not found and hidden_count:
+            raise TopicAuthorizationFailed(f"group {group!r} uses only topics that you may not describe", group=group)
         if not found:
             on = f" on {', '.join(topics)}" if topics else ""
             raise QueueNotFound(f"group {group!r} has no queue{on}", group=group)
-        return found
+        return found, hidden_count
 
     async def _ask_leader(
         self,

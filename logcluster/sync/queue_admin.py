@@ -42,6 +42,7 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
 
         Raises:
             QueueNotFound: no worker of the group has taken records of any topic.
+            GroupAuthorizationFailed, TopicAuthorizationFailed: the caller may describe none of it.
             LogClusterError: some broker did not answer within the client's request timeout.
         """
         return self._wait(self._target.describe(group))

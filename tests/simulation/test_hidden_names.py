@@ -11,6 +11,8 @@ from logcluster.client.client import Client
 from logcluster.client.lag import total_lag
 from logcluster.core.metadata.records import AclRecord, UserRecord
 from logcluster.model.errors import (
+    GroupAuthorizationFailed,
+    QueueNotFound,
     TopicAuthorizationFailed,
     UnstableOffsetCommit,
 )
@@ -98,5 +100,29 @@ def test_an_offset_that_waits_for_a_transaction_names_it_only_to_callers_who_may
                 assert codes == {UnstableOffsetCommit.code}
                 assert ("shop" in str(response)) == is_named
             broker.publish([allow(AclOperation.WRITE, "shop", ResourceType.TRANSACTIONAL_ID)])
+
+    play(script)
+
+
+def test_a_hidden_queue_is_refused_and_only_an_absent_one_is_not_found() -> None:
+    async def script(world: World, client: Client, broker: JudgedBroker) -> None:
+        queues = client.admin.queues
+        for topic in ("orders-eu", "payments"):
+            async with client.queue(topic, group="g") as queue:
+                await anext(aiter(queue))
+        broker.publish([ROOT, allow(AclOperation.READ, "other")])
+        with pytest.raises(GroupAuthorizationFailed):
+            await queues.describe("g")
+        broker.publish([allow(AclOperation.ALL, "g", GROUP)])
+        with pytest.raises(QueueNotFound):
+            await queues.describe("gone")
+        with pytest.raises(TopicAuthorizationFailed):
+            await queues.describe("g")
+        broker.publish([allow(AclOperation.READ, "orders")])
+        facts = await queues.describe("g")
+        assert ([item.topic for item in facts.partitions], facts.hidden_partition_count) == (["orders-eu"], 1)
+        for ask in (queues.peek, queues.delete):
+            with pytest.raises(TopicAuthorizationFailed):
+                await ask("g", "payments")
 
     play(script)
