@@ -1,7 +1,7 @@
 """Every RPC, and what a caller has to be allowed for it: this is what tells services of nodes from those of clients.
 
-What clients ask for is checked where the topic or group that it is about is known, in `broker.requests` and here in
-`api`. What nodes ask for is about no single thing: it is checked once for each connection, by `guard`.
+What clients ask for is checked where the topic or group that it is about is known, in `broker.requests`.
+What nodes ask for is about no single thing: it is checked once for each connection, by `guard`.
 """
 
 from __future__ import annotations
