@@ -16,6 +16,7 @@ from logcluster.broker.queues.beginnings import Beginning, beginning_of
 from logcluster.broker.queues.cut_logs import cut_to, known_end_offset
 from logcluster.broker.queues.dead_letters import DeadLetterCopier
 from logcluster.broker.queues.environment import Environment
+from logcluster.broker.queues.events import QueueEvents
 from logcluster.broker.queues.log_reader import LogReader
 from logcluster.broker.queues.sessions import HeldRange
 from logcluster.broker.queues.state_writer import RETRY_PAUSE_MS, STATE_TIMEOUT_MS, StateWriter
@@ -100,8 +101,8 @@ class PartitionQueue:
         self._writer: StateWriter | None = None
         self._copier: DeadLetterCopier | None = None
         self.reader = LogReader(replica, environment, on_records=self._on_records)
-        self._is_touched = self._has_logged_abandonment = False
-        self._blocked_offset: int | None = None
+        self._is_touched = False
+        self._events = QueueEvents(group, str(replica.topic_partition))
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = 0
         leadership.machines.append(self)
@@ -296,9 +297,6 @@ class PartitionQueue:
         self.reader.follow_log()
         if self._copier is not None:
             self._copier.retry_postponed()
-        if self.core is not None and self.core.has_abandoned and not self._has_logged_abandonment:
-            self._has_logged_abandonment = True
-            log.warning("queue_abandoned", group=self.name.group, partition=f"{self.topic}-{self.name.partition}")
 
     def set_policy(self, policy: QueuePolicy) -> None:
         """The group's settings have changed."""
@@ -560,8 +558,7 @@ class PartitionQueue:
             self._writer.changed()
         if self._copier is not None:
             self._copier.start_if_needed(self._environment.scope)
-        if core.blocked_offset != self._blocked_offset:
-            self._tell_blocked(core)
+        self._events.follow(core)
         self._on_available(self)
         clock = self._environment.clock
         now_ms = clock.monotonic_ms()
@@ -573,22 +570,6 @@ class PartitionQueue:
         self._timer_ms = deadline_ms
         delay_ms = max(1, deadline_ms - now_ms)
         self._timer = asyncio.get_running_loop().call_later(delay_ms / 1000, self._on_timer)
-
-    def _tell_blocked(self, core: QueueCore) -> None:
-        """The queue stands still until somebody decides, or goes on, or stands still at another record."""
-        self._blocked_offset = offset = core.blocked_offset
-        group, partition = self.name.group, str(self.leadership.replica.topic_partition)
-        if offset is None:
-            log.info("queue_unblocked", group=group, partition=partition)
-        elif (record := core.describe_record(offset)) is not None:
-            log.warning(
-                "queue_blocked",
-                group=group,
-                partition=partition,
-                offset=offset,
-                failures=record.failure_count,
-                reason=record.last_reason,
-            )
 
     def _on_timer(self) -> None:
         self._timer = None

@@ -1,0 +1,40 @@
+"""Logs the changes of one queue in one partition that an operator has to act on."""
+
+from __future__ import annotations
+
+from logcluster.core.queues.queue_partition import QueuePartition as QueueCore
+from logcluster.runtime.event_log import get_logger
+
+log = get_logger("queues")
+
+
+class QueueEvents:
+    """Remembers what has been logged, so that each change is logged once."""
+
+    __slots__ = ("_blocked_offset", "_group", "_has_abandoned", "_partition")
+
+    def __init__(self, group: str, partition: str) -> None:
+        self._group, self._partition = group, partition
+        self._blocked_offset: int | None = None
+        self._has_abandoned = False
+
+    def follow(self, core: QueueCore) -> None:
+        """Log what has changed since the last call."""
+        if core.has_abandoned and not self._has_abandoned:
+            self._has_abandoned = True
+            log.warning("queue_abandoned", group=self._group, partition=self._partition)
+        offset = core.blocked_offset
+        if offset == self._blocked_offset:
+            return
+        self._blocked_offset = offset
+        if offset is None:
+            log.info("queue_unblocked", group=self._group, partition=self._partition)
+        elif (record := core.describe_record(offset)) is not None:
+            log.warning(
+                "queue_blocked",
+                group=self._group,
+                partition=self._partition,
+                offset=offset,
+                failures=record.failure_count,
+                reason=record.last_reason,
+            )
