@@ -35,6 +35,7 @@ class DoubtfulCalls(CoordinatorCalls):
         timeout_ms: int | None = None,
         first_error: Callable[[Any], LogClusterError | None] | None = None,
         on_failure: Callable[[LogClusterError], None] | None = None,
+        is_worth_it: Callable[[LogClusterError], bool] = lambda error: error.retriable,
     ) -> Any:
         """As `CoordinatorCalls.call`."""
 
@@ -44,5 +45,11 @@ class DoubtfulCalls(CoordinatorCalls):
                 on_failure(error)
 
         return await super().call(
-            key, method, request, timeout_ms=timeout_ms, first_error=first_error, on_failure=failed
+            key,
+            method,
+            request,
+            timeout_ms=timeout_ms,
+            first_error=first_error,
+            on_failure=failed,
+            is_worth_it=is_worth_it,
         )

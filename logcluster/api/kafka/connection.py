@@ -227,6 +227,8 @@ class KafkaConnection(LaneProtocol):
     def _evicted(self) -> None:
         self._listener.budget.evictions_total += 1
         self.hang_up(EVICTED)
+        if self._transport is not None:
+            abort_later(self._transport, 0)  # a close would keep the unsent responses
 
     def eof_received(self) -> bool | None:
         return None
@@ -463,10 +465,8 @@ class KafkaConnection(LaneProtocol):
 
     def _set_reading(self) -> None:
         """Read on, or wait until less is to be done."""
+        is_limited = not self._is_let_in and not self.is_closed and self._count_unauthenticated()
         if self._transport is None or self.is_closed:
-            return
-        is_limited = not self._is_let_in and self._count_unauthenticated()
-        if self.is_closed:
             return
         is_behind = (
             self._is_write_paused
@@ -485,9 +485,12 @@ class KafkaConnection(LaneProtocol):
 
     def _count_unauthenticated(self) -> bool:
         """Report what the connection holds before authentication; returns whether too much waits to read on."""
-        held_bytes = self._waiting_size_bytes + self._reader.large_size_bytes if self._is_unauthenticated() else 0
+        if self._transport is None or not self._is_unauthenticated():
+            return False
+        unsent_bytes = self._transport.get_write_buffer_size()
+        held_bytes = self._waiting_size_bytes + self._reader.large_size_bytes + unsent_bytes
         self._hold_unauthenticated(held_bytes)
-        return bool(held_bytes) and self._waiting_size_bytes >= UNAUTHENTICATED_WAITING_BYTES_MAX
+        return self._waiting_size_bytes >= UNAUTHENTICATED_WAITING_BYTES_MAX
 
     def _hold_unauthenticated(self, size_bytes: int) -> None:
         if size_bytes or self._is_counted:

@@ -71,3 +71,12 @@ async def test_few_requests_of_an_unauthenticated_connection_wait():
         client.send(*(frame(WAITING.key, 0, number, bytes(300 * KIB)) for number in range(30)))
         await until(lambda: wire.connections and wire.connections[0]._is_read_paused)
         assert wire.connections[0]._waiting_size_bytes < MIB
+
+
+async def test_unread_responses_count_against_an_unauthenticated_connection():
+    budget = RequestBudget(unauthenticated_bytes_max=MIB // 2)
+    async with Wire(budget=budget) as wire:
+        wire.listener.lets_in = lambda caller: False
+        client = await wire.connect(limit=1_000)
+        client.send(*(frame(DIRECT.key, 0, number, bytes(10 * KIB)) for number in range(4_000)))
+        await until(lambda: budget.evictions_total)
