@@ -114,6 +114,12 @@ NODES: Final = Dashboard(
                     (rate("logcluster_broker_requests_refused_total", "instance"), "refused/s {{instance}}"),
                     (rate("logcluster_broker_incidents_total", "instance"), "incidents/s {{instance}}"),
                 ),
+                graph("Memory of requests", ("logcluster_request_memory_bytes{$nodes}", "{{instance}}"), unit="bytes"),
+                graph(
+                    "Requests short of memory",
+                    ("logcluster_request_memory_waiting{$nodes}", "waiting {{instance}}"),
+                    (rate("logcluster_request_memory_evictions_total", "instance"), "evicted/s {{instance}}"),
+                ),
                 graph(
                     "Request bytes by API",
                     (rate("logcluster_broker_request_bytes_total", "api"), "{{api}}"),
