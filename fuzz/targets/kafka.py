@@ -22,6 +22,7 @@ from logcluster.api.kafka.codec.steps import Steps, finish
 from logcluster.api.kafka.connection import HEADER, KafkaConnection
 from logcluster.api.kafka.listener import KafkaListener
 from logcluster.api.kafka.requests import Answer, Handler, Request, Served
+from logcluster.broker.requests.access import Access
 from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.runtime.clock import SystemClock
 
@@ -111,7 +112,9 @@ def _listener() -> tuple[KafkaListener, _Watched]:
         Served(METADATA, _reading(read_metadata)),
         *(api.served_to(_refuse) for api in _message_apis()),
     ]
-    return KafkaListener(map(watched.over, served), clock=SystemClock(), cluster_id="fuzz", broker_id=1), watched
+    return KafkaListener(
+        map(watched.over, served), clock=SystemClock(), cluster_id="fuzz", broker_id=1, access=Access()
+    ), watched
 
 
 async def _ask(frame: bytes) -> None:
