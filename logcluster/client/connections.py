@@ -31,6 +31,7 @@ from logcluster.model.ids import Endpoint
 from logcluster.rpc.grpc_carrier import is_grpc_lost
 from logcluster.rpc.lane.calls import ClientCall
 from logcluster.runtime.clock import Clock
+from logcluster.runtime.threads import is_gevent_patched
 from logcluster.wire.fetch_answers import split_answer
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2
 from logcluster.wire.gen.logcluster.v1.admin_pb2_grpc import AdminServiceStub
@@ -237,10 +238,11 @@ class Connections:
         if self.transport == "grpc":
             return [("grpc", endpoint) for endpoint in self._bootstrap]
         above = [Endpoint(host, port + 1) for host, port in self._bootstrap if port < 65535]
+        is_grpc_usable = not is_grpc_lost() and not is_gevent_patched()  # its poller would block the event loop
         return [
             *(("lane", endpoint) for endpoint in above),
             *(("lane", endpoint) for endpoint in self._bootstrap),
-            *(("grpc", endpoint) for endpoint in self._bootstrap if not is_grpc_lost()),
+            *(("grpc", endpoint) for endpoint in self._bootstrap if is_grpc_usable),
         ]
 
     async def connect(self) -> metadata_pb2.GetMetadataResponse:
