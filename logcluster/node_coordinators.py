@@ -119,6 +119,8 @@ class NodeCoordinators:
             offsets=self.groups.host,
             queues=self.queues.host,
             access=access,
+            quotas=quotas,
+            storage=storage,
             is_lane=is_lane,
         )
         self.queues.add_services(server, access=access, quotas=quotas, is_lane=is_lane)

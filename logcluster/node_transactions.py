@@ -22,6 +22,8 @@ from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.markers import MarkerHandler
 from logcluster.broker.requests.prepared_records import PreparedRecordChecks
+from logcluster.broker.requests.quotas import Quotas
+from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.broker.requests.transactions import PreparedRequests, TransactionRequests
 from logcluster.config import NodeConfig
 from logcluster.config_sections import TransactionsSection
@@ -130,10 +132,20 @@ class NodeTransactions:
         return TransactionRequests(self.host, image=lambda: self._loader.image, access=access)
 
     def add_services(
-        self, server: Any, *, offsets: OffsetHost, queues: QueueHost, access: Access, is_lane: bool
+        self,
+        server: Any,
+        *,
+        offsets: OffsetHost,
+        queues: QueueHost,
+        access: Access,
+        quotas: Quotas,
+        storage: StorageQuotas,
+        is_lane: bool,
     ) -> None:
         """Answer producers and tools on a server; what brokers ask one another is only on the lane."""
-        prepared = PreparedRequests(self.prepared, access=access, check_records=self._check_prepared)
+        prepared = PreparedRequests(
+            self.prepared, access=access, quotas=quotas, storage=storage, check_records=self._check_prepared
+        )
         servicer = TransactionServicer(self.requests(access), prepared, coordinator_id=self._broker_id)
         transactions_pb2_grpc.add_TransactionServiceServicer_to_server(servicer, server)
         if is_lane:

@@ -15,6 +15,8 @@ from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
 from logcluster.broker.requests.groups import may_see_group
 from logcluster.broker.requests.prepared_records import PreparedRecordChecks
+from logcluster.broker.requests.quotas import Quotas
+from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.core.coordinators.transactions.prepared import PreparedContent
 from logcluster.core.coordinators.transactions.records import PreparedValue, ProducerKey
 from logcluster.core.coordinators.transactions.requests import (
@@ -93,7 +95,9 @@ class TransactionHost(Protocol):
 class PreparedHost(Protocol):
     """Prepared transactions on this broker; see `broker.coordinators.transactions.prepared`."""
 
-    async def prepare(self, token: str, content: bytes, record_count: int, *, timeout_ms: int) -> None:
+    async def prepare(
+        self, token: str, content: bytes, record_count: int, *, topic_sizes: Sequence[tuple[str, int]], timeout_ms: int
+    ) -> None:
         """Put records aside."""
         ...
 
@@ -285,13 +289,26 @@ class PreparedRequests:
     Their records are handled in the form in which the coordinator stores them, `PreparedRecords`.
     """
 
-    def __init__(self, host: PreparedHost, *, access: Access, check_records: PreparedRecordChecks) -> None:
+    def __init__(
+        self,
+        host: PreparedHost,
+        *,
+        access: Access,
+        quotas: Quotas,
+        storage: StorageQuotas,
+        check_records: PreparedRecordChecks,
+    ) -> None:
         self._host = host
+        self._quotas = quotas
+        self._storage = storage
         self._check_records = check_records
         self._access = access
 
     async def prepare(self, caller: Caller, token: str, records: PreparedRecords, *, timeout_ms: int) -> None:
-        """Store records until the transaction is decided. Cancellation: they may be stored."""
+        """Store records until the transaction is decided. Returns late if the caller is over its quota.
+
+        Cancellation: they may be stored.
+        """
         self._access.check(caller, Operation.WRITE_TRANSACTIONAL_ID, token)
         record_count = 0
         for item in records.batches:
@@ -299,8 +316,14 @@ class PreparedRequests:
                 raise InvalidRequest("a prepared batch names no partition")
             self._access.check(caller, Operation.WRITE_TOPIC, item.topic)
             record_count += validate_batch(item.batch, size_bytes_max=PREPARED_SIZE_BYTES_MAX).record_count
+        topic_sizes = [(item.topic, len(item.batch)) for item in records.batches]
+        for topic, _ in topic_sizes:
+            self._storage.check(topic)
+        self._quotas.producing(caller)
         await self._check_records(records.batches)
-        await self._host.prepare(token, records.SerializeToString(), record_count, timeout_ms=timeout_ms)
+        content = records.SerializeToString()
+        await self._host.prepare(token, content, record_count, topic_sizes=topic_sizes, timeout_ms=timeout_ms)
+        await self._quotas.hold(self._quotas.produced(caller, len(content)), timeout_ms / 1000)
 
     async def describe(
         self, caller: Caller, token: str, *, with_records: bool, timeout_ms: int

@@ -138,7 +138,7 @@ def servicers(access: Access) -> dict[str, Any]:
         "ScheduleService": ScheduleServicer(ScheduleRequests(beyond, access=access, quotas=beyond, storage=beyond)),
         "TransactionService": TransactionServicer(
             TransactionRequests(beyond, image=beyond, access=access),
-            PreparedRequests(beyond, access=access, check_records=beyond),
+            PreparedRequests(beyond, access=access, quotas=beyond, storage=beyond, check_records=beyond),
             coordinator_id=1,
         ),
         "MetadataService": MetadataServicer(

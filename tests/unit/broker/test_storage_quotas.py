@@ -4,7 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from logcluster.broker.requests.storage_quotas import PARTITIONS_PER_HEARTBEAT, StorageQuotas
+from logcluster.broker.requests.storage_quotas import PARTITIONS_PER_HEARTBEAT, WAITING_PER_HEARTBEAT, StorageQuotas
+from logcluster.core.coordinators.transactions.prepared import TOPIC_SIZES_MAX, _summarised
 from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.records import QuotaRecord
 from logcluster.core.rights.storage import TopicPrefixes
@@ -86,3 +87,28 @@ def test_prefixes_are_found_by_their_lengths():
     prefixes = TopicPrefixes(["a", "ab", "abcd", "b", ""])
     assert list(prefixes.of("abc")) == ["", "a", "ab"]
     assert list(TopicPrefixes(["abc"]).of("ab")) == []
+
+
+def test_waiting_records_are_summed_up_in_pieces():
+    quotas = quotas_of("", "logs-")
+    quotas.waiting = (lambda: [("logs-a", 1)] * WAITING_PER_HEARTBEAT, lambda: [("orders", 5)])
+    assert quotas.measure_waiting() == {}
+    for _ in range(3):
+        assert quotas.measure_waiting() == {"": WAITING_PER_HEARTBEAT + 5, "logs-": WAITING_PER_HEARTBEAT}
+
+
+def test_records_that_have_waited_may_use_reserved_room_only():
+    quotas = quotas_of("logs-", "logs-a")
+    quotas.close(["logs-a"], ["logs-"])
+    quotas.check("logs-b", has_waited=True)
+    for topic, has_waited in (("logs-b", False), ("logs-a", True)):
+        with pytest.raises(StorageQuotaExceeded):
+            quotas.check(topic, has_waited=has_waited)
+
+
+def test_a_prepared_transaction_with_many_topics_counts_whole_for_their_prefix():
+    sizes = _summarised((f"logs-{number}", 10) for number in range(1_000))
+    assert len(sizes) == TOPIC_SIZES_MAX + 1
+    quotas = quotas_of("logs-")
+    quotas.waiting = (lambda: sizes,)
+    assert quotas.measure_waiting() == {"logs-": 10_000}
