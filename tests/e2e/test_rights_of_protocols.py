@@ -285,6 +285,23 @@ async def test_a_request_needs_the_same_rights_in_every_protocol(broker: SyncClu
     assert not faults, "\n".join(faults)
 
 
+async def test_a_refusal_of_a_topic_id_does_not_reveal_the_name(broker: SyncCluster, root: Client) -> None:
+    await root.admin.create_topic("confidential", partitions=1)
+    topic = {"topic_id": UUID(bytes=(await root.admin.describe_topic("confidential")).topic_id)}
+    data = [{**topic, "partition_data": [{"records": BATCH}]}]
+    member = {"group_id": "g", "member_id": "m", "topics": [{**topic, "partitions": [{"partition_index": 0}]}]}
+    async with connected(broker, "kafka", await new_user(root, Right(*READ_G))) as caller:
+        for call in (
+            Call("Metadata", {"topics": [{**topic, "name": None}]}, 12),
+            Call("DeleteTopics", {"topics": [{**topic, "name": None}]}, 6),
+            Call("Produce", {"transactional_id": None, "acks": -1, "topic_data": data}, 13),
+            Call("ShareFetch", member, 1),
+        ):
+            reply = await caller.ask(call)
+            assert reply.codes == {REFUSALS[TOPIC]}, call.name
+            assert "confidential" not in str(reply.content), call.name
+
+
 class Worker:
     """A queue worker on the topic `t`, or a share consumer."""
 

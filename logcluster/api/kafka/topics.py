@@ -13,6 +13,7 @@ from logcluster.api.kafka.config_entries import OF_TOPICS, ConfigEntry
 from logcluster.api.kafka.errors import POLICY_VIOLATION, error_code, error_fields
 from logcluster.api.kafka.requests import Request, Served, slow_down
 from logcluster.broker.requests.admin import AdminRequests
+from logcluster.broker.requests.visibility import refusal_by_id
 from logcluster.core.controller.requests import CreatePartitions, CreateTopics, DeleteTopics, NewTopic, TopicResult
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
@@ -23,6 +24,7 @@ from logcluster.model.errors import (
     InvalidRequest,
     LogClusterError,
     OffsetOutOfRange,
+    TopicAuthorizationFailed,
     UnknownTopicId,
 )
 from logcluster.model.ids import TopicId
@@ -117,7 +119,9 @@ class TopicRequests:
                 name, topic_id = self._find(topic)
                 self._changes.check(request.caller, DeleteTopics(names=(name,)))
             except LogClusterError as error:
-                answers.append(answer(name=topic.name, topic_id=topic.topic_id, **error_fields(error)))
+                is_hidden = topic.name is None and isinstance(error, TopicAuthorizationFailed)
+                shown = refusal_by_id(request.caller, TopicId(from_uuid(topic.topic_id))) if is_hidden else error
+                answers.append(answer(name=topic.name, topic_id=topic.topic_id, **error_fields(shown)))
                 continue
             names.append(name)
             if topic_id is not None:

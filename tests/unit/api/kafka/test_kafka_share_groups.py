@@ -20,11 +20,12 @@ from logcluster.api.kafka.share_groups import (
 from logcluster.broker.coordinators.groups.share_members import LocalShareMembers
 from logcluster.broker.coordinators.groups.topics import CurrentTopics
 from logcluster.broker.queues.all_queues import GroupFacts, GroupTopics, QueuedPartition, Worker
-from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.share_groups import ShareGroupAdmin
 from logcluster.core.coordinators.groups.share_groups import ShareGroups
 from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.records import PartitionRecord, TopicRecord
+from logcluster.model.caller import Caller
 from logcluster.model.errors import (
     CoordinatorNotAvailable,
     GroupIdNotFound,
@@ -32,6 +33,7 @@ from logcluster.model.errors import (
     NotCoordinator,
     ShuttingDown,
     StorageFailure,
+    TopicAuthorizationFailed,
     UnknownMemberId,
 )
 from logcluster.model.ids import TopicId, TopicPartition
@@ -164,6 +166,22 @@ async def test_tools_see_groups_without_members_and_hear_of_others_that_there_ar
     world.facts = GroupFacts({TopicPartition("jobs", 0): QueuedPartition(5, 3)}, [])
     assert (await world.described()).group_state == "Empty"
     assert (await world.described("other")).error_code == GroupIdNotFound.code
+
+
+async def test_tools_see_no_topic_that_they_may_not_describe(monkeypatch: pytest.MonkeyPatch) -> None:
+    def may(_self: Access, _caller: Caller, _operation: Operation, name: str = "") -> bool:
+        return name != "jobs"
+
+    world = World()
+    await world.beat()
+    world.facts = GroupFacts({TopicPartition("jobs", 0): QueuedPartition(5, 3)}, [])
+    monkeypatch.setattr(Access, "may", may)
+    described = await world.described()
+    assert described.error_code == TopicAuthorizationFailed.code
+    assert "jobs" not in str(described)
+    asked = DESCRIBE_SHARE_GROUP_OFFSETS.request.DescribeShareGroupOffsetsRequestGroup(group_id="g", topics=None)
+    (group,) = (await ask(DESCRIBE_SHARE_GROUP_OFFSETS, world.served, 1, groups=[asked])).groups
+    assert (group.error_code, group.topics) == (0, [])
 
 
 async def test_tools_see_how_far_a_group_is() -> None:
