@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from group_scene import Scene, play
+from test_queue_outcomes import HOSTILE
 
 from logcluster.model.errors import RequestTimedOut, ShuttingDown
 
@@ -343,5 +344,24 @@ def test_a_group_consumer_can_be_entered_again() -> None:
             async with consumer:
                 seen += [(record.partition, record.offset) async for record in consumer]
         assert len(set(seen)) == len(seen) == 40
+
+    play(work)
+
+
+def test_no_exception_text_stops_a_consumer_and_its_dead_letters_name_the_class() -> None:
+    failures = list(HOSTILE.values())
+
+    async def work(scene: Scene) -> None:
+        await scene.write(len(failures))
+        async with scene.consumer(max_records=len(failures)) as consumer:
+
+            async def handle(record: Any) -> None:
+                raise failures[int(record.value)][0]
+
+            await consumer.process(handle, on_error="dead-letter")
+        letters = {one.record.value: one.history.error async for one in scene.client.dead_letters.read("billing")}
+        assert [letters[b"%d" % number] for number in range(len(failures))] == [
+            f"{type(error).__name__}: {text}"[:1_000] for error, text in failures
+        ]
 
     play(work)

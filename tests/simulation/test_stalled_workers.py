@@ -62,3 +62,14 @@ def test_a_worker_beyond_the_limit_is_refused_at_once(monkeypatch):
             assert caught.value.definite and world.now_ms - began_ms < 1_000
 
     play(script)
+
+
+def test_a_worker_that_leaves_logs_no_stall(caplog):
+    async def script(world, client, broker):
+        for _ in range(5):
+            async with client.queue("orders-eu", group="g") as queue:
+                await queue.ack(await queue.read(10, timeout_ms=1_000))
+                await asyncio.sleep(1)
+        assert "take records" not in caplog.text
+
+    play(script)

@@ -29,6 +29,7 @@ from logcluster.model.errors import (
     InternalError,
     LogClusterError,
     OverloadedError,
+    QueueSessionNotFound,
     QueueStalled,
     RequestTimedOut,
     UnknownServerError,
@@ -309,7 +310,8 @@ class Worker:
         if self.problem is not None and self.problem is self._errors.get(session.broker_id):
             self.problem = None
         self._errors[session.broker_id] = error
-        self._stalls.failed(f"broker {session.broker_id}", error)
+        if not isinstance(error, QueueSessionNotFound):  # opening the session again is the whole remedy
+            self._stalls.failed(f"broker {session.broker_id}", error)
         is_passing = error.retriable or not error.definite or isinstance(error, FencedError | BrokerNotAvailable)
         if is_passing or isinstance(error, UnknownTopicOrPartition):
             logger.debug("session with broker %d: %s", session.broker_id, error.message)

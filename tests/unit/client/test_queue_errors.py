@@ -32,3 +32,14 @@ async def test_a_lasting_error_is_reported_until_the_broker_recovers(error_type,
         assert "can take records of group g from broker 0 again" in caplog.text
         cluster.fill("jobs", 0, [b"job"])
         await take(queue, 1)
+
+
+@in_virtual_time
+async def test_a_session_that_is_simply_opened_again_is_no_stall(caplog):
+    cluster = make(partitions=1, records=0, brokers=1)
+    async with cluster.client() as client, client.queue("jobs", group="g") as queue:
+        await asyncio.sleep(0.1)
+        cluster.sessions.clear()
+        cluster.fill("jobs", 0, [b"job"])
+        await take(queue, 1)
+    assert "take records" not in caplog.text
