@@ -393,7 +393,8 @@ class _Survey:
 
     def first_kept_offset(self, partition: int, end_offset: int) -> int:
         """Everything below it is a settled letter or a mark."""
-        return min([*self.undecided.get(partition, ()), self._first_foreign.get(partition, end_offset)])
+        first_undecided = min(self.undecided.get(partition, {}), default=end_offset)
+        return min(first_undecided, self._first_foreign.get(partition, end_offset))
 
     def add(self, record: ConsumerRecord) -> None:
         letters = self.undecided.setdefault(record.partition, {})
