@@ -40,7 +40,7 @@ REFUSALS = {
         "ConsumerGroupDescribe", "ConsumerGroupHeartbeat", "DeleteGroups", "DescribeGroups",
         "DescribeShareGroupOffsets", "FindCoordinator", "Heartbeat", "JoinGroup", "LeaveGroup", "OffsetCommit",
         "OffsetDelete", "OffsetFetch", "ShareAcknowledge", "ShareFetch", "ShareGroupDescribe", "ShareGroupHeartbeat",
-        "SyncGroup", "TxnOffsetCommit",
+        "SyncGroup", "TxnOffsetCommit", "AlterShareGroupOffsets", "DeleteShareGroupOffsets",
     },
     TRANSACTION_REFUSED: {
         "AddOffsetsToTxn", "AddPartitionsToTxn", "DescribeTransactions", "EndTxn", "InitProducerId",
