@@ -113,12 +113,13 @@ def test_loops_in_several_threads_get_each_job_once():
 def test_a_consumer_yields_no_record_after_stop_or_pause(method):
     seen = []
     with group_member() as (member, _):
+        ending = threading.Timer(0.1, member.stop)  # a paused loop would wait for ever
         for record in member:
             seen.append(record.offset)
             if record.offset == 2:
                 getattr(member, method)()
-                threading.Timer(0.1, member.stop).start()
-        time.sleep(0.2)
+                ending.start()
+        ending.join()
     assert seen == [0, 1, 2]
 
 
