@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
-from os.path import commonprefix
 from typing import Final, NamedTuple
 
 from logcluster.core.coordinators.machine import Result
@@ -149,5 +148,11 @@ def _summarised(topic_sizes: Iterable[tuple[str, int]]) -> tuple[tuple[str, int]
         sums[topic] += size_bytes
     ordered = sums.most_common()
     rest = dict(ordered[TOPIC_SIZES_MAX:])
-    shared = [(commonprefix(list(rest)), sum(rest.values()))] if rest else []  # noqa: RUF071 - not paths
+    shared = [(_common_prefix(min(rest), max(rest)), sum(rest.values()))] if rest else []
     return (*ordered[:TOPIC_SIZES_MAX], *shared)
+
+
+def _common_prefix(first: str, last: str) -> str:
+    while not last.startswith(first):
+        first = first[:-1]
+    return first
