@@ -254,7 +254,7 @@ class _Requirement(NamedTuple):
     def allows(self, key: str, text: str | None) -> bool:
         parse = CONFIG_KEYS[key].parse
         value, safe = parse(CONFIG_KEYS[key].default if text is None else text), parse(self.safe_value)
-        return int(value) >= int(safe) if self.is_minimum else value == safe
+        return int(str(value)) >= int(self.safe_value) if self.is_minimum else value == safe
 
 
 _DELETES_STATE: Final = "retention would delete state that is still current"

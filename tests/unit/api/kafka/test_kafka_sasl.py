@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 from kafka_wire import DIRECT, Client, Wire, frame, until
 
-from logcluster.api.kafka.codec.frames import STRANGER_FRAME_SIZE_BYTES_MAX
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.sasl import FAILURE_DELAY_MS, SASL_AUTHENTICATE, SASL_HANDSHAKE
 from logcluster.broker.authentication.identity import Challenge, Identity, Peer
@@ -17,6 +16,7 @@ from logcluster.broker.requests.access import Access
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.model.caller import Caller
 from logcluster.model.errors import AuthenticationFailed, BrokerNotAvailable
+from logcluster.model.limits import UNAUTHENTICATED_REQUEST_BYTES_MAX
 from logcluster.model.rights import User
 from logcluster.runtime.clock import SystemClock
 
@@ -235,7 +235,7 @@ async def test_a_stranger_cannot_make_the_broker_keep_much() -> None:
     async with Sasl(access=Access(rights=lambda: WITH_USERS)) as wire:
         stranger, alice = await wire.connect(), await wire.connect()
         await wire.sign_in(alice)
-        large = frame(DIRECT.key, 0, 1, bytes(STRANGER_FRAME_SIZE_BYTES_MAX))
+        large = frame(DIRECT.key, 0, 1, bytes(UNAUTHENTICATED_REQUEST_BYTES_MAX))
         alice.send(large)
         assert (await alice.answer())[0] == 1
         stranger.send(large[:100])
