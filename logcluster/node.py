@@ -35,7 +35,6 @@ from logcluster.broker.raft.driver import RaftDriver
 from logcluster.broker.raft.peer import StubRaftPeer
 from logcluster.broker.replication.replica_manager import ReplicaManager, ReplicaSettings
 from logcluster.broker.requests.access import Access
-from logcluster.broker.requests.audit import Refusals
 from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
@@ -458,12 +457,7 @@ class Node:
         turns = self._turns
         rights = self._known_rights()
         self.security.watch(rights)
-        access = Access(
-            rights=rights,
-            demands_proof_of_nodes=config.demands_proof_of_nodes,
-            requires_authentication=config.security.require_authentication,
-            on_refused=Refusals(self._clock).note,
-        )
+        access = self.security.access(rights)
         self.authentication = NodeAuthentication(
             config,
             rights=rights,

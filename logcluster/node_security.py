@@ -9,6 +9,7 @@ from types import TracebackType
 from typing import Any, Final, Self
 
 from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.audit import Refusals
 from logcluster.broker.requests.request_sizes import large_request_refusal
 from logcluster.config import NodeConfig
 from logcluster.core.metadata.rights_image import RightsImage
@@ -59,6 +60,15 @@ class NodeSecurity:
         self._config = config
         self._clock = clock
         self._scope = TaskScope("security")
+
+    def access(self, rights: Callable[[], RightsImage | None]) -> Access:
+        """Make the object that decides, for all ports, what a caller may do."""
+        return Access(
+            rights=rights,
+            demands_proof_of_nodes=self._config.demands_proof_of_nodes,
+            requires_authentication=self._config.security.require_authentication,
+            on_refused=Refusals(self._clock).note,
+        )
 
     def request_budget(self, access: Access) -> RequestBudget:
         """Make the memory budget that the node's ports share."""
