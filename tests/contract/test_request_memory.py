@@ -22,13 +22,16 @@ from logcluster.rpc.request_budget import RequestBudget
 from logcluster.wire.status import error_from_rpc
 
 SERVICE = "/" + EchoRequest.DESCRIPTOR.file.services_by_name["EchoService"].full_name
-LARGE = EchoRequest(payload=bytes(3 * MIB))
-WAITING = EchoRequest(payload=bytes(3 * MIB), behaviour="wait")
 PREFACE = frames.encode_preface(stream_credit_bytes=MIB, frame_size_bytes_max=MIB)
 
 
+def large(behaviour=""):
+    """Not a constant: other tests count the requests that are in memory."""
+    return EchoRequest(payload=bytes(3 * MIB), behaviour=behaviour)
+
+
 class World(Carrier):
-    """A server with room for one `LARGE` request."""
+    """A server with room for one large request."""
 
     has_users = False
 
@@ -99,7 +102,7 @@ async def test_a_large_request_is_refused_before_authentication_and_the_connecti
     world.has_users = True
     stub = world.stub(world.endpoint)
     for _ in range(2):
-        error = await error_of(stub.Unary(LARGE, timeout=30))
+        error = await error_of(stub.Unary(large(), timeout=30))
         assert isinstance(error, ClusterAuthorizationFailed)
         assert error.definite
     assert not world.servicer.entered.is_set()
@@ -118,14 +121,14 @@ async def test_small_requests_before_authentication_do_not_add_up(world):
 @only("grpc")
 async def test_a_large_first_request_with_credentials_is_served(world):
     world.has_users = True
-    response = await world.stub(world.endpoint).Unary(LARGE, metadata=(("authorization", "alice"),), timeout=30)
-    assert response.payload == LARGE.payload
+    response = await world.stub(world.endpoint).Unary(large(), metadata=(("authorization", "alice"),), timeout=30)
+    assert response.payload == large().payload
 
 
 @only("grpc")
 async def test_messages_of_a_stream_are_limited_before_authentication(world):
     world.has_users = True
-    call = world.stub(world.endpoint).Collect(iter([LARGE]), timeout=30)
+    call = world.stub(world.endpoint).Collect(iter([large()]), timeout=30)
     assert isinstance(await error_of(call), ClusterAuthorizationFailed)
     assert world.servicer.received == 0
 
@@ -143,18 +146,18 @@ async def test_unauthenticated_connections_share_one_bound(world):
 
 
 async def test_a_request_waits_unread_until_an_earlier_one_is_answered(world):
-    first = asyncio.ensure_future(world.stub(world.endpoint).Unary(WAITING, timeout=30))
+    first = asyncio.ensure_future(world.stub(world.endpoint).Unary(large("wait"), timeout=30))
     await world.servicer.entered.wait()
-    second = asyncio.ensure_future(world.stub(world.endpoint).Unary(WAITING, timeout=30))
+    second = asyncio.ensure_future(world.stub(world.endpoint).Unary(large("wait"), timeout=30))
     await until(lambda: world.budget.waiting_count == 1)
     assert world.servicer.running == 1
     world.servicer.release.set()
-    assert (await first).payload == (await second).payload == WAITING.payload
+    assert (await first).payload == (await second).payload == large("wait").payload
     await until(lambda: world.budget.size_bytes == 0)
 
 
 async def test_a_connection_that_ends_returns_its_memory(world):
-    calls = [asyncio.ensure_future(world.stub(world.endpoint).Unary(WAITING, timeout=30)) for _ in range(2)]
+    calls = [asyncio.ensure_future(world.stub(world.endpoint).Unary(large("wait"), timeout=30)) for _ in range(2)]
     await until(lambda: world.budget.waiting_count == 1 and world.servicer.running == 1)
     for channel in world.channels:
         await channel.close()
@@ -169,7 +172,7 @@ async def test_a_stalled_request_gives_way(world, monkeypatch):
         stalled = world.channel(world.endpoint).stream_unary(f"{SERVICE}/Unary")(timeout=30)
     await until(lambda: world.budget.size_bytes)
     monkeypatch.setattr(request_budget, "STALL_CHECK_INTERVAL_MS", 20)
-    assert (await world.stub(world.endpoint).Unary(LARGE, timeout=30)).payload == LARGE.payload
+    assert (await world.stub(world.endpoint).Unary(large(), timeout=30)).payload == large().payload
     if world.kind == "lane":
         assert request_budget.STALLED.encode() in await reader.read()
     else:
@@ -178,10 +181,10 @@ async def test_a_stalled_request_gives_way(world, monkeypatch):
 
 @only("lane")
 async def test_nodes_do_not_wait_for_the_memory_of_clients(world):
-    client = asyncio.ensure_future(world.stub(world.endpoint).Unary(WAITING, timeout=30))
+    client = asyncio.ensure_future(world.stub(world.endpoint).Unary(large("wait"), timeout=30))
     await world.servicer.entered.wait()
     world.options = LaneOptions(is_node=True)
-    assert (await world.stub(world.endpoint).Unary(LARGE, timeout=30)).payload == LARGE.payload
+    assert (await world.stub(world.endpoint).Unary(large(), timeout=30)).payload == large().payload
     world.servicer.release.set()
     await client
 
@@ -191,7 +194,7 @@ async def test_nodes_do_not_wait_for_the_memory_of_clients(world):
 async def test_a_large_frame_behind_an_authentication_waits_for_its_outcome(world, monkeypatch, becomes_user):
     monkeypatch.setattr(server_connection, "AUTHENTICATE", f"{SERVICE}/Collect")
     world.has_users = True
-    message = LARGE.SerializeToString()
+    message = large().SerializeToString()
     proof = opening(1, "Collect", None)
     for behaviour in ("wait", "enough"):
         proof += frames.encode_frame(frames.MESSAGE, 1, EchoRequest(behaviour=behaviour).SerializeToString())
@@ -245,7 +248,7 @@ class Direct(EchoServicer):
 
     @answered_directly_by("unary_directly")
     async def Unary(self, request, context):
-        raise NotImplementedError
+        raise AssertionError("the call is answered directly")
 
     def unary_directly(self, request, caller, answer):
         self.answer = answer
@@ -256,7 +259,7 @@ async def test_a_call_without_a_task_keeps_its_memory_until_it_is_answered():
     world.servicer = Direct()
     await world.start()
     try:
-        call = asyncio.ensure_future(world.stub(world.endpoint).Unary(LARGE, timeout=30))
+        call = asyncio.ensure_future(world.stub(world.endpoint).Unary(large(), timeout=30))
         await until(lambda: world.servicer.answer)
         assert world.budget.size_bytes > 3 * MIB
         world.servicer.answer(EchoResponse())

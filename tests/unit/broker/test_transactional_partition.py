@@ -305,7 +305,7 @@ async def test_a_deleted_beginning_of_an_open_transaction_is_not_where_reading_e
     broker = Broker()
     await broker.send(b"a", producer=(7, 0, 0))
     await broker.produce(b"p")
-    broker.partition.require_leader().delete_records(1)
+    broker.partition.log.advance_log_start(1)  # as release 0.2.0 could
     assert await broker.latest() == 1
     assert (await broker.fetch(1)).last_stable_offset == 1
 

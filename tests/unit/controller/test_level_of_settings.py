@@ -9,7 +9,6 @@ from controller_bench import Bench
 
 from logcluster.core.controller.requests import AlterTopicConfig
 from logcluster.core.metadata import topic_config
-from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.records import ConfigRecord, FeatureLevelRecord
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from logcluster.model.errors import InvalidConfig
@@ -22,22 +21,16 @@ def _newer_setting(monkeypatch):
     monkeypatch.setitem(topic_config.CONFIG_KEYS, key.name, key)
 
 
-def bench_at(feature_level):
-    image = EMPTY
-    if feature_level > 1:
-        image, _ = EMPTY.apply([FeatureLevelRecord(feature_level=feature_level)], offset=1, term=1)
-    return Bench(3, image=image)
-
-
 def test_a_new_topic_has_no_limit_on_timestamps():
-    bench = bench_at(2)
+    bench = Bench(3)
+    bench.do_records([FeatureLevelRecord(feature_level=2)])
     bench.topic()
     assert bench.image.topic_by_name("t").config == {}
 
 
 def test_a_newer_setting_waits_for_its_level():
     request = AlterTopicConfig(topic="t", set_values={"segment.ms": "7"})
-    bench = bench_at(1)
+    bench = Bench(3)
     bench.topic()
     with pytest.raises(InvalidConfig, match=r"segment\.ms needs feature level 2"):
         bench.do(request)
@@ -47,7 +40,7 @@ def test_a_newer_setting_waits_for_its_level():
 
 
 def test_a_setting_of_another_version_can_be_taken_back():
-    bench = bench_at(1)
+    bench = Bench(3)
     bench.topic()
     bench.do_records([ConfigRecord(topic="t", key="of.tomorrow", value="1")])
     bench.controller.check()
