@@ -301,6 +301,9 @@ class DeadLetters:
     async def _settle_batch(self, producer: Producer, work: _Work, batch: Sequence[DeadLetter]) -> None:
         """Settle letters, and pause for as long as the rate requires."""
         began_ms = self._context.clock.monotonic_ms()
+        if work.how == "redriven" and not work.can_mark:
+            await _try_marking(producer, batch[0])
+            work.can_mark = True
         if work.only_group:
             # Before the marks are written: an interruption in between repeats records, and loses none.
             batch = await self._requeue(work, batch)
@@ -364,6 +367,15 @@ class DeadLetters:
         before = {(topic, partition): offset for partition, offset in enumerate(kept) if offset > begins[partition]}
         if before:
             await self._client.admin.delete_records(before)
+
+
+async def _try_marking(producer: Producer, letter: DeadLetter) -> None:
+    """Write a mark and abort it, so that a caller who may not write marks fails before any record is sent back."""
+    record = letter.record
+    async with producer.transaction() as transaction:
+        headers = [(SETTLED_HEADER, b"redriven")]
+        await transaction.send(record.topic, settled_value([record.offset]), None, headers, record.partition)
+        await transaction.abort()
 
 
 def _write(transaction: Producer, batch: Sequence[DeadLetter], work: _Work) -> None:
@@ -446,6 +458,7 @@ class _Work:
         self.only_group = only_group
         self.to = to
         self.writes_copies = how == "redriven" and not only_group
+        self.can_mark = False
         self.targets: RedriveTargets | None = None
         self.rate = rate
         self.batch_records_max = BATCH_RECORDS_MAX if rate is None else max(1, min(BATCH_RECORDS_MAX, int(rate)))

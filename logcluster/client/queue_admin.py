@@ -7,6 +7,7 @@ So a list and a description ask every broker. Rules: docs/protocol/queues.md.
 from __future__ import annotations
 
 import builtins
+import shlex
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final
 
@@ -202,7 +203,7 @@ class QueueAdmin:
         if wire is None:
             raise InvalidRequest(f"decision {decision!r} is unknown", hint=f"use one of {', '.join(DECISIONS)}")
         request = pb.DecideRecordsRequest(group=group, topic=topic, partition=partition, offsets=offsets, decision=wire)
-        hint = f"see `logcluster queue peek {group} {topic} -p {partition}`"
+        hint = f"see `logcluster queue peek {shlex.quote(group)} {topic} -p {partition}`"
         with Doubt("it was decided", hint=hint) as doubt:
             answer = await self._ask_leader(
                 topic, partition, lambda queues: queues.DecideRecords, request, on_failure=doubt.note

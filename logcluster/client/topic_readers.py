@@ -5,12 +5,16 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from logcluster.client.admin import Admin
-from logcluster.model.errors import GroupIdNotFound
+from logcluster.model.errors import GroupIdNotFound, QueueNotFound
 
 
 async def queued_topics(admin: Admin, group: str) -> set[str]:
-    """The topics on which the group has a queue."""
-    return {queue.topic for queue in await admin.queues.list() if queue.group == group}
+    """The topics on which the group has a queue. Raises an authorization error if the group is hidden."""
+    try:
+        facts = await admin.queues.describe(group)
+    except QueueNotFound:
+        return set()
+    return {partition.topic for partition in facts.partitions} | {name.topic for name in facts.failures}
 
 
 async def committed_topics(admin: Admin, group: str) -> set[str]:

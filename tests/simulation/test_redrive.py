@@ -6,12 +6,18 @@ import pytest
 from judged_broker import JudgedBroker
 
 from logcluster.core.metadata.records import AclRecord, UserRecord
-from logcluster.model.errors import InvalidRequest, TopicAuthorizationFailed, UnknownTopicOrPartition
+from logcluster.model.errors import (
+    GroupAuthorizationFailed,
+    InvalidRequest,
+    TopicAuthorizationFailed,
+    UnknownTopicOrPartition,
+)
 from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, ResourceType, User
 from logcluster.record.dead_letters import LetterHistory, letter_headers
 from logcluster.sim.world import World, WorldOptions
 
 SETTINGS = {f"{name}.partitions": 1 for name in ("groups", "queues", "transactions", "schedules")}
+ALL, GROUP, TOPIC = AclOperation.ALL, ResourceType.GROUP, ResourceType.TOPIC
 
 
 def simulated(script):
@@ -58,6 +64,13 @@ async def work(world, client, group, *, rejects=()):
 async def read(client, topic):
     async with client.consumer(topic, start="earliest", until="end", isolation="read_committed") as consumer:
         return [record.value async for record in consumer]
+
+
+def grant(world, *rules):
+    """Give the cluster a user, and all callers these rights alone."""
+    acls = [Acl("User:*", "*", Permission.ALLOW, *rule[:2], PatternType.LITERAL, rule[2]) for rule in rules]
+    root = UserRecord(user=User(name="root", is_super=True))
+    JudgedBroker(world.nodes[0].node).publish([root, *(AclRecord(acl=acl) for acl in acls)])
 
 
 async def undecided(client):
@@ -151,12 +164,29 @@ async def test_hidden_letters_are_an_error_and_not_an_empty_result(world, client
     await send(client, "jobs", b"a")
     await work(world, client, "g", rejects=[b"a"])
 
-    def allow(kind, name):
-        return AclRecord(acl=Acl("User:*", "*", Permission.ALLOW, AclOperation.ALL, kind, PatternType.LITERAL, name))
-
-    root = UserRecord(user=User(name="root", is_super=True))
-    JudgedBroker(world.nodes[0].node).publish([root, allow(ResourceType.GROUP, "g"), allow(ResourceType.TOPIC, "jobs")])
+    grant(world, (ALL, GROUP, "g"), (ALL, TOPIC, "jobs"))
     letters = client.dead_letters
     for call in (letters.groups, lambda: undecided(client), lambda: letters.redrive("g"), lambda: letters.purge("g")):
         with pytest.raises(TopicAuthorizationFailed):
             await call()
+
+
+@simulated
+async def test_a_caller_who_cannot_settle_a_letter_requeues_nothing(world, client):
+    await send(client, "jobs", b"a")
+    await work(world, client, "g", rejects=[b"a"])
+    writes_marks = (ALL, ResourceType.TRANSACTIONAL_ID, "*")
+    grant(world, (ALL, GROUP, "g"), (ALL, TOPIC, "jobs"), (AclOperation.READ, TOPIC, "dlq.g"), writes_marks)
+    for only_group in (True, False):
+        with pytest.raises(TopicAuthorizationFailed, match=r"dlq\.g"):
+            await client.dead_letters.redrive("g", only_group=only_group)
+    assert await work(world, client, "g") == []
+
+
+@simulated
+async def test_a_hidden_queue_is_an_error_and_not_a_missing_one(world, client):
+    await send(client, "jobs", b"a")
+    await work(world, client, "g", rejects=[b"a"])
+    grant(world, (AclOperation.ALTER_CONFIGS, GROUP, "g"), (ALL, TOPIC, "*"))
+    with pytest.raises(GroupAuthorizationFailed):
+        await client.dead_letters.redrive("g", only_group=True, dry_run=True)
