@@ -12,6 +12,7 @@ from logcluster.broker.queues.reading import (
     CommittedRead,
     StoredBatch,
     log_generation,
+    may_be_compacted,
     read_log,
     read_tail,
 )
@@ -29,6 +30,7 @@ log = get_logger("queues")
 
 RETRY_PAUSE_MS: Final = 100
 FAILURE_AGE_MS_MAX: Final = 10_000
+COMPACTED_AT_ONCE_COUNT_MAX: Final = 1_000
 CUT_AT_ONCE_SIZE_BYTES_MAX: Final = 128 * KIB
 COMPRESSED_AT_ONCE_SIZE_BYTES_MAX: Final = 16 * KIB
 
@@ -55,6 +57,9 @@ class LogReader:
         self._redelivery_failure: tuple[LogClusterError, int] | None = None
         self.is_reading = False
         self._is_over = False
+        self._checked_generation = -1
+        """Of the log when the unfinished records were last looked up in it."""
+        self._is_checking = False
 
     def end(self) -> None:
         """Read no more, and hold nothing."""
@@ -64,12 +69,40 @@ class LogReader:
         self._on_records = _nothing
 
     def follow_log(self) -> None:
-        """Forget the records that have been deleted, and the bodies that compaction may have removed."""
-        log_start_offset = self.log_start_offset
-        self.window.follow(log_generation(self._replica), log_start_offset)
-        if self.core is not None and self.core.forget_deleted(log_start_offset):
+        """Forget the records that have been deleted or compacted away, and their bodies."""
+        log_start_offset, generation = self.log_start_offset, log_generation(self._replica)
+        self.window.follow(generation, log_start_offset)
+        core = self.core
+        if core is None:
+            return
+        if core.forget_deleted(log_start_offset):
             probe("queue.read.passed_deleted")
             self._on_records()
+        if generation != self._checked_generation and may_be_compacted(self._replica) and not self._is_checking:
+            self._is_checking = True
+            self._environment.scope.spawn(
+                self._forget_compacted(core, generation), name=f"compacted-{self._replica.index}"
+            )
+
+    async def _forget_compacted(self, core: QueueCore, generation: int) -> None:
+        """Look up the unfinished records: one that is blocked or waits for a retry is not read otherwise."""
+        from_offset, end_offset = 0, self._replica.last_stable_offset
+        try:
+            while not self._is_over:
+                offsets = core.unfinished(from_offset, COMPACTED_AT_ONCE_COUNT_MAX)
+                if not offsets or offsets[0] >= end_offset:
+                    self._checked_generation = generation
+                    return
+                gone: list[int] = []
+                left = await self._read_again(offsets, [], gone)
+                from_offset = left[0] if left else offsets[-1] + 1
+                if gone and not self._is_over:
+                    core.forget_compacted(gone)
+                    self._on_records()
+        except LogClusterError:
+            await self._environment.clock.sleep_ms(RETRY_PAUSE_MS)  # a later `follow_log` starts over
+        finally:
+            self._is_checking = False
 
     @property
     def log_start_offset(self) -> int:

@@ -41,6 +41,11 @@ def log_generation(replica: Replica) -> int:
     return replica.log.files.segments.generation
 
 
+def may_be_compacted(replica: Replica) -> bool:
+    """False if compaction has never removed a record; before it does, all segments are marked as having gaps."""
+    return replica.log.files.segments.active.has_gaps
+
+
 def read_tail(replica: Replica, offset: int, size_bytes_max: int) -> CommittedRead | None:
     """Read from memory; None when the disk must be asked.
 

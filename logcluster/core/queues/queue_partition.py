@@ -179,6 +179,7 @@ class QueuePartition(QueueDisposal):
             offsets = histories.offsets.first(len(histories.kept), below_offset=log_start_offset)
             opened = window.open_offsets(0, max(0, log_start_offset - window.start_offset))
             offsets += opened[: bisect_left(opened, log_start_offset)]
+            offsets += [offset for offset in self._deleted_in_use if offset >= log_start_offset]
         self._deleted_in_use = self._drop_deleted(offsets) if offsets else offsets
         if self.read_offset >= log_start_offset:
             return len(self._deleted_in_use) < len(offsets)
@@ -186,6 +187,10 @@ class QueuePartition(QueueDisposal):
         self._is_changed = True
         self.add((), (), next_offset=log_start_offset)
         return True
+
+    def forget_compacted(self, offsets: Iterable[int]) -> None:
+        """Finish records that compaction has removed; `forget_deleted` finishes those that a worker still holds."""
+        self._deleted_in_use = self._drop_deleted(sorted({*self._deleted_in_use, *offsets}))
 
     # Sessions.
 

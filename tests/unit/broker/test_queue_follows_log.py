@@ -109,3 +109,39 @@ async def test_deleted_records_stop_waiting_for_an_unusable_dead_letter_topic():
         delete_records(bench, 1)
         await bench.pass_time(3_000)
         assert (await core_of(bench)).describe().depth == 0
+
+
+@pytest.mark.parametrize("is_held", [False, True])
+@pytest.mark.parametrize("outcome", [{"kind": "reject"}, {"kind": "release", "delay_ms": 10**8}])
+@in_virtual_time
+async def test_a_compacted_record_blocks_neither_its_partition_nor_its_key(outcome, is_held):
+    async with QueueBroker(end_action="block") as bench:
+        bench.partition.log.config = replace(bench.partition.log.config, segment_bytes=100)
+        for key, value in ((b"other", b"first"), (b"k", b"old"), (b"k", b"new"), (b"k", b"last")):
+            bench.produce(value, keys=[key])
+        await bench.join(order="key")
+        assert await bench.values() == [b"first", b"old"]
+        if is_held:
+            compact(bench)
+            assert await bench.values(wait_ms=2 * CHECK_INTERVAL_MS) == []
+        assert await bench.settle("w1", 1, **outcome) == []
+        if is_held:
+            delete_records(bench, 1)
+        else:
+            compact(bench)
+        assert await bench.values(wait_ms=2 * CHECK_INTERVAL_MS) == [b"new"]
+
+
+@in_virtual_time
+async def test_a_record_that_compaction_has_kept_still_waits_for_its_retry():
+    async with QueueBroker() as bench:
+        bench.partition.log.config = replace(bench.partition.log.config, segment_bytes=100)
+        for key, value in ((b"other", b"first"), (b"k", b"old"), (b"k", b"new"), (b"z", b"last")):
+            bench.produce(value, keys=[key])
+        await bench.join()
+        await bench.take(count_max=2)
+        for offset in (0, 1):
+            assert await bench.settle("w1", offset, kind="release", delay_ms=10**8) == []
+        compact(bench)
+        await bench.pass_time(2 * CHECK_INTERVAL_MS)
+        assert (await core_of(bench)).unfinished(0, 10) == [0, 2, 3]
