@@ -47,6 +47,11 @@ def is_about_rights(problem: str) -> bool:
     return _NO_RIGHT in problem
 
 
+def is_refusal(problem: str) -> bool:
+    """Whether a broker responded, and refused the caller or the request."""
+    return is_about_rights(problem) or AuthenticationFailed.__name__ in problem
+
+
 def next_step(problem: str, otherwise: str, settings: Settings, now_ms: int) -> str:
     """What to do about an address that takes connections, and refuses a call."""
     if TlsHandshakeFailed.__name__ in problem:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -21,12 +22,14 @@ from logcluster.cli.doctor_access import (
     ask_rules_for_everybody,
     ask_who,
     is_about_rights,
+    is_refusal,
     login,
     next_step,
     rights,
 )
 from logcluster.cli.doctor_checks import (
     Check,
+    Status,
     advertised_host,
     broker_states,
     cluster_ids,
@@ -84,6 +87,8 @@ class Examination:
         self._answers: dict[Endpoint, Answer] = {}
         self._cluster_ids: dict[str, str] = {}
         self._is_far = False
+        self._is_refused = False
+        self._is_restricted = False
 
     async def run(self, bootstrap: str) -> list[Check]:
         """All checks, in the order in which they should be read."""
@@ -100,7 +105,8 @@ class Examination:
         results += await self._all([self._bootstrap(endpoint) for endpoint in dict.fromkeys(endpoints)])
         answers = sorted(self._answers.items(), key=lambda item: item[1].metadata_offset, reverse=True)
         if not answers:
-            return [*results, *(not_checked(name) for name in ("advertised", "cluster-id", *OF_THE_CLUSTER))]
+            why = "access was refused" if self._is_refused else "no broker answered"
+            return [*results, *(not_checked(name, why) for name in ("advertised", "cluster-id", *OF_THE_CLUSTER))]
         asked, newest = [endpoint for endpoint, _ in answers], answers[0][1]
         brokers = sorted(newest.brokers, key=lambda broker: broker.broker_id)
         results += await self._access(asked[0], nodes=[broker.grpc_endpoint for broker in brokers if broker.is_active])
@@ -108,10 +114,17 @@ class Examination:
         results.append(cluster_ids(self._cluster_ids))
         results += await self._quorum(asked, brokers)
         results += broker_states(brokers)
-        results += await self._partitions(asked, newest.topics)
-        results.append(machines(brokers, newest.topics))
-        results.append(await self._transactions(brokers))
-        return results + await self._all([self._work(asked[0], question) for question in QUESTIONS])
+        visible = await self._partitions(asked, newest.topics)
+        visible.append(machines(brokers, newest.topics))
+        visible.append(await self._transactions(brokers))
+        visible += await self._all([self._work(asked[0], question) for question in QUESTIONS])
+        return results + [self._qualified(check) for check in visible]
+
+    def _qualified(self, check: Check) -> Check:
+        """Brokers omit the topics, groups and transactions that the caller may not describe."""
+        if self._is_restricted and check.status is Status.OK:
+            return replace(check, found=f"{check.found} (covers only what you may see)")
+        return check
 
     async def _all(self, work: Sequence[Coroutine[Any, Any, list[Check]]]) -> list[Check]:
         async with TaskScope("doctor") as scope:
@@ -149,6 +162,7 @@ class Examination:
         results.append(await self._tcp("bootstrap-tcp", subject, endpoint))
         answer, problem = await self._try(self._network.metadata(endpoint))
         if answer is None:
+            self._is_refused = self._is_refused or is_refusal(problem)
             step = "see that a broker listens there, that it is the gRPC port, and what its log and /readyz say"
             return [*results, failed("bootstrap-grpc", subject, problem, self._next_step(problem, step))]
         self._answers[endpoint] = answer
@@ -251,6 +265,7 @@ class Examination:
             return [failed(LOGIN, "", problem, step) if step else not_checked(LOGIN, problem)]
         results = [login(found, is_far=self._is_far)]
         if found.rights_apply:
+            self._is_restricted = not found.is_super
             results += await self._anonymous_access(endpoint, nodes)
         for thing in self._things:
             answers, problem = await self._try(self._network.ask(endpoint, partial(ask_rights, thing=thing)))
@@ -282,6 +297,9 @@ class Examination:
             return question.judge(found, self._clock.now_ms())
         if UnsupportedVersion.__name__ in problem:
             return [passed(question.name, "", "none: the cluster runs a version without them")]
+        if is_refusal(problem):
+            step = f"ask as a super user, or as a user who may run `{question.command}`"
+            return [warned(question.name, "", f"not checked: {problem}", step)]
         return [not_answered(question, problem)]
 
 

@@ -35,6 +35,7 @@ from logcluster.model.errors import (
     LeaderNotAvailable,
     LogClusterError,
     NotReady,
+    TopicAuthorizationFailed,
     UnsupportedVersion,
 )
 from logcluster.model.ids import Endpoint, TopicPartition
@@ -684,3 +685,27 @@ def test_work_that_cannot_be_counted_in_time_is_said(network: FakeNetwork) -> No
     assert found["dead-letters", ""]["next"] == "`logcluster dlq ls` asks for longer"
     network.work.error = UnsupportedVersion("an older broker")
     assert not bad(checks(exit_code=0), "warning")
+
+
+@pytest.mark.parametrize(("is_super", "rights_apply"), [(False, True), (True, True), (False, False)])
+def test_checks_say_when_they_cover_only_what_the_caller_may_see(
+    network: FakeNetwork, is_super: bool, rights_apply: bool
+) -> None:
+    network.work.caller.is_super, network.work.caller.rights_apply = is_super, rights_apply
+    found = checks(exit_code=0)
+    for name in ("partitions-offline", "transactions", "transactions-undecided", "queues-blocked", "dead-letters"):
+        assert ("only what you may see" in found[name, ""]["found"]) == (rights_apply and not is_super)
+
+
+def test_hidden_dead_letters_are_not_taken_for_a_timeout(network: FakeNetwork) -> None:
+    async def refuse() -> None:
+        raise TopicAuthorizationFailed("alice may not describe dlq.g")
+
+    network.work.dead_letters.groups = refuse
+    assert checks(exit_code=0)["dead-letters", ""]["next"].startswith("ask as a super user")
+
+
+@pytest.mark.parametrize("refusal", [AuthenticationFailed("no"), ClusterAuthorizationFailed("no")])
+def test_a_refusal_is_not_reported_as_silence(network: FakeNetwork, refusal: LogClusterError) -> None:
+    network.refusal = refusal
+    assert checks(exit_code=1)["cluster-id", ""]["found"] == "not checked: access was refused"
