@@ -11,6 +11,9 @@ from logcluster.model.limits import GROUP_ID_BYTES_MAX, TOPIC_NAME_LENGTH_MAX
 
 DEAD_LETTER_TOPICS: Final = "dlq."
 """What the topic of a group's dead letters begins with, unless its settings name another one."""
+INTERNAL_TOPIC_HINT: Final = (
+    "brokers manage this topic: its records and partitions cannot be changed, only its settings"
+)
 _TOPIC: Final = re.compile(r"[a-zA-Z0-9._-]+")
 
 
@@ -28,14 +31,14 @@ def check_topic_name(name: str) -> None:
         raise InvalidTopic(f"{name!r} has characters that a topic name cannot have")
 
 
-def refuse_internal(name: str) -> None:
+def refuse_internal(name: str, *, hint: str = "choose another name") -> None:
     """Check that users may make, grow or delete the topic.
 
     Raises:
         InvalidTopic: it is one of the cluster's own.
     """
     if is_internal(name):
-        raise InvalidTopic(f"{name!r} is a name of the cluster's own topics", hint="choose another name")
+        raise InvalidTopic(f"{name!r} is a name of the cluster's own topics", hint=hint)
 
 
 def check_group_id(name: str) -> None:

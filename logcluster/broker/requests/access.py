@@ -26,6 +26,7 @@ from logcluster.model.errors import (
     TransactionalIdAuthorizationFailed,
 )
 from logcluster.model.internal_topics import HOLDING_TOPICS, is_internal
+from logcluster.model.names import INTERNAL_TOPIC_HINT
 from logcluster.model.rights import CLUSTER_NAME, OPERATIONS_OF, AclOperation, ResourceType
 
 Answer = TypeVar("Answer")
@@ -160,7 +161,9 @@ class Access:
             self._check_unknowing(caller, operation)
             return
         if operation in _NEVER_INTERNAL and is_internal(name):
-            raise InvalidTopic(f"{name!r} is a topic of the cluster's own: only brokers write to it")
+            raise InvalidTopic(
+                f"{name!r} is a topic of the cluster's own: only brokers write to it", hint=INTERNAL_TOPIC_HINT
+            )
         if not self._is_allowed(caller, operation, name):
             raise self._refuse(caller, operation, name)
 

@@ -238,7 +238,13 @@ class AdminRequests:
 
 def _config_values(keys: Mapping[str, ConfigKey], config: Mapping[str, str]) -> list[ConfigValue]:
     return [
-        ConfigValue(key, config.get(key, known.default), key not in config, known.default, known.description)
+        ConfigValue(
+            key,
+            known.canonical(config[key]) if key in config else known.default,
+            key not in config,
+            known.default,
+            known.description,
+        )
         for key, known in sorted(keys.items())
     ]
 

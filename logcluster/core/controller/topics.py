@@ -62,7 +62,7 @@ from logcluster.model.limits import (
     PARTITIONS_PER_TOPIC_MAX,
     REPLICATION_FACTOR_MAX,
 )
-from logcluster.model.names import check_topic_name, refuse_internal
+from logcluster.model.names import INTERNAL_TOPIC_HINT, check_topic_name, refuse_internal
 
 PARTITIONS_DEFAULT: Final = 1
 REPLICATION_FACTOR_DEFAULT: Final = 3
@@ -257,7 +257,7 @@ class Topics:
                 results.append(TopicResult(name=name, error=unknown))
                 continue
             try:
-                refuse_internal(name)
+                refuse_internal(name, hint=INTERNAL_TOPIC_HINT)
                 if request.topic_ids.get(name, topic.topic_id) != topic.topic_id:
                     raise UnknownTopicId(f"another topic is called {name!r} now", topic=name)
             except LogClusterError as error:
@@ -281,7 +281,7 @@ class Topics:
             UnknownTopicOrPartition, InvalidPartitions, InvalidReplicaAssignment, InvalidReplicationFactor
             InvalidTopic: it is the cluster's own; what is in it would belong to other partitions then.
         """
-        refuse_internal(request.topic)
+        refuse_internal(request.topic, hint=INTERNAL_TOPIC_HINT)
         topic = self._find(request.topic)
         present = len(topic.partitions)
         added = request.partitions - present

@@ -5,6 +5,7 @@ Those of topics are in `topic_config`, those of groups in `group_config`.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from difflib import get_close_matches
@@ -15,6 +16,7 @@ from logcluster.model.errors import InvalidConfig, InvalidRequest
 HOUR_MS: Final = 60 * 60 * 1000
 DAY_MS: Final = 24 * HOUR_MS
 INT64_MAX: Final = 2**63 - 1
+_DECIMAL: Final = re.compile(r"[0-9]+(\.[0-9]+)?")
 
 ConfigValue = int | float | bool | str | tuple[object, ...]
 
@@ -38,6 +40,15 @@ class ConfigKey:
         if self.older_values is not None and (text is None or text in self.older_values):
             return 1
         return self.feature_level
+
+    def canonical(self, text: str) -> str:
+        """A stored value as it is reported: `parse` accepts numbers that other languages cannot read, as `1_000`."""
+        value = self.parse(text)
+        if isinstance(value, str) or (isinstance(value, float) and _DECIMAL.fullmatch(text)):
+            return text
+        if isinstance(value, tuple):
+            return ",".join("=".join(map(str, part)) if isinstance(part, tuple) else str(part) for part in value)
+        return str(value).lower()
 
 
 def integer(low: int, high: int) -> Callable[[str], int]:
