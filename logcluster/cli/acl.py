@@ -27,6 +27,7 @@ from logcluster.cli.completion import complete_operations, complete_principals
 from logcluster.cli.connection import client_within
 from logcluster.cli.group_text import count_text
 from logcluster.cli.output import note, print_json, print_rows, require_yes
+from logcluster.model.caller import ANONYMOUS, KAFKAS_ANONYMOUS
 from logcluster.model.errors import LogClusterError
 from logcluster.model.rights import ANY, EVERYBODY, USER, Acl, Permission
 
@@ -107,7 +108,7 @@ async def add(
     ]
     async with client_within(settings) as client:
         await client.admin.create_acls(rules)
-        unknown = await _unknown_users(client, rules)
+        unknown = [name for name in await _unknown_users(client, rules) if name not in (ANONYMOUS, KAFKAS_ANONYMOUS)]
     print_rows(settings, [rule_json(rule) for rule in rules], COLUMNS)
     if unknown:
         note(f"no user is called {', '.join(unknown)}: fine for one to come, a certificate or a token; or misspelt?")

@@ -14,6 +14,7 @@ from logcluster.cli.completion import complete_quotas, complete_users
 from logcluster.cli.connection import client_within
 from logcluster.cli.output import done, print_rows
 from logcluster.cli.values import settings_map, size_bytes
+from logcluster.model.caller import ANONYMOUS, KAFKAS_ANONYMOUS
 from logcluster.model.principals import principal_key
 from logcluster.model.rights import (
     ANY,
@@ -133,9 +134,13 @@ def quota_rows(found: Mapping[QuotaKey, Mapping[str, float]], *, user: str | Non
     return [
         {**_entity_json(key), "quota": name, "value": _plain(value)}
         for key, values in found.items()
-        if user is None or (key.user is not None and principal_key(key.user) == principal_key(user))
+        if user is None or (key.user is not None and principal_key(user) in _spellings(key.user))
         for name, value in sorted(values.items())
     ]
+
+
+def _spellings(user: str) -> tuple[str, ...]:
+    return (ANONYMOUS, KAFKAS_ANONYMOUS) if user == ANONYMOUS else (principal_key(user),)
 
 
 def _key(user: str | None, client_id: str | None, address: str | None, topic_prefix: str | None) -> QuotaKey:

@@ -18,6 +18,7 @@ from logcluster.cli.output import done, note, print_facts, print_json, print_row
 from logcluster.cli.passwords import NewPasswordFileOption, login_options, new_password, without_strange_password
 from logcluster.cli.quota import COLUMNS as QUOTA_COLUMNS, quota_rows
 from logcluster.cli.terminal import echo
+from logcluster.model.caller import KAFKAS_ANONYMOUS
 from logcluster.model.errors import LogClusterError, UserNotFound
 from logcluster.model.rights import EVERYBODY, ROLE, USER, Acl
 
@@ -203,7 +204,9 @@ async def delete(
         rules = await client.admin.acls(principal=USER + name)
         await client.admin.delete_user(name, open_cluster=open_cluster)
     done(settings, {"name": name, "deleted": True}, f"deleted user {name}")
-    if rules:
+    if rules and name == KAFKAS_ANONYMOUS:
+        note(f"{USER}{name} now names anonymous callers: its deny rules apply to them, its former allow rules do not")
+    elif rules:
         left = f"{count_text(len(rules), 'rule')} for {USER}{name} stay"
         note(
             f"{left}, and would apply to a new user of this name: `logcluster acl rm {shlex.quote(name)}` removes them"

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from logcluster.model.principals import acl_principal_key
-from logcluster.model.rights import ANY, Acl, AclOperation, PatternType, Permission, ResourceType
+from logcluster.model.principals import acl_principal_key, resolved_principal
+from logcluster.model.rights import ANY, Acl, AclOperation, PatternType, Permission, ResourceType, User
 
 
 class AclFilter(NamedTuple):
@@ -32,6 +33,12 @@ class AclFilter(NamedTuple):
             and self.pattern_type in (None, acl.pattern_type)
             and self._is_named(acl)
         )
+
+    def select(self, acls: Iterable[Acl], users: Mapping[str, User]) -> list[Acl]:
+        """The rules that match, by the principal as given or as resolved."""
+        resolved = self._replace(principal=self.principal and resolved_principal(self.principal, users))
+        is_alias = resolved != self
+        return [acl for acl in acls if self.matches(acl) or (is_alias and resolved.matches(acl))]
 
     def _is_named(self, acl: Acl) -> bool:
         name = self.resource_name

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+KAFKAS_ANONYMOUS: Final = "ANONYMOUS"
+"""Kafka's spelling of `ANONYMOUS`."""
 ANONYMOUS: Final = "anonymous"
 """The principal of everybody who has not said who it is."""
 

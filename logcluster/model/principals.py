@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Final
 
+from logcluster.model.caller import ANONYMOUS, KAFKAS_ANONYMOUS
 from logcluster.model.rights import USER, User
 
 Attribute = tuple[str, str]
@@ -67,6 +68,19 @@ def acl_principal_key(principal: str) -> str:
     if "=" in principal and principal.startswith(USER):
         return USER + principal_key(principal[len(USER) :])
     return principal
+
+
+def resolved_name(name: str, users: Mapping[str, User]) -> str:
+    """The name that a request means: `ANONYMOUS` is the anonymous caller, unless release 0.2.0 created such a user.
+
+    Requests are resolved, stored rules are not: deleting that user must not pass its rights on to anonymous callers.
+    """
+    return ANONYMOUS if name == KAFKAS_ANONYMOUS and name not in users else name
+
+
+def resolved_principal(principal: str, users: Mapping[str, User]) -> str:
+    """As `resolved_name`, of `User:NAME` or `Role:NAME`."""
+    return USER + resolved_name(principal[len(USER) :], users) if principal.startswith(USER) else principal
 
 
 def java_spelling(subject: str) -> str:

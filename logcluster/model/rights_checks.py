@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from ipaddress import ip_address
 from typing import Final
 
-from logcluster.model.caller import ANONYMOUS
+from logcluster.model.caller import ANONYMOUS, KAFKAS_ANONYMOUS
 from logcluster.model.errors import InvalidRequest, UnacceptableCredential, UnsupportedSaslMechanism
 from logcluster.model.limits import (
     GROUP_ID_BYTES_MAX,
@@ -58,7 +58,7 @@ def check_user_name(name: str) -> None:
         _check_name(name, "a user")
     except InvalidRequest as error:
         raise UnacceptableCredential(error.message) from error
-    if name in (ANONYMOUS, ANY):
+    if name in (ANONYMOUS, KAFKAS_ANONYMOUS, ANY):
         raise UnacceptableCredential(f"no user can be called {name!r}: it stands for others")
     if name.startswith("__"):
         raise UnacceptableCredential(f"{name!r}: a name that begins with two underscores is of the cluster's own users")

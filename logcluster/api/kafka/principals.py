@@ -2,13 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Final
-
-from logcluster.model.caller import ANONYMOUS
+from logcluster.model.caller import ANONYMOUS, KAFKAS_ANONYMOUS
 from logcluster.model.rights import USER
-
-KAFKAS_ANONYMOUS: Final = "ANONYMOUS"
-"""The name of everybody who has not said who it is."""
 
 
 def name_from_kafka(name: str) -> str:

@@ -20,9 +20,11 @@ from logcluster.core.controller.rights_requests import (
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.rights.authorizer import Question, reads_waiting_records
+from logcluster.core.rights.quotas import quota_key
 from logcluster.model.acl_filters import AclFilter
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.errors import InvalidRequest, NotReady
+from logcluster.model.principals import resolved_principal
 from logcluster.model.rights import ROLE, USER, Acl, AclOperation, Permission, QuotaKey, ResourceType, User
 
 
@@ -51,7 +53,8 @@ class RightsRequests:
 
     def acls(self, caller: Caller, acl_filter: AclFilter) -> list[Acl]:
         """The rules that a filter matches, in order."""
-        return sorted(filter(acl_filter.matches, self._readable(caller).acls))
+        rights = self._readable(caller)
+        return sorted(acl_filter.select(rights.acls, rights.users))
 
     def quotas(self, caller: Caller) -> Mapping[QuotaKey, Mapping[str, float]]:
         """All quotas."""
@@ -80,6 +83,7 @@ class RightsRequests:
         Raises:
             InvalidRequest: the principal is none.
         """
+        principal = resolved_principal(principal, self._image().rights.users)
         if principal and principal != USER + caller.principal:
             rights = self._readable(caller)
             name, roles = _parts(principal)
@@ -141,12 +145,20 @@ def is_known(rights: RightsImage, request: RightsRequest, result: object) -> boo
             return _is_altered(rights.users.get(request.name), request)
         case CreateAcls():
             assert isinstance(result, tuple)
-            return all(error or acl in rights.acls for acl, error in zip(request.acls, result, strict=True))
+            return all(
+                error or rights.resolved_acl(acl) in rights.acls
+                for acl, error in zip(request.acls, result, strict=True)
+            )
         case DeleteAcls():
             assert isinstance(result, tuple)
             return not any(acl in rights.acls for acl in _removed(result))
         case AlterQuotas():
-            return all(rights.quotas.get(key, {}).get(name) == value for key, name, value in request.changes)
+            by_key = {quota_key(key): values for key, values in rights.quotas.items()}
+            changes = [(rights.resolved_entity(key), name, value) for key, name, value in request.changes]
+            return all(
+                rights.quotas.get(key, by_key.get(quota_key(key), {})).get(name) == value
+                for key, name, value in changes
+            )
         case BlockCertificates():
             return all(
                 (fingerprint in rights.blocked_certificates) is not request.unblock

@@ -255,7 +255,7 @@ class Rights:
         _check_count(len(request.acls), ACLS_PER_REQUEST_MAX, "rules")
         added: dict[Acl, None] = {}
         results: list[LogClusterError | None] = []
-        for acl in request.acls:
+        for acl in map(self._rights.resolved_acl, request.acls):
             error: LogClusterError | None = None
             try:
                 check_acl(acl)
@@ -277,7 +277,9 @@ class Rights:
         removed: dict[Acl, None] = {}
         results = []
         for acl_filter in request.filters:
-            matched = tuple(acl for acl in self._rights.acls if acl not in removed and acl_filter.matches(acl))
+            matched = tuple(
+                acl for acl in acl_filter.select(self._rights.acls, self._rights.users) if acl not in removed
+            )
             removed.update(dict.fromkeys(matched))
             results.append(DeletedAcls(matched))
         return Result(records=tuple(AclRecord(acl=acl, is_removed=True) for acl in removed), response=tuple(results))
@@ -290,7 +292,11 @@ class Rights:
         spellings = {quota_key(key): key for key in quotas}
         for given, name, value in request.changes:
             check_quota(given, name, value)
-            key = given if given in quotas else spellings.setdefault(quota_key(given), given)
+            key = self._rights.resolved_entity(given)
+            if key != given and name in quotas.get(given, {}):  # stored by release 0.2.0, without effect
+                records[given, name] = QuotaRecord(key=given, name=name, value=None)
+            if key not in quotas:
+                key = spellings.setdefault(quota_key(key), key)
             if (key, name) in records:
                 raise InvalidRequest(f"{name} is set twice for the same user, client id, address or prefix")
             records[key, name] = QuotaRecord(key=key, name=name, value=value)
@@ -347,7 +353,9 @@ def _checked_verifiers(name: str, verifiers: Iterable[ScramVerifier], feature_le
     by_mechanism: dict[str, ScramVerifier] = {}
     if verifiers and not scram.is_name(name):
         raise UnacceptableCredential(
-            f"{name!r} has characters that cannot be sent with a password", hint="use letters, digits and punctuation"
+            f"{name!r} has characters that cannot be sent with a password",
+            hint="SASLprep (RFC 4013) must leave the name unchanged: use Unicode form NFKC (no micro sign, ligatures "
+            "or combining accents), characters of Unicode 3.2, and one writing direction. Printable ASCII always works",
         )
     for verifier in verifiers:
         check_verifier(verifier)

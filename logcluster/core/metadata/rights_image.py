@@ -14,6 +14,7 @@ from logcluster.core.metadata.records import (
     UserRecord,
 )
 from logcluster.model.invariants import InvariantViolation, invariant
+from logcluster.model.principals import resolved_name, resolved_principal
 from logcluster.model.rights import Acl, QuotaKey, User
 
 
@@ -34,6 +35,14 @@ class RightsImage:
     def is_open(self) -> bool:
         """There are no users yet: everybody may do everything, but act as a node."""
         return not self.users
+
+    def resolved_acl(self, acl: Acl) -> Acl:
+        """A requested rule as it is stored; see `resolved_name`."""
+        return acl._replace(principal=resolved_principal(acl.principal, self.users))
+
+    def resolved_entity(self, key: QuotaKey) -> QuotaKey:
+        """The entity that a requested quota is for; see `resolved_name`."""
+        return key._replace(user=key.user and resolved_name(key.user, self.users))
 
     def to_records(self) -> Iterator[RightsRecord]:
         """The records that rebuild it over an empty one."""

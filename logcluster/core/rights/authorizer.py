@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from logcluster.core.metadata.rights_image import RightsImage
-from logcluster.model.caller import ANONYMOUS
+from logcluster.model.caller import ANONYMOUS, KAFKAS_ANONYMOUS
 from logcluster.model.internal_topics import HOLDING_TOPICS, is_internal
 from logcluster.model.principals import UserIndex, acl_principal_key, principal_key
 from logcluster.model.rights import ANY, EVERYBODY, ROLE, USER, Acl, AclOperation, PatternType, Permission, ResourceType
@@ -204,6 +204,11 @@ class Authorizer:
                     continue
                 found = self._found[principal] = _RulesOfOne(acls)
             yield found
+        if question.principal == ANONYMOUS and KAFKAS_ANONYMOUS not in self._rights.users:
+            # Release 0.2.0 stored this spelling as given. Its allow rules may be those of a deleted user.
+            stored = self._by_principal.get(USER + KAFKAS_ANONYMOUS)
+            if stored is not None:
+                yield _RulesOfOne([acl for acl in stored if acl.permission is Permission.DENY])
 
     def _change(self, acl: Acl, *, is_removed: bool) -> None:
         principal = acl_principal_key(acl.principal)

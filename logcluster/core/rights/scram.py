@@ -68,7 +68,10 @@ def verifier_of(password: str, mechanism: str, *, salt: bytes, iterations: int =
         raise UnacceptableCredential("the password is empty")
     if prepared is None:
         raise UnacceptableCredential(
-            "the password has characters that SCRAM does not allow", hint="use letters, digits and punctuation"
+            "the password has characters that SCRAM does not allow",
+            hint="SASLprep (RFC 4013) prohibits control characters and characters newer than Unicode 3.2 (emoji, "
+            "recent currency signs); text with right-to-left letters must begin and end with one, and have no "
+            "left-to-right letters. Printable ASCII always works",
         )
     if len(password.encode()) > PASSWORD_SIZE_BYTES_MAX:
         raise UnacceptableCredential(f"a password has at most {PASSWORD_SIZE_BYTES_MAX:,} bytes")

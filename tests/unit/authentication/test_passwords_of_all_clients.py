@@ -158,3 +158,11 @@ def test_verbatim_keys_survive_requests_and_records():
     record = UserRecord(user=alice)
     assert record_from_pb(record_to_pb(record)) == record
     assert level_needed(record) == VERBATIM_PASSWORDS_LEVEL
+
+
+@pytest.mark.parametrize(("password", "rule"), [("abc₹123", "Unicode 3.2"), ("\u05e9\u05dc1", "right-to-left")])
+def test_a_prohibited_password_is_refused_with_the_rule(password, rule):
+    with pytest.raises(errors.UnacceptableCredential) as refused:
+        scram.verifier_of(password, scram.SHA_256, salt=b"0123456789abcdef")
+    assert rule in refused.value.hint
+    assert password not in refused.value.hint + refused.value.message

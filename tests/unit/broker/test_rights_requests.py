@@ -232,3 +232,29 @@ async def test_users_are_described_without_what_verifies_them() -> None:
     )
     blocked = await service.ListBlockedCertificates(pb.ListBlockedCertificatesRequest(), context)
     assert blocked.certificates == [pb.BlockedCertificate(fingerprint=FINGERPRINT, expires_ms=7)]
+
+
+@pytest.mark.parametrize("has_user", [False, True])
+def test_rules_stored_in_kafkas_spelling_never_allow_anonymous_callers_anything(has_user: bool) -> None:
+    stored = READ._replace(principal="User:ANONYMOUS")
+    records: list[Any] = [
+        AclRecord(acl=stored),
+        AclRecord(acl=READ._replace(principal="User:*", resource_name="public")),
+        AclRecord(acl=stored._replace(permission=Permission.DENY, resource_name="public")),
+        *[UserRecord(user=User(name="ANONYMOUS"))] * has_user,
+    ]
+    requests = asked(RULED.apply(records, offset=2, term=1)[0])
+    read = (AclOperation.READ, ResourceType.TOPIC)
+    assert not requests.explain(NOBODY, *read, "orders.new").is_allowed
+    assert requests.explain(NOBODY, *read, "public").is_allowed is has_user
+    assert requests.explain(ROOT, *read, "orders.new", principal="User:ANONYMOUS").is_allowed is has_user
+
+
+def test_a_change_in_kafkas_spelling_is_found_as_it_was_stored() -> None:
+    stored, given = READ._replace(principal="User:anonymous"), READ._replace(principal="User:ANONYMOUS")
+    quota = QuotaRecord(key=QuotaKey(user="anonymous"), name="producer_byte_rate", value=5.0)
+    image, _ = RULED.apply([AclRecord(acl=stored), quota], offset=2, term=1)
+    assert asked(image).acls(ROOT, AclFilter(principal=given.principal)) == [stored]
+    assert is_known(image.rights, CreateAcls(acls=(given,)), (None,))
+    change = QuotaChange(QuotaKey(user="ANONYMOUS"), quota.name, quota.value)
+    assert is_known(image.rights, AlterQuotas(changes=(change,)), None)

@@ -19,7 +19,7 @@ from logcluster.core.controller.rights_requests import (
     QuotaChange,
 )
 from logcluster.core.metadata.image import EMPTY
-from logcluster.core.metadata.records import FeatureLevelRecord
+from logcluster.core.metadata.records import AclRecord, FeatureLevelRecord, QuotaRecord, UserRecord
 from logcluster.model import errors
 from logcluster.model.acl_filters import AclFilter
 from logcluster.model.errors import (
@@ -32,7 +32,16 @@ from logcluster.model.errors import (
     UserExists,
     UserNotFound,
 )
-from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, QuotaKey, ResourceType, ScramVerifier
+from logcluster.model.rights import (
+    Acl,
+    AclOperation,
+    PatternType,
+    Permission,
+    QuotaKey,
+    ResourceType,
+    ScramVerifier,
+    User,
+)
 
 LEVEL_2, _ = EMPTY.apply([FeatureLevelRecord(feature_level=2)], offset=1, term=1)
 READ = Acl("User:alice", "*", Permission.ALLOW, AclOperation.READ, ResourceType.TOPIC, PatternType.PREFIXED, "orders.")
@@ -449,3 +458,47 @@ def test_two_spellings_of_a_subject_are_one_user_with_one_quota(ruled):
     for name, rate in (("cn=a, o=b", 1.0), ("CN=a,O=b", 2.0)):
         ruled.do(AlterQuotas(changes=(QuotaChange(QuotaKey(user=name), "producer_byte_rate", rate),)))
     assert ruled.image.rights.quotas == {QuotaKey(user="cn=a, o=b"): {"producer_byte_rate": 2.0}}
+
+
+# -- Kafka's spelling of the anonymous caller --------------------------------------------------------------------------
+
+UPPER, LOWER = READ._replace(principal="User:ANONYMOUS"), READ._replace(principal="User:anonymous")
+RATE = "producer_byte_rate"
+
+
+def upgraded(*records):
+    image, _ = LEVEL_2.apply(records, offset=2, term=1)
+    return Bench(image=image, demands_proof_of_nodes=True)
+
+
+def test_no_user_is_created_with_kafkas_name_for_anonymous_callers(ruled):
+    with pytest.raises(UnacceptableCredential):
+        ruled.do(CreateUser(name="ANONYMOUS"))
+
+
+def test_rules_and_quotas_in_kafkas_spelling_replace_those_stored_as_given():
+    bench = upgraded(AclRecord(acl=UPPER), QuotaRecord(key=QuotaKey(user="ANONYMOUS"), name=RATE, value=1.0))
+    bench.do(CreateAcls(acls=(UPPER,)))
+    bench.do(quotas((QuotaKey(user="ANONYMOUS"), RATE, 5.0)))
+    assert LOWER in bench.image.rights.acls
+    assert bench.image.rights.quotas == {QuotaKey(user="anonymous"): {RATE: 5.0}}
+    bench.do(DeleteAcls(filters=(AclFilter(principal="User:ANONYMOUS"),)))
+    bench.do(quotas((QuotaKey(user="ANONYMOUS"), RATE, None)))
+    assert not bench.image.rights.acls and not bench.image.rights.quotas
+
+
+def test_an_existing_user_called_anonymous_keeps_its_own_rules_and_quotas():
+    denied = LOWER._replace(permission=Permission.DENY)
+    bench = upgraded(UserRecord(user=User(name="ANONYMOUS", is_super=True)), AclRecord(acl=denied))
+    bench.do(CreateAcls(acls=(UPPER,)))
+    bench.do(quotas((QuotaKey(user="ANONYMOUS"), RATE, 5.0)))
+    assert set(bench.image.rights.acls) == {denied, UPPER}
+    assert list(bench.image.rights.quotas) == [QuotaKey(user="ANONYMOUS")]
+    bench.do(DeleteAcls(filters=(AclFilter(principal="User:ANONYMOUS"),)))
+    assert list(bench.image.rights.acls) == [denied]
+
+
+def test_a_name_that_saslprep_changes_is_refused_with_the_rule(ruled):
+    with pytest.raises(UnacceptableCredential) as refused:
+        ruled.do(CreateUser(name="\N{MICRO SIGN}ser", verifiers=(verifier(),)))
+    assert "NFKC" in refused.value.hint
