@@ -43,7 +43,8 @@ def log_generation(replica: Replica) -> int:
 
 def may_be_compacted(replica: Replica) -> bool:
     """False if compaction has never removed a record; before it does, all segments are marked as having gaps."""
-    return replica.log.files.segments.active.has_gaps
+    active = replica.log.files.segments.active
+    return active is not None and active.has_gaps
 
 
 def read_tail(replica: Replica, offset: int, size_bytes_max: int) -> CommittedRead | None:

@@ -145,3 +145,11 @@ async def test_a_record_that_compaction_has_kept_still_waits_for_its_retry():
         compact(bench)
         await bench.pass_time(2 * CHECK_INTERVAL_MS)
         assert (await core_of(bench)).unfinished(0, 10) == [0, 2, 3]
+
+
+@in_virtual_time
+async def test_a_log_without_segments_is_followed():
+    async with QueueBroker() as bench:
+        await bench.join()
+        assert bench.partition.log.segment_count == 0
+        assert (await core_of(bench)).describe().depth == 0
