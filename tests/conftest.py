@@ -36,3 +36,11 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         )
         for nodeid in failed_once:
             terminalreporter.write_line(nodeid, red=True)
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True, specname="pytest_runtest_makereport")
+def pytest_runtest_makereport_encodable():
+    """Escape lone surrogates in captured output: pytest-xdist ends the whole run when it cannot encode a report."""
+    report = yield
+    report.sections = [(title, text.encode(errors="backslashreplace").decode()) for title, text in report.sections]
+    return report
