@@ -67,7 +67,7 @@ TARGETS = (
         base="logcluster.sync.delivering.BlockingDeliveries",
         internal=frozenset(
             {"take", "take_batch", "take_from_thread", "give_back", "check_transactional"}
-            | {"settle", "succeeded", "aborting", "failed", "ended"}
+            | {"settle", "intend", "succeeded", "aborting", "failed", "ended"}
         ),
     ),
     Target(
@@ -182,6 +182,7 @@ class Writer:
         Args:
             call: how the asynchronous one is reached, up to its name.
         """
+        node = as_async(node)
         decorators = [self.text(decorator) for decorator in node.decorator_list]
         self.lines += [f"{indent}@{decorator}" for decorator in decorators]
         returned, expression = self._result(node, call + node.name, is_property="property" in decorators)
@@ -242,6 +243,13 @@ class Writer:
         for name in names:
             name.id = self.use(BLOCKING[name.id])
         return bool(names)
+
+
+def as_async(node: ast.FunctionDef | ast.AsyncFunctionDef) -> ast.FunctionDef | ast.AsyncFunctionDef:
+    """A method marked with `@coroutine_function` as the `async def` that it stands for; others unchanged."""
+    if [ast.unparse(decorator) for decorator in node.decorator_list] != ["coroutine_function"]:
+        return node
+    return ast.AsyncFunctionDef(**{**vars(node), "decorator_list": [], "returns": ast.Constant(None)})
 
 
 def later(path: str, call: str) -> str:

@@ -32,6 +32,7 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 
 from logcluster.client.batch import Batch
+from logcluster.client.batch_errors import explain_refusal
 from logcluster.client.transactions.losses import loss_error
 from logcluster.model.errors import (
     Disconnected,
@@ -395,7 +396,7 @@ class PartitionQueue:
                 probe("client.batch.retried_with_unknown_outcome")
             insort(self.retries, batch, key=_by_order)
         else:
-            self._give_up(batch, error)
+            self._give_up(batch, explain_refusal(batch, error))
         return is_kept
 
     def _keep_after_refusal(self, batch: Batch, error: LogClusterError) -> bool:

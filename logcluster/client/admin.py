@@ -508,13 +508,25 @@ class Admin(RightsAdmin):
                 and len(facts.partitions) >= partition_count
                 and all(partition.leader_id is not None for partition in facts.partitions)
             ):
-                if self._context.cache.topic_id(name) not in {b"", facts.topic_id}:
-                    with contextlib.suppress(LogClusterError):
-                        await self._context.metadata.refresh()  # it is another one than before
+                with contextlib.suppress(LogClusterError):
+                    await self._update_cache(facts, deadline_ms)
                 return facts
             if clock.monotonic_ms() >= deadline_ms:
                 raise RequestTimedOut(f"topic {name!r} was created, but some partition has no leader yet", topic=name)
             await clock.sleep_ms(_POLL_MS)
+
+    async def _update_cache(self, facts: TopicFacts, deadline_ms: int) -> None:
+        """Refresh what this client's producers and consumers know about a topic that was created again or has grown."""
+        cache, metadata, clock = self._context.cache, self._context.metadata, self._context.clock
+        if cache.topic_id(facts.name) not in {b"", facts.topic_id}:
+            await metadata.refresh()
+        while (
+            cache.topic_id(facts.name) == facts.topic_id
+            and 0 < cache.partition_count(facts.name) < len(facts.partitions)
+            and clock.monotonic_ms() < deadline_ms
+        ):
+            metadata.add_topics(facts.name)
+            await metadata.refresh()  # repeated, because another broker may respond, and lag behind
 
 
 def _first_topic_error(response: Any) -> LogClusterError | None:

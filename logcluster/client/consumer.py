@@ -22,6 +22,7 @@ from logcluster.client.context import Context
 from logcluster.client.deliveries import Deliveries
 from logcluster.client.error_text import add_note
 from logcluster.client.fetcher import Fetcher, FetchOptions
+from logcluster.client.handler_threads import call_and_wait, is_handler_thread
 from logcluster.client.misuse import misuse
 from logcluster.client.option_checks import check_batch_bound
 from logcluster.client.pace import Pace
@@ -118,6 +119,9 @@ class Consumer:
 
         May be called at any time, also by a signal handler of the event loop; calling again does nothing.
         """
+        if is_handler_thread(loop := self._context.origin.loop):
+            call_and_wait(loop, self.stop)
+            return
         self._is_stopping = True
         for state in self._subscription.states:
             self._deliveries.end(state)
@@ -393,16 +397,22 @@ class Consumer:
 
     def positions(self) -> dict[TopicPartition, int]:
         """The offset of the next record to come, for each partition whose position is known."""
+        if is_handler_thread(loop := self._context.origin.loop):
+            return call_and_wait(loop, self.positions)
         self._deliveries.settle()
         return {state.name: state.position for state in self._subscription.states if state.position is not None}
 
     def position(self, partition: PartitionKey) -> int | None:
         """The offset of the next record to come; None while it is not known yet."""
+        if is_handler_thread(loop := self._context.origin.loop):
+            return call_and_wait(loop, lambda: self.position(partition))
         self._deliveries.settle()
         return self._state(partition).position
 
     def lag(self) -> dict[TopicPartition, int]:
         """Records between position and end, by what the last answers said."""
+        if is_handler_thread(loop := self._context.origin.loop):
+            return call_and_wait(loop, self.lag)
         self._deliveries.settle()
         return {state.name: lag for state in self._subscription.states if (lag := state.lag) is not None}
 
@@ -434,12 +444,18 @@ class Consumer:
 
     def pause(self, *partitions: PartitionKey) -> None:
         """Hand out nothing more of these partitions (all, if none is named) until `resume`."""
+        if is_handler_thread(loop := self._context.origin.loop):
+            call_and_wait(loop, lambda: self.pause(*partitions))
+            return
         for state in self._named(partitions):
             self._deliveries.discard(state)
             state.is_paused = True
 
     def resume(self, *partitions: PartitionKey) -> None:
         """Go on where `pause` stopped."""
+        if is_handler_thread(loop := self._context.origin.loop):
+            call_and_wait(loop, lambda: self.resume(*partitions))
+            return
         for state in self._named(partitions):
             state.is_paused = False
         if self._fetcher is not None:

@@ -9,13 +9,20 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_right
 from collections.abc import Callable, Generator, Iterable, Sequence
+from functools import partial
 from typing import Any, Final, overload
 
 from logcluster.client.batch import Batch, error_of
+from logcluster.client.handler_threads import call_and_wait, is_handler_thread
+from logcluster.client.misuse import misuse
 from logcluster.client.records import RecordAck, RecordsLost
 from logcluster.model.errors import LogClusterError
 
 _new_tuple: Final = tuple.__new__
+
+
+def _no_outcome() -> asyncio.InvalidStateError:
+    return misuse(asyncio.InvalidStateError("the record has no outcome yet"))
 
 
 class RecordFuture:
@@ -49,7 +56,7 @@ class RecordFuture:
         """
         batch = self._leaf()
         if not batch.is_done:
-            raise asyncio.InvalidStateError("the record has no outcome yet")
+            raise _no_outcome()
         if batch.error is not None:
             batch.claimed.add(self._index)
             raise batch.error
@@ -74,13 +81,17 @@ class RecordFuture:
         """
         batch = self._leaf()
         if not batch.is_done:
-            raise asyncio.InvalidStateError("the record has no outcome yet")
+            raise _no_outcome()
         if batch.error is not None:
             batch.claimed.add(self._index)
         return batch.error
 
     def add_done_callback(self, callback: Callable[[RecordFuture], object]) -> None:
         """Have the event loop call `callback` with this future once the outcome is known; at once, if it is."""
+        origin = self._batch.origin
+        if origin is not None and is_handler_thread(origin.loop):
+            call_and_wait(origin.loop, partial(self.add_done_callback, callback))
+            return
         if self.done():
             callback(self)
             return

@@ -7,15 +7,18 @@ only after the first call; from then on it is called on the event loop.
 from __future__ import annotations
 
 import asyncio
+import dis
 import inspect
 import logging
 from collections.abc import Awaitable, Callable
-from contextvars import ContextVar, copy_context
+from contextvars import copy_context
 from functools import partial
+from itertools import pairwise
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Final, Generic, TypeVar
 
 from logcluster.client.error_text import safe_text
+from logcluster.client.handler_threads import calling_runner, run_handler
 from logcluster.client.misuse import misuse
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import InvalidRequest
@@ -29,7 +32,6 @@ THREAD_GRACE_MS: Final = 5_000
 """How long `process` waits for handler threads when it ends with an error or is cancelled."""
 _NO_LOOP_TEXTS: Final = ("no running event loop", "There is no current event loop")
 _HINT: Final = "pass a function that takes one record: `def handle(record)` or `async def handle(record)`"
-_calling: Final[ContextVar[object]] = ContextVar("logcluster_handler", default=None)
 
 
 class HandlerRunner(Generic[Record]):
@@ -86,7 +88,7 @@ class HandlerRunner(Generic[Record]):
     @property
     def is_caller(self) -> bool:
         """Whether the running code was called from one of this handler's threads, also by the blocking client."""
-        return _calling.get() is self
+        return calling_runner.get() is self
 
     def close(self) -> None:
         """Start no more calls, and limit the wait for threads that are still running."""
@@ -98,14 +100,12 @@ class HandlerRunner(Generic[Record]):
     async def _call_in_thread(self, record: Record) -> object:
         if self.is_closed:
             raise asyncio.CancelledError
-        context = copy_context()
-        context.run(_calling.set, self)
         argument = record if self._for_thread is None else self._for_thread(record)
-        call = self._threads.submit(partial(context.run, self._function, argument))
+        call = self._threads.submit(partial(copy_context().run, run_handler, self, partial(self._function, argument)))
         await self._wait_for(call)
         error = call.exception()
         if type(error) is RuntimeError and safe_text(error).startswith(_NO_LOOP_TEXTS):
-            if self._has_blocked:
+            if self._has_blocked or _returns_only_none(self._function):
                 error.add_note("a plain function runs in a thread, which has no event loop: make it `async def`")
                 raise misuse(error)
             return self._call_on_loop(record)
@@ -121,7 +121,7 @@ class HandlerRunner(Generic[Record]):
         is_first, self._is_on_loop = not self._is_on_loop, True
         result = self._function(record)
         if is_first and not inspect.isawaitable(result):
-            logger.warning("the handler uses the event loop, so it runs there and not in a thread: make it `async def`")
+            logger.warning("the handler uses the event loop, so it was called again there: make it `async def`")
         return result
 
     async def _wait_for(self, call: asyncio.Future[object]) -> None:
@@ -189,6 +189,18 @@ def _underlying(function: Callable[..., object]) -> object:
     if inspect.isroutine(function) or inspect.iscoroutinefunction(function):
         return function
     return type(function).__call__
+
+
+def _returns_only_none(function: Callable[..., object]) -> bool:
+    """Whether a function certainly returns no awaitable, so that it is not called again on the event loop."""
+    code = getattr(_underlying(function), "__code__", None)
+    if code is None:
+        return False
+    for previous, current in pairwise(dis.get_instructions(code)):
+        is_constant = previous.opname == "LOAD_CONST" and previous.argval is None and not current.is_jump_target
+        if current.opname == "RETURN_VALUE" and not is_constant:
+            return False
+    return True
 
 
 def _discard(value: Awaitable[object] | object) -> None:

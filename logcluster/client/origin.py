@@ -40,6 +40,22 @@ class Origin:
         self.loop = _NOWHERE
         self.is_inherited = True
 
+    def check_thread(self) -> None:
+        """As `check`, for synchronous methods that schedule work on the event loop.
+
+        Raises:
+            InvalidRequest: also if the loop is running in another thread.
+        """
+        if asyncio._get_running_loop() is self.loop:
+            return
+        self.check()
+        if isinstance(self.loop, asyncio.AbstractEventLoop) and self.loop.is_running():
+            error = InvalidRequest(
+                "this client was opened on an event loop, and cannot be used from another thread",
+                hint="from threads, use `logcluster.sync`",
+            )
+            raise misuse(error)
+
     def check(self) -> None:
         """Go on only where the client was opened; code that no event loop runs waits for nothing, and may go on.
 

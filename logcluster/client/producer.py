@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterable, Mapping
+from functools import partial
 from itertools import islice
 from types import TracebackType
 from typing import TYPE_CHECKING, Literal, Self, cast
@@ -22,6 +23,7 @@ from logcluster.client.batch import Batch
 from logcluster.client.chunks import RECORD_OVERHEAD_BYTES, Chunk, append_each, extend
 from logcluster.client.context import Context
 from logcluster.client.futures import Outcomes, RecordFuture, SentRecords, has_failed, lost_records, wait_for
+from logcluster.client.handler_threads import call_and_wait, is_handler_thread, running_calls
 from logcluster.client.misuse import misuse
 from logcluster.client.records import Headers, RecordAck, header_pairs
 from logcluster.client.routes import Routes
@@ -272,6 +274,10 @@ class Producer:
             BufferFull: `buffer_size_bytes` are waiting for acknowledgement.
             RequestError: this is no record, or the partition does not exist.
         """
+        if running_calls and is_handler_thread(self._context.origin.loop):
+            take = partial(self._take, deliver_at_ms=deliver_at_ms, delay_ms=delay_ms, ttl_ms=ttl_ms)
+            take = partial(take, topic, value, key, headers, partition, timestamp_ms)
+            return call_and_wait(self._context.origin.loop, take)
         if deliver_at_ms is not None or delay_ms is not None or ttl_ms is not None:
             timing = Timing(deliver_at_ms, delay_ms, ttl_ms)
             return self._take_timed(topic, value, key, headers, partition, timestamp_ms, timing)
@@ -333,6 +339,7 @@ class Producer:
         if deliver_at_ms is None:
             return self._take(topic, value, key, pairs, partition, timestamp_ms)
         self._check_open()
+        self._context.origin.check_thread()
         self._check_schedulable()
         if timestamp_ms is not None:
             raise InvalidRequest(
@@ -486,7 +493,7 @@ class Producer:
             if batch.append(timestamp_ms, key, value, headers):
                 return batch, index
         origin = self._context.origin
-        origin.check()
+        origin.check_thread()
         batch = queue.begin_batch(self._clock.monotonic_ms())
         batch.origin = origin
         try:
@@ -529,6 +536,7 @@ class Producer:
     def _hold(self, topic: str, record: Fields, size_bytes: int) -> RecordFuture:
         """There is no route yet."""
         self._check_open()
+        self._context.origin.check_thread()
         return self._take(topic, *record) if self._is_known(topic) else self._unrouted.add(topic, record, size_bytes)
 
     def _metadata_changed(self) -> None:
@@ -542,6 +550,9 @@ class Producer:
 
     def _check_open(self) -> None:
         self._context.origin.check()
+        if self._sender is None:
+            hint = "use `async with client.producer() as producer`, or `with` for the blocking client"
+            raise misuse(ShuttingDown("the producer has not been opened", hint=hint))
         if not self._is_open:
             raise misuse(ShuttingDown("the producer is closed", hint="send inside `async with client.producer()`"))
 

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from logcluster.model.error_families import OverloadedError, RequestError
 
-_NO_RIGHT = "`logcluster acl check` says which rule decides; docs/security.md"
+
+def check_hint(operation: str, option: str, name: str = "NAME") -> str:
+    """The hint with the command that explains a refusal; `option` selects the type of resource."""
+    return f"`logcluster acl check --operation {operation} {option} {name}` says which rule decides; docs/security.md"
 
 
 class TopicAuthorizationFailed(RequestError):
@@ -13,7 +16,7 @@ class TopicAuthorizationFailed(RequestError):
     code = 29
     retriable = False
     definite = True
-    default_hint = _NO_RIGHT
+    default_hint = check_hint("read", "--topic")
 
 
 class GroupAuthorizationFailed(RequestError):
@@ -22,7 +25,7 @@ class GroupAuthorizationFailed(RequestError):
     code = 30
     retriable = False
     definite = True
-    default_hint = _NO_RIGHT
+    default_hint = check_hint("read", "--group")
 
 
 class ClusterAuthorizationFailed(RequestError):
@@ -40,7 +43,7 @@ class TransactionalIdAuthorizationFailed(RequestError):
     code = 53
     retriable = False
     definite = True
-    default_hint = _NO_RIGHT
+    default_hint = check_hint("write", "--transactional-id")
 
 
 class UnsupportedSaslMechanism(RequestError):

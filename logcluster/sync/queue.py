@@ -42,7 +42,8 @@ class BlockingQueue(BlockingDeliveries, of=_Queue):
     def close(self) -> None:
         """Wait for handlers and outcomes, and give back what is not settled, which counts as no failure.
 
-        Handlers that take longer than 30 s are cancelled. Calling again does nothing.
+        Handlers that take longer than 30 s are cancelled. Calling again does nothing. Called from a handler, it returns
+        at once, and the queue is closed when `process` ends.
 
         Ctrl-C: what is not settled goes back soon after.
         """

@@ -23,6 +23,7 @@ from logcluster.client.group.failures import FailedRecords, OnError
 from logcluster.client.group.options import GroupOptions
 from logcluster.client.group.processing import Processing
 from logcluster.client.group.transactional_offsets import TransactionalOffsets
+from logcluster.client.handler_threads import call_and_wait, is_handler_thread
 from logcluster.client.handlers import HandlerRunner, call_on_loop
 from logcluster.client.misuse import misuse
 from logcluster.client.records import ConsumerRecord, Handler, PartitionKey
@@ -181,6 +182,8 @@ class GroupConsumer(Consumer):
 
     def committed(self) -> dict[TopicPartition, int]:
         """What this consumer knows to be committed of its partitions."""
+        if is_handler_thread(loop := self._context.origin.loop):
+            return call_and_wait(loop, self.committed)
         return self._assignment.committed()
 
     def _check_may_take_part(self) -> None:

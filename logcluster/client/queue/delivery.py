@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
+import sys
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import wraps
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, TypeVar
 
 from logcluster.client.error_text import safe_text
 from logcluster.client.misuse import is_misuse, misuse
@@ -18,6 +20,7 @@ from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
 if TYPE_CHECKING:
     from logcluster.client.queue.leases import Lease
 
+Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, None]])
 DELAY_MS_MAX: Final = 366 * 24 * 60 * 60 * 1000
 
 
@@ -43,6 +46,15 @@ def failure(error: BaseException) -> Outcome:
     return Outcome(pb.SETTLEMENT_KIND_RELEASE, error=safe_text(type(error).__name__), reason=safe_text(error))
 
 
+def coroutine_function(method: Method) -> Method:
+    """Mark a method that returns a coroutine, so that `unittest.mock` and others treat it like an `async def`."""
+    if sys.version_info >= (3, 12):
+        inspect.markcoroutinefunction(method)
+    else:  # 3.11 has no marker; `inspect` reads this flag, and the interpreter ignores it in a call
+        method.__code__ = method.__code__.replace(co_flags=method.__code__.co_flags | inspect.CO_COROUTINE)
+    return method
+
+
 class Owner(Protocol):
     """What a delivery asks of the queue that it came from."""
 
@@ -50,6 +62,10 @@ class Owner(Protocol):
         self, deliveries: Sequence[Delivery], outcome: Outcome, transaction: TransactionIdentity | None = None
     ) -> Awaitable[None]:
         """Settle, or accept when a transaction is committed; the outcome comes by awaiting, and comes about without."""
+        ...
+
+    def intend(self, deliveries: Sequence[Delivery], outcome: Outcome) -> Coroutine[Any, Any, None]:
+        """As `settle`, but the outcome wins over later ones even if the result is never awaited; from any thread."""
         ...
 
     def succeeded(self, delivery: Delivery) -> Awaitable[None]:
@@ -99,7 +115,8 @@ class Delivery(ConsumerRecord):
         """
         await self._lease.owner.settle((self,), ACCEPT)
 
-    async def nack(self, *, delay_ms: int | None = None, error: str = "", reason: str = "") -> None:
+    @coroutine_function
+    def nack(self, *, delay_ms: int | None = None, error: str = "", reason: str = "") -> Coroutine[Any, Any, None]:
         """Release it: the work failed, and is to be tried again, here or elsewhere.
 
         Args:
@@ -110,15 +127,16 @@ class Delivery(ConsumerRecord):
         Raises: as `ack`.
         Cancellation: it is released all the same.
         """
-        await self._lease.owner.settle((self,), released(delay_ms, error, reason))
+        return self._lease.owner.intend((self,), released(delay_ms, error, reason))
 
-    async def reject(self, *, error: str = "", reason: str = "") -> None:
+    @coroutine_function
+    def reject(self, *, error: str = "", reason: str = "") -> Coroutine[Any, Any, None]:
         """Give it up: nobody can process it, and it ends as the group's policy says, by default as a dead letter.
 
         Raises: as `ack`.
         Cancellation: it is rejected all the same.
         """
-        await self._lease.owner.settle((self,), rejected(error, reason))
+        return self._lease.owner.intend((self,), rejected(error, reason))
 
     async def renew(self) -> None:
         """Let its lock begin anew, and the time that `processing_timeout_ms` allows. Locks alone renew themselves.

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from logcluster.model.ids import TopicPartition
 
 if TYPE_CHECKING:
-    from logcluster.client.queue.delivery import Delivery, Owner
+    from logcluster.client.queue.delivery import Delivery, Outcome, Owner
     from logcluster.client.queue.settling import Asked
 
 OLD_MS: Final = 60_000
@@ -59,6 +59,7 @@ class Lease:
         "asked_ms",
         "delivery_count",
         "failure_count",
+        "intended",
         "last_reason",
         "leader_epoch",
         "locked_ms",
@@ -97,6 +98,8 @@ class Lease:
         """Since when, at least, the lock is counted; moves when it is renewed."""
         self.outcomes: dict[int, Asked] = {}
         """By offset, the first settlement of each delivery outside of transactions."""
+        self.intended: dict[int, Outcome] = {}
+        """By offset, outcomes of `nack` and `reject` calls that have not been awaited yet. Any thread may add one."""
         self.transactional: set[int] = set()
         """Offsets that were passed to a transaction."""
 

@@ -3,6 +3,8 @@
 An automatic outcome, at the end of a handler or block, applies only if there was none before. An explicit call that
 repeats the first outcome is harmless, and one that contradicts it is refused. Two cases are left to the leader, which
 alone knows how they ended: a release by `processing_timeout_ms`, and an accept in a transaction.
+
+`nack` and `reject` count from the moment they are called, so a missing `await` cannot turn them into an accept.
 """
 
 from __future__ import annotations
@@ -29,6 +31,8 @@ def automatic_outcome(lease: Lease, offset: int, outcome: Outcome) -> Outcome | 
     """What to send for a delivery whose handler or block ended with `outcome`; None: nothing."""
     if offset in lease.outcomes:
         return None
+    if offset in lease.intended:
+        return lease.intended[offset]
     if outcome is not ACCEPT:
         # Without the lease, only the failure of an aborted transaction can still count.
         return outcome if lease.holds(offset) or offset in lease.transactional else None
@@ -36,6 +40,16 @@ def automatic_outcome(lease: Lease, offset: int, outcome: Outcome) -> Outcome | 
         # Accepting here would finish the record without its results if the transaction was aborted.
         return RETURN if lease.holds(offset) else None
     return outcome
+
+
+def take_earlier_intents(lease: Lease, offsets: Sequence[int], outcome: Outcome) -> dict[Outcome, list[int]]:
+    """Remove the intended outcomes of these deliveries; returns those that have to be sent before `outcome`."""
+    earlier: dict[Outcome, list[int]] = {}
+    for offset in offsets:
+        intended = lease.intended.pop(offset, outcome)
+        if intended != outcome and offset not in lease.outcomes:
+            earlier.setdefault(intended, []).append(offset)
+    return earlier
 
 
 def has_outcome(offsets: Mapping[Lease, Sequence[int]]) -> bool:

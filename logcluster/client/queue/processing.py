@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final, Protocol
 
 from logcluster.client.error_text import add_note, describe_error
 from logcluster.client.handlers import HandlerRunner
 from logcluster.client.misuse import is_misuse
 from logcluster.client.queue.delivery import ACCEPT, RETURN, Delivery, Outcome, failure
+from logcluster.client.queue.leases import Lease
 from logcluster.client.records import place_of
 from logcluster.model.errors import ShuttingDown
 from logcluster.runtime.scope import TaskScope
@@ -57,6 +58,9 @@ class Processing:
         self._source = source
         self._timeout_s = None if timeout_ms is None else timeout_ms / 1000
         self._workers: list[asyncio.Task[None]] = []
+        self._timeouts: dict[tuple[Lease, int], asyncio.Timeout] = {}
+        """Of the handlers that are running, by delivery."""
+        self._close_timer: asyncio.TimerHandle | None = None
         self._is_over = asyncio.Event()
         self._late: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
@@ -82,6 +86,8 @@ class Processing:
                     self._runner.close()
         finally:
             self._late.cancel()
+            if self._close_timer is not None:
+                self._close_timer.cancel()
             self._is_over.set()
 
     def is_asked_by_handler(self) -> bool:
@@ -94,9 +100,29 @@ class Processing:
             async with asyncio.timeout(FINISH_MS_MAX / 1000):
                 await self._is_over.wait()
         except TimeoutError:
-            if not self._late.done():
-                self._late.set_exception(ShuttingDown("the queue is closed, and handlers did not finish in time"))
+            self._give_up()
             await self._is_over.wait()
+
+    def close_when_over(self) -> None:
+        """A handler closes the queue: as `wait_until_over`, without waiting for that handler itself."""
+        if self._close_timer is None:
+            self._close_timer = asyncio.get_running_loop().call_later(FINISH_MS_MAX / 1000, self._give_up)
+
+    @property
+    def closes_queue(self) -> bool:
+        """Whether a handler has asked to close the queue."""
+        return self._close_timer is not None
+
+    def _give_up(self) -> None:
+        if not self._late.done():
+            self._late.set_exception(ShuttingDown("the queue is closed, and handlers did not finish in time"))
+
+    def renew(self, deliveries: Iterable[Delivery]) -> None:
+        """Restart the time limit of the handlers that are working on these deliveries."""
+        for delivery in deliveries:
+            timeout = self._timeouts.get((delivery._lease, delivery.offset))
+            if self._timeout_s is not None and timeout is not None and not timeout.expired():
+                timeout.reschedule(asyncio.get_running_loop().time() + self._timeout_s)
 
     async def _work(self) -> None:
         while not self._runner.is_closed and (delivery := await self._source.take()) is not None:
@@ -107,8 +133,12 @@ class Processing:
             if self._timeout_s is None:
                 await self._handler(delivery)
             else:
-                async with asyncio.timeout(self._timeout_s):
-                    await self._handler(delivery)
+                key = delivery._lease, delivery.offset
+                async with asyncio.timeout(self._timeout_s) as self._timeouts[key]:
+                    try:
+                        await self._handler(delivery)
+                    finally:
+                        del self._timeouts[key]
         except asyncio.CancelledError as error:
             task = asyncio.current_task()
             if task is None or task.cancelling():

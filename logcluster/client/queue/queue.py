@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from types import TracebackType
-from typing import Final, Self
+from typing import Any, Final, Self
 
 from logcluster.client.context import Context
 from logcluster.client.handlers import HandlerRunner, call_on_loop
@@ -17,13 +17,14 @@ from logcluster.client.queue.delivery import (
     Delivery,
     Outcome,
     ThreadDelivery,
+    coroutine_function,
     failure,
     rejected,
     released,
 )
 from logcluster.client.queue.leases import Lease
 from logcluster.client.queue.options import QueueOptions
-from logcluster.client.queue.outcomes import automatic_outcome, has_outcome, settle_again
+from logcluster.client.queue.outcomes import automatic_outcome, has_outcome, settle_again, take_earlier_intents
 from logcluster.client.queue.processing import DeliveryHandler, Processing
 from logcluster.client.queue.worker import Worker
 from logcluster.client.resumable import Renew, Resumable
@@ -111,11 +112,16 @@ class Queue:
     async def close(self) -> None:
         """Wait for handlers and outcomes, and give back what is not settled, which counts as no failure.
 
-        Handlers that take longer than 30 s are cancelled. Calling again does nothing.
+        Handlers that take longer than 30 s are cancelled. Calling again does nothing. Called from a handler, it returns
+        at once, and the queue is closed when `process` ends.
 
         Cancellation: what is not settled goes back soon after.
         """
-        await self._close(is_patient=True)
+        if self._processing is not None and self._processing.is_asked_by_handler():
+            self.stop()
+            self._processing.close_when_over()
+        else:
+            await self._close(is_patient=True)
 
     async def _close(self, *, is_patient: bool) -> None:
         # Whoever closes for `process` to end lets its caller leave the block, and close, too.
@@ -293,8 +299,15 @@ class Queue:
         """
         worker = self._open()
         by_lease = self._by_lease(deliveries)
-        if outcome is RENEW and self._options.processing_timeout_ms is not None:
+        if outcome is not RENEW:
+            for lease, offsets in by_lease.items():
+                if lease.intended:
+                    for intended, earlier in take_earlier_intents(lease, offsets, outcome).items():
+                        worker.settle_by_itself({lease: earlier}, intended)
+        elif self._options.processing_timeout_ms is not None:
             worker.leases.taken(deliveries, self._clock.monotonic_ms())
+            if self._processing is not None:
+                self._processing.renew(deliveries)
         if outcome is not RENEW and has_outcome(by_lease):
             await settle_again(worker.settler, by_lease, outcome, transaction)
         else:
@@ -354,15 +367,35 @@ class Queue:
         """
         await self.settle(deliveries, ACCEPT)
 
-    async def nack(
+    @coroutine_function
+    def nack(
         self, deliveries: Sequence[Delivery], *, delay_ms: int | None = None, error: str = "", reason: str = ""
-    ) -> None:
+    ) -> Coroutine[Any, Any, None]:
         """Release many records at once; see `Delivery.nack`, and `ack` for errors."""
-        await self.settle(deliveries, released(delay_ms, error, reason))
+        return self.intend(deliveries, released(delay_ms, error, reason))
 
-    async def reject(self, deliveries: Sequence[Delivery], *, error: str = "", reason: str = "") -> None:
+    @coroutine_function
+    def reject(self, deliveries: Sequence[Delivery], *, error: str = "", reason: str = "") -> Coroutine[Any, Any, None]:
         """Give up many records at once; see `Delivery.reject`, and `ack` for errors."""
-        await self.settle(deliveries, rejected(error, reason))
+        return self.intend(deliveries, rejected(error, reason))
+
+    def intend(self, deliveries: Sequence[Delivery], outcome: Outcome) -> Coroutine[Any, Any, None]:
+        """As `settle`, but the outcome wins over later ones even if the result is never awaited; from any thread."""
+        if isinstance(deliveries, Iterator):
+            deliveries = list(deliveries)
+        for lease, offsets in self._by_lease(deliveries).items():
+            for offset in offsets:
+                lease.intended.setdefault(offset, outcome)
+        return self._settle_intended(deliveries, outcome)
+
+    async def _settle_intended(self, deliveries: Sequence[Delivery], outcome: Outcome) -> None:
+        try:
+            self._context.origin.check()
+        except InvalidRequest:
+            for delivery in deliveries:  # a refused call has no effect
+                delivery._lease.intended.pop(delivery.offset, None)
+            raise
+        await self.settle(deliveries, outcome)
 
     async def succeeded(self, delivery: Delivery) -> None:
         """The block of a delivery ended without an exception."""
@@ -431,11 +464,14 @@ class Queue:
             from logcluster.client.tracing import traced
 
             handle = traced(handle, group=self._options.group)
-        self._processing = Processing(handle, self, runner=runner, timeout_ms=self._options.processing_timeout_ms)
+        processing = Processing(handle, self, runner=runner, timeout_ms=self._options.processing_timeout_ms)
+        self._processing = processing
         try:
-            await self._processing.run(concurrency)
+            await processing.run(concurrency)
         finally:
             self._processing = None
+            if processing.closes_queue:
+                await self._close(is_patient=False)
 
 
 def _settle_automatically(worker: Worker, delivery: Delivery, outcome: Outcome) -> asyncio.Future[None] | None:

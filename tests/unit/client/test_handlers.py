@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import functools
 import threading
+from unittest import mock
 
 import pytest
 from queue_cluster import RELEASE
@@ -13,8 +15,9 @@ from test_blocking import group_member
 from test_queue import make, take, until
 from test_queue_outcomes import HOSTILE, sent
 from test_queue_transactions_client import JobCluster, working
+from virtual_time import in_virtual_time
 
-from logcluster import sync
+from logcluster import Delivery, sync
 from logcluster.client import handlers
 from logcluster.client.misuse import is_misuse, misuse
 from logcluster.model import errors
@@ -164,6 +167,146 @@ async def test_cancelling_waits_for_threads_for_a_limited_time(finishes, monkeyp
         gate.set()
     assert (begun, failures(cluster)) == ([0], 0)
     assert cluster.states("jobs") == ["accepted" if finishes else "available", "available"]
+
+
+@pytest.mark.parametrize("traces", [False, True])
+async def test_a_plain_handler_sends_with_an_asynchronous_producer(traces):
+    cluster, calls, acknowledged = make(partitions=1, records=20), [], []
+    (done,) = cluster.add_topic("done", 1)
+    async with cluster.client(traces=traces) as client, client.queue("jobs", group="g") as queue:
+        async with asyncio.timeout(WAIT_S), client.producer() as producer:
+
+            def handle(delivery):
+                calls.append(threading.current_thread() is threading.main_thread())
+                producer.send_nowait("done", delivery.value).add_done_callback(acknowledged.append)
+                if len(calls) == 20:
+                    queue.stop()
+
+            await queue.process(handle)
+        await until(lambda: len(acknowledged) == 20)
+    assert (calls, done.values()) == ([False] * 20, [b"0-%d" % offset for offset in range(20)])
+
+
+async def test_a_plain_handler_controls_an_asynchronous_consumer_on_its_loop(monkeypatch):
+    cluster, threads = make(partitions=1, records=1), []
+    async with (
+        cluster.client() as client,
+        client.queue("jobs", group="g") as queue,
+        client.consumer("jobs", start="earliest") as consumer,
+    ):
+        for name in ("settle", "discard", "end"):
+            monkeypatch.setattr(consumer._deliveries, name, lambda *_: threads.append(threading.current_thread()))
+
+        def handle(_delivery):
+            queue.stop()
+            for method in (consumer.pause, consumer.resume, consumer.positions, consumer.lag, consumer.stop):
+                method()
+            consumer.position(0)
+
+        await queue.process(handle)
+    assert (queue.failed_count, set(threads)) == (0, {threading.main_thread()})
+
+
+@pytest.mark.parametrize("state", ["unknown topic", "known topic", "scheduled"])
+async def test_sending_from_another_thread_is_refused_and_leaves_the_producer_intact(state):
+    cluster = make(partitions=1, records=0)
+    (done,) = cluster.add_topic("done", 1)
+    async with cluster.client() as client, asyncio.timeout(WAIT_S), client.producer() as producer:
+        if state == "known topic":
+            await producer.send("done", b"")
+        with pytest.raises(errors.InvalidRequest, match="another thread"):
+            await asyncio.to_thread(producer.send_nowait, "done", b"1", delay_ms=9 if state == "scheduled" else None)
+        await producer.send("done", b"2")
+    assert list(filter(None, done.values())) == [b"2"]
+
+
+async def test_a_plain_handler_that_needs_the_loop_and_returns_nothing_is_not_called_again():
+    cluster, calls = make(partitions=1, records=1), []
+    async with cluster.client() as client, client.queue("jobs", group="g") as queue:
+
+        def handle(delivery):
+            queue.stop()
+            calls.append(delivery.offset)
+            asyncio.get_event_loop().time()
+
+        with pytest.raises(RuntimeError, match="no current event loop"):
+            await queue.process(handle)
+    assert (calls, failures(cluster), cluster.states("jobs")) == ([0], 0, ["available"])
+
+
+# Outcomes without `await`, renewing and closing.
+
+
+@pytest.mark.parametrize("ending", ["handler", "block", "ack"])
+@pytest.mark.parametrize("where", ["loop", "thread", "list", "task"])
+@pytest.mark.parametrize(("method", "state", "failure_count"), [("reject", "rejected", None), ("nack", "available", 1)])
+async def test_an_outcome_that_is_not_awaited_wins(method, state, failure_count, where, ending):
+    cluster, tasks = make(partitions=1, records=1), []
+    async with cluster.client() as client, client.queue("jobs", group="g") as queue:
+
+        async def handle(delivery):
+            queue.stop()
+            call = getattr(delivery, method)
+            if where == "task":
+                tasks.append(asyncio.create_task(call()))
+            elif where == "thread":
+                (await asyncio.to_thread(call)).close()  # closing only avoids the warning
+            else:
+                (call() if where == "loop" else getattr(queue, method)([delivery])).close()
+
+        if ending == "handler":
+            await queue.process(handle)
+        elif ending == "block":
+            async with (await take(queue, 1))[0] as delivery:
+                await handle(delivery)
+        else:
+            (delivery,) = await take(queue, 1)
+            await handle(delivery)
+            with pytest.raises(errors.InvalidRecordState, match="already"):
+                await delivery.ack()
+        await asyncio.gather(*tasks)
+    assert cluster.states("jobs") == [state]
+    assert failure_count in {None, failures(cluster)}
+
+
+async def test_mocks_of_the_settling_methods_can_be_awaited():
+    delivery = mock.create_autospec(Delivery, instance=True)
+    await delivery.nack(reason="later")
+    delivery.nack.assert_awaited_once_with(reason="later")
+
+
+@in_virtual_time
+@pytest.mark.parametrize(("last_step_s", "failed_count"), [(0.6, 0), (1.5, 1)])
+async def test_renewing_restarts_the_time_limit_of_a_handler(last_step_s, failed_count):
+    cluster, steps = make(partitions=1, records=1), []
+    async with cluster.client() as client, client.queue("jobs", group="g", processing_timeout_ms=1_000) as queue:
+
+        async def handle(delivery):
+            queue.stop()
+            for step in range(4):
+                await asyncio.sleep(0.6)
+                await delivery.renew()
+                steps.append(step)
+            await asyncio.sleep(last_step_s)
+
+        await queue.process(handle)
+    assert (len(steps), queue.failed_count, failures(cluster)) == (4, failed_count, failed_count)
+
+
+@in_virtual_time
+@pytest.mark.parametrize("other_s", [1, 3_600])
+async def test_a_handler_that_closes_its_queue_has_its_record_accepted(other_s):
+    cluster = make(partitions=1, records=3)
+    async with cluster.client() as client, client.queue("jobs", group="g", prefetch=3) as queue:
+
+        async def handle(delivery):
+            await asyncio.sleep(other_s if delivery.offset else 0.1)
+            await queue.close()
+
+        with pytest.raises(errors.ShuttingDown) if other_s > 30 else contextlib.nullcontext():
+            await queue.process(handle, concurrency=2)
+        assert queue.session_id == ""
+    assert cluster.states("jobs") == ["accepted", "available" if other_s > 30 else "accepted", "available"]
 
 
 # Usage errors.
