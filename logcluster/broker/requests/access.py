@@ -7,6 +7,7 @@ node's status: who asks may turn out to have no right.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Sequence
 from enum import IntEnum, auto
 from typing import Final, TypeVar
@@ -28,6 +29,7 @@ from logcluster.model.errors import (
 from logcluster.model.internal_topics import HOLDING_TOPICS, is_internal
 from logcluster.model.names import INTERNAL_TOPIC_HINT
 from logcluster.model.rights import CLUSTER_NAME, OPERATIONS_OF, AclOperation, ResourceType
+from logcluster.model.rights_errors import check_hint
 
 Answer = TypeVar("Answer")
 
@@ -109,6 +111,8 @@ _ERRORS: Final[dict[ResourceType, type[LogClusterError]]] = {
     _TRANSACTIONAL_ID: TransactionalIdAuthorizationFailed,
     _CLUSTER: ClusterAuthorizationFailed,
 }
+_SHELL_WORD: Final = re.compile(r"\w[\w.-]{0,248}", re.ASCII)
+"""Names that can be pasted into a command as they are."""
 _LOOKING: Final = frozenset(
     {Operation.SEE_STATUS, *(operation for operation in Operation if operation.name.startswith("DESCRIBE_"))}
 )
@@ -353,8 +357,10 @@ def _refusal(caller: Caller, operation: Operation, name: str) -> LogClusterError
         )
     wanted, kind = NEEDS[operation][-1]
     thing = "the cluster" if kind is _CLUSTER else f"{kind.name.lower().replace('_', ' ')} {abbreviated(name)!r}"
+    verb, option = wanted.name.lower().replace("_", "-"), "--" + kind.name.lower().replace("_", "-")
     return _ERRORS[kind](
-        f"{caller.principal} may not {wanted.name.lower().replace('_', '-')} {thing}",
+        f"{caller.principal} may not {verb} {thing}",
+        hint=None if kind is _CLUSTER else check_hint(verb, option, name if _SHELL_WORD.fullmatch(name) else "NAME"),
         principal=caller.principal,
         operation=wanted.name,
     )

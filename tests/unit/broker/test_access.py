@@ -204,3 +204,18 @@ def test_super_users_and_nodes_see_all_without_a_look_at_each_thing() -> None:
     assert Access().sees_all(NOBODY)
     with pytest.raises(BrokerNotAvailable):
         Access(rights=lambda: None).sees_all(BOSS)
+
+
+@pytest.mark.parametrize(
+    ("operation", "name", "options"),
+    [
+        (Operation.WRITE_TOPIC, "orders", "--operation write --topic orders"),
+        (Operation.WRITE_TRANSACTIONAL_ID, "t-1", "--operation write --transactional-id t-1"),
+        (Operation.READ_GROUP, "a; b", "--operation read --group NAME"),
+    ],
+)
+def test_a_refusal_names_the_whole_command_that_explains_it(operation: Operation, name: str, options: str) -> None:
+    image = rights()
+    with pytest.raises(LogClusterError) as caught:
+        Access(rights=lambda: image).check(ALICE, operation, name)
+    assert f"`logcluster acl check {options}`" in caught.value.hint
