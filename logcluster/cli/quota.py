@@ -113,7 +113,12 @@ async def rm(
     key = _key(for_user, for_client_id, for_address, for_topic_prefix)
     chosen = [_name(name) for name in names or ()]
     async with client_within(settings) as client:
-        existing = (await client.admin.quotas()).get(key, {})
+        quotas = await client.admin.quotas()
+        if key.user == KAFKAS_ANONYMOUS and key not in quotas:
+            users = await client.admin.users()
+            if all(user.name != KAFKAS_ANONYMOUS for user in users):
+                key = key._replace(user=ANONYMOUS)
+        existing = quotas.get(key, {})
         missing = [name for name in chosen if name not in existing]
         if missing or not existing:
             what = ", ".join(missing) or "quota"
@@ -134,13 +139,9 @@ def quota_rows(found: Mapping[QuotaKey, Mapping[str, float]], *, user: str | Non
     return [
         {**_entity_json(key), "quota": name, "value": _plain(value)}
         for key, values in found.items()
-        if user is None or (key.user is not None and principal_key(user) in _spellings(key.user))
+        if user is None or (key.user is not None and principal_key(key.user) == principal_key(user))
         for name, value in sorted(values.items())
     ]
-
-
-def _spellings(user: str) -> tuple[str, ...]:
-    return (ANONYMOUS, KAFKAS_ANONYMOUS) if user == ANONYMOUS else (principal_key(user),)
 
 
 def _key(user: str | None, client_id: str | None, address: str | None, topic_prefix: str | None) -> QuotaKey:

@@ -1,10 +1,12 @@
-"""What a cluster reports of settings that were written loosely, and of changes to its internal topics."""
+"""What a cluster reports of settings and quotas that were written loosely, and of changes to its internal topics."""
 
 from __future__ import annotations
 
 import pytest
+from typer.testing import CliRunner
 
 import logcluster.sync
+from logcluster.cli.app import app
 from logcluster.model.errors import InvalidTopic
 from logcluster.testing import Cluster
 
@@ -53,3 +55,14 @@ def test_a_refused_change_of_an_internal_topic_has_no_hint_about_names(cluster):
             with pytest.raises(InvalidTopic) as refused:
                 change()
             assert "brokers manage this topic" in refused.value.hint
+
+
+def test_a_quota_set_in_kafkas_spelling_is_removed_in_it(cluster):
+    def quota(*arguments):
+        options = ["--for-user", "ANONYMOUS", "--bootstrap", cluster.bootstrap]
+        return CliRunner().invoke(app, ["quota", *arguments, *options]).exit_code
+
+    assert quota("set", "producer_byte_rate=1MB") == 0
+    assert quota("rm") == 0
+    with logcluster.sync.connect(cluster.bootstrap) as client:
+        assert not client.admin.quotas()
