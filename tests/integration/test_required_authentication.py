@@ -17,7 +17,7 @@ PASSWORD = "ten-\u00b5m\u00b2-wide"
 
 
 async def metrics_status(cluster, path="/metrics", header=""):
-    reader, writer = await asyncio.open_connection("127.0.0.1", cluster.node(0).http_port)
+    reader, writer = await asyncio.open_connection("127.0.0.1", cluster.node(0).ports.http)
     writer.write(f"GET {path} HTTP/1.1\r\nhost: localhost\r\n{header}connection: close\r\n\r\n".encode())
     status = int((await reader.read()).split()[1])
     writer.close()
