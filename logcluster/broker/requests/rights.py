@@ -83,7 +83,8 @@ class RightsRequests:
         Raises:
             InvalidRequest: the principal is none.
         """
-        principal = resolved_principal(principal, self._image().rights.users)
+        if principal:
+            principal = resolved_principal(principal, self._image().rights.users)
         if principal and principal != USER + caller.principal:
             rights = self._readable(caller)
             name, roles = _parts(principal)
