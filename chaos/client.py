@@ -6,9 +6,9 @@ It works until SIGTERM (or `--duration-ms`): then it begins nothing new, waits f
 still open the outcome `info`, and ends. A killed process leaves open operations, which `chaos.histories.merge` closes.
 
 Exit codes: 0 told to stop, or complete; 1 `drain` could not read everything; 2 bad arguments; 3 the client library or
-this program failed, of which the history has an event `crash`. Beside the operations of docs/checking.md the history
-has `client_start`, `client_stop`, `connection` (one was lost or not made), `crash`, `internal_error` (a broker's, or a
-client's, bug), `create_topic` and what else `admin` does, `drain`, `undrained`.
+this program failed, of which the history has an event `crash`. Beside the operations of docs/development/checking.md
+the history has `client_start`, `client_stop`, `connection` (one was lost or not made), `crash`, `internal_error` (a
+broker's, or a client's, bug), `create_topic` and what else `admin` does, `drain`, `undrained`.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Bad input for every parser of this project's own: `python -m fuzz`. See docs/testing.md."""
+"""Bad input for every parser of this project's own: `python -m fuzz`. See docs/development/testing.md."""

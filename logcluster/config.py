@@ -253,7 +253,7 @@ def _apply_variable(tree: dict[str, Any], name: str, text: str) -> None:
             return
         raise InvalidConfig(
             f"the environment variable {name} is about no setting: there is no {section}.{key}",
-            hint="see docs/configuration.md for the names, or unset it",
+            hint="see docs/reference/settings.md for the names, or unset it",
         )
     kind = settings[section][key]
     value: Any = text

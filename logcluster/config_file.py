@@ -94,4 +94,4 @@ def _hint(text: str, message: str) -> str:
         return "between a key and its value stands =, not a colon"
     if re.match(r"\s*[\w.-]+\s*=\s*[A-Za-z/.~]", line):
         return 'texts stand between quotation marks: id = "orders"'
-    return "docs/configuration.md shows a whole file"
+    return "docs/reference/settings.md shows a whole file"

@@ -58,7 +58,9 @@ class NodeSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     process: Annotated[int, Meta(ge=0, lt=PROCESSES_MAX)] | None = None
     """Be this one of them, from 0; None: start all."""
     event_loop: Literal["asyncio", "uvloop", "auto"] = "asyncio"
-    """uvloop needs the extra of that name, and saves processor time (docs/benchmarks.md); auto: if it is there."""
+    """uvloop needs the extra of that name, and saves processor time (docs/reference/benchmarks.md); auto: if it is
+    there.
+    """
 
 
 PORT_KEYS: Final = ("grpc_port", "lane_port", "http_port", "kafka_port")
@@ -269,7 +271,7 @@ class LogSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
 
 class MetricsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What `/metrics` shows (docs/metrics.md)."""
+    """What `/metrics` shows (docs/reference/metrics.md)."""
 
     enabled: bool = True
     """Measure requests, flushes, the event loop and the lag of groups; without, only what is read at a scrape."""

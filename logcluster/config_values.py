@@ -15,7 +15,7 @@ import msgspec
 
 from logcluster.model.errors import InvalidConfig
 
-_HINT: Final = "see docs/configuration.md for keys and ranges"
+_HINT: Final = "see docs/reference/settings.md for keys and ranges"
 _SHOWN_CHARACTERS_MAX: Final = 60
 
 Tree = dict[str, dict[str, Any]]

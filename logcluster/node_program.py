@@ -38,7 +38,7 @@ async def serve(config: NodeConfig) -> None:
 def run(config: NodeConfig) -> int:
     """Run one node in this process; returns the exit code: 0 after a signal.
 
-    `LOGCLUSTER_FAILPOINTS` arms failpoints, for tests (docs/testing.md).
+    `LOGCLUSTER_FAILPOINTS` arms failpoints, for tests (docs/development/testing.md).
 
     Raises:
         LogClusterError: as `serve`; or the failpoints are not understood.

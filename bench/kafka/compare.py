@@ -2,8 +2,9 @@
 
     python -m bench.kafka.compare --kafka DIRECTORY > figures.json     # an unpacked Apache Kafka 4.4; needs Java 17
     python -m bench.kafka.compare > figures.json                       # Maven fetches it
-    python -m bench.kafka.compare --table figures.json                 # the table again, for docs/benchmarks.md
-    python -m bench.kafka.compare --line figures.json                  # one sentence, for the README
+    python -m bench.kafka.compare --table figures.json                 # the table again, for
+    docs/reference/benchmarks.md python -m bench.kafka.compare --line figures.json                  # one sentence, for
+    the README
 
 Three brokers of each run all the time, on the same machine as the clients. The same work goes to one, then to the
 other, which idles meanwhile. Ours has our Python client. Kafka has its Java client, tuned and measured by Kafka's own

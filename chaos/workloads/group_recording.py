@@ -1,9 +1,9 @@
 """What a member of a group does behind its application's back, written down: assignments, starts, commits, goodbyes.
 
 The client library is as it is; the parts of a `GroupConsumer` that talk to one another are replaced by ones that write
-what passes, and do the same. docs/checking.md says which event means what. A member's name is of one life: after it was
-fenced or forgotten it is another member. All of it is written in the step in which it happens, so no answer of the
-coordinator, no poll and no commit can come in between.
+what passes, and do the same. docs/development/checking.md says which event means what. A member's name is of one life:
+after it was fenced or forgotten it is another member. All of it is written in the step in which it happens, so no
+answer of the coordinator, no poll and no commit can come in between.
 """
 
 from __future__ import annotations

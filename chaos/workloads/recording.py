@@ -1,9 +1,10 @@
 """How a client process writes its history: events to a file at once, and voices that never forget an open operation.
 
-The format is docs/checking.md, the same that the simulator's clients write. Times are nanoseconds of CLOCK_MONOTONIC,
-which all processes of a machine share. Nothing is kept in memory but what is open, so that a client may run for hours.
-A line is handed to the kernel before an operation that may be left in doubt can take effect, and otherwise after
-`FLUSH_INTERVAL_MS` at most: then `kill -9` costs a reader's last results and turns outcomes into doubts, no more.
+The format is docs/development/checking.md, the same that the simulator's clients write. Times are nanoseconds of
+CLOCK_MONOTONIC, which all processes of a machine share. Nothing is kept in memory but what is open, so that a client
+may run for hours. A line is handed to the kernel before an operation that may be left in doubt can take effect, and
+otherwise after `FLUSH_INTERVAL_MS` at most: then `kill -9` costs a reader's last results and turns outcomes into
+doubts, no more.
 """
 
 from __future__ import annotations

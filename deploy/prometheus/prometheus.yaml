@@ -8,7 +8,7 @@ scrape_configs:
   - job_name: logcluster
     static_configs:
       - targets: ["broker-0:7072", "broker-1:7072", "broker-2:7072"]
-    # In a cluster with users, one that may describe it (docs/metrics.md); passwords need TLS, tls.http on the nodes.
+    # In a cluster with users, one that may describe it (docs/reference/metrics.md); passwords need TLS, tls.http on the nodes.
     # scheme: https
     # tls_config: {ca_file: ca.crt}
     # basic_auth: {username: monitor, password_file: monitor.password}

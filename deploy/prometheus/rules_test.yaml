@@ -16,7 +16,7 @@ tests:
         alertname: LogClusterBrokerDown
         exp_alerts:
           - exp_labels: {severity: critical, job: logcluster, instance: a}
-            exp_annotations: {summary: "a does not answer", runbook: docs/runbooks.md#logclusterbrokerdown}
+            exp_annotations: {summary: "a does not answer", runbook: docs/reference/runbooks.md#logclusterbrokerdown}
 
   - interval: 1m
     input_series:
@@ -30,7 +30,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "a runs but is not ready"
-              runbook: docs/runbooks.md#logclusternodenotready
+              runbook: docs/reference/runbooks.md#logclusternodenotready
 
   # A failover of a second is no alert; partitions that stay without a leader are.
   - interval: 15s
@@ -44,7 +44,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "2 partitions have no leader: nobody can write to them or read from them"
-              runbook: docs/runbooks.md#logclusterpartitionsoffline
+              runbook: docs/reference/runbooks.md#logclusterpartitionsoffline
 
   - interval: 15s
     input_series:
@@ -58,7 +58,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "3 partitions refuse writes with acks=all: too few replicas are in sync"
-              runbook: docs/runbooks.md#logclusterpartitionsundermininsync
+              runbook: docs/reference/runbooks.md#logclusterpartitionsundermininsync
 
   # A rolling restart takes a few minutes.
   - interval: 1m
@@ -73,7 +73,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "5 partitions have fewer in-sync replicas than replicas"
-              runbook: docs/runbooks.md#logclusterpartitionsunderreplicated
+              runbook: docs/reference/runbooks.md#logclusterpartitionsunderreplicated
 
   - interval: 30s
     input_series:
@@ -87,7 +87,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "1 registered brokers are fenced: they lead nothing"
-              runbook: docs/runbooks.md#logclusterbrokerfenced
+              runbook: docs/reference/runbooks.md#logclusterbrokerfenced
 
   - interval: 1m
     input_series:
@@ -101,7 +101,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "A replica that may lack acknowledged records became leader within the last hour"
-              runbook: docs/runbooks.md#logclusteruncleanelection
+              runbook: docs/reference/runbooks.md#logclusteruncleanelection
       - {eval_time: 80m, alertname: LogClusterUncleanElection, exp_alerts: []}
 
   - interval: 1m
@@ -115,7 +115,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "6 partitions are not led by their first replica"
-              runbook: docs/runbooks.md#logclusterleadersmisplaced
+              runbook: docs/reference/runbooks.md#logclusterleadersmisplaced
 
   # An election takes a moment; during it nobody, and perhaps two, are active.
   - interval: 15s
@@ -131,7 +131,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "No node is the active controller: leaders are not replaced, topics not changed"
-              runbook: docs/runbooks.md#logclusternoactivecontroller
+              runbook: docs/reference/runbooks.md#logclusternoactivecontroller
   # Each cluster has its own: a second one with two does not stand in for the first one with none.
   - interval: 15s
     input_series:
@@ -144,7 +144,7 @@ tests:
           - exp_labels: {severity: critical, cluster: one}
             exp_annotations:
               summary: "No node is the active controller: leaders are not replaced, topics not changed"
-              runbook: docs/runbooks.md#logclusternoactivecontroller
+              runbook: docs/reference/runbooks.md#logclusternoactivecontroller
       - {eval_time: 2m, alertname: LogClusterSeveralActiveControllers, exp_alerts: []}
   - interval: 15s
     input_series:
@@ -156,7 +156,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "No node is the active controller: leaders are not replaced, topics not changed"
-              runbook: docs/runbooks.md#logclusternoactivecontroller
+              runbook: docs/reference/runbooks.md#logclusternoactivecontroller
 
   - interval: 15s
     input_series:
@@ -170,7 +170,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "2 nodes believe that they are the active controller"
-              runbook: docs/runbooks.md#logclusterseveralactivecontrollers
+              runbook: docs/reference/runbooks.md#logclusterseveralactivecontrollers
 
   - interval: 15s
     input_series:
@@ -184,7 +184,7 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: "a knows no leader of the metadata quorum"
-              runbook: docs/runbooks.md#logclusterraftwithoutleader
+              runbook: docs/reference/runbooks.md#logclusterraftwithoutleader
 
   - interval: 1m
     input_series:
@@ -198,7 +198,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "The metadata quorum had 5 elections within ten minutes"
-              runbook: docs/runbooks.md#logclusterraftleaderflapping
+              runbook: docs/reference/runbooks.md#logclusterraftleaderflapping
 
   - interval: 1m
     input_series:
@@ -212,7 +212,7 @@ tests:
           - exp_labels: {severity: warning, instance: a, peer: "2"}
             exp_annotations:
               summary: "Voter 2 lacks 5000 entries of the metadata log"
-              runbook: docs/runbooks.md#logclusterraftvoterbehind
+              runbook: docs/reference/runbooks.md#logclusterraftvoterbehind
 
   # Three disks of 1000: one fills by 30 an hour, one as fast but is nearly empty, one is used and does not change.
   - interval: 1m
@@ -231,7 +231,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "The disk of a will be full within a day"
-              runbook: docs/runbooks.md#logclusterdiskfilling
+              runbook: docs/reference/runbooks.md#logclusterdiskfilling
       - {eval_time: 6h, alertname: LogClusterDiskAlmostFull, exp_alerts: []}
 
   - interval: 1m
@@ -248,7 +248,7 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: "8% of the disk of a is left"
-              runbook: docs/runbooks.md#logclusterdiskalmostfull
+              runbook: docs/reference/runbooks.md#logclusterdiskalmostfull
 
   - interval: 1m
     input_series:
@@ -266,7 +266,7 @@ tests:
           - exp_labels: {severity: critical, instance: b}
             exp_annotations:
               summary: "The disk of b is full: it takes no more records"
-              runbook: docs/runbooks.md#logclusterdiskfull
+              runbook: docs/reference/runbooks.md#logclusterdiskfull
       - {eval_time: 12m, alertname: LogClusterDiskFull, exp_alerts: []}
       - {eval_time: 1m, alertname: LogClusterLogDirectoryFailed, exp_alerts: []}
       - eval_time: 3m
@@ -275,7 +275,7 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: "a cannot use its log directory any more"
-              runbook: docs/runbooks.md#logclusterlogdirectoryfailed
+              runbook: docs/reference/runbooks.md#logclusterlogdirectoryfailed
       - {eval_time: 8m, alertname: LogClusterReplicasDamaged, exp_alerts: []}
       - eval_time: 14m
         alertname: LogClusterReplicasDamaged
@@ -283,7 +283,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "3 replicas on a have a damaged log and were not replaced yet"
-              runbook: docs/runbooks.md#logclusterreplicasdamaged
+              runbook: docs/reference/runbooks.md#logclusterreplicasdamaged
 
   # Of a's flushes a tenth takes over 2.5 s, of b's none over 0.1 s.
   - interval: 1m
@@ -309,7 +309,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "One in a hundred flushes on a takes over a second"
-              runbook: docs/runbooks.md#logclusterflushslow
+              runbook: docs/reference/runbooks.md#logclusterflushslow
       - {eval_time: 8m, alertname: LogClusterProduceSlow, exp_alerts: []}
       - eval_time: 20m
         alertname: LogClusterProduceSlow
@@ -317,7 +317,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "One in a hundred Produce requests on a takes over a second"
-              runbook: docs/runbooks.md#logclusterproduceslow
+              runbook: docs/reference/runbooks.md#logclusterproduceslow
 
   # a stands still for over half a second twice a minute; b is often a little late, which is load.
   - interval: 1m
@@ -336,7 +336,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "The event loop of a stood still for over 0.5 s several times"
-              runbook: docs/runbooks.md#logclustereventloopblocked
+              runbook: docs/reference/runbooks.md#logclustereventloopblocked
 
   # A tenth of Produce fails on a; on b clients ask for what is not there, which is their affair.
   - interval: 1m
@@ -354,7 +354,7 @@ tests:
           - exp_labels: {severity: warning, instance: a, api: Produce}
             exp_annotations:
               summary: "10% of Produce on a fail"
-              runbook: docs/runbooks.md#logclusterrequesterrors
+              runbook: docs/reference/runbooks.md#logclusterrequesterrors
 
   - interval: 1m
     input_series:
@@ -370,7 +370,7 @@ tests:
           - exp_labels: {severity: warning, error: NotEnoughReplicas}
             exp_annotations:
               summary: "2 batches a second are refused with NotEnoughReplicas"
-              runbook: docs/runbooks.md#logclusterproducerefused
+              runbook: docs/reference/runbooks.md#logclusterproducerefused
 
   - interval: 1m
     input_series:
@@ -384,7 +384,7 @@ tests:
           - exp_labels: {severity: warning, instance: a, transport: lane}
             exp_annotations:
               summary: "Requests met a bug on a"
-              runbook: docs/runbooks.md#logclusterincidents
+              runbook: docs/reference/runbooks.md#logclusterincidents
       - {eval_time: 40m, alertname: LogClusterIncidents, exp_alerts: []}
 
   - interval: 1m
@@ -403,7 +403,7 @@ tests:
           - exp_labels: {severity: warning, job: logcluster, instance: a}
             exp_annotations:
               summary: "a has 90% of the files open that it may"
-              runbook: docs/runbooks.md#logclusteropenfilesnearlimit
+              runbook: docs/reference/runbooks.md#logclusteropenfilesnearlimit
 
   - interval: 1m
     input_series:
@@ -421,11 +421,11 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "a has 95% of the clients that it takes"
-              runbook: docs/runbooks.md#logclusterclientconnectionsnearlimit
+              runbook: docs/reference/runbooks.md#logclusterclientconnectionsnearlimit
           - exp_labels: {severity: warning, instance: c}
             exp_annotations:
               summary: "c has 92% of the clients that it takes"
-              runbook: docs/runbooks.md#logclusterclientconnectionsnearlimit
+              runbook: docs/reference/runbooks.md#logclusterclientconnectionsnearlimit
 
   # In promtool time begins at 0. a expires after a day, b after ten days, c after twenty.
   - interval: 5m
@@ -441,7 +441,7 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: "The certificate of a has expired, or does so in less than two days"
-              runbook: docs/runbooks.md#logclustercertificateexpired
+              runbook: docs/reference/runbooks.md#logclustercertificateexpired
       - {eval_time: 10m, alertname: LogClusterCertificateExpiresSoon, exp_alerts: []}
       - eval_time: 20m
         alertname: LogClusterCertificateExpiresSoon
@@ -449,11 +449,11 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "The certificate of a expires in 23h 40m 0s"
-              runbook: docs/runbooks.md#logclustercertificateexpiressoon
+              runbook: docs/reference/runbooks.md#logclustercertificateexpiressoon
           - exp_labels: {severity: warning, instance: b}
             exp_annotations:
               summary: "The certificate of b expires in 9d 23h 40m 0s"
-              runbook: docs/runbooks.md#logclustercertificateexpiressoon
+              runbook: docs/reference/runbooks.md#logclustercertificateexpiressoon
 
   # One look in the middle of a renewal, and files that stay unusable.
   - interval: 1m
@@ -468,7 +468,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "a cannot use its renewed certificate and goes on with the old one"
-              runbook: docs/runbooks.md#logclustercertificatereloadfails
+              runbook: docs/reference/runbooks.md#logclustercertificatereloadfails
 
   # growing: behind and worse every minute. steady: as far behind, not worse. sawtooth: a batch job. young: just begun.
   - interval: 1m
@@ -489,7 +489,7 @@ tests:
           - exp_labels: {severity: warning, group: growing, topic: t}
             exp_annotations:
               summary: "Group growing falls behind in t, and its lag only grows"
-              runbook: docs/runbooks.md#logclusterconsumerlaggrowing
+              runbook: docs/reference/runbooks.md#logclusterconsumerlaggrowing
 
   - interval: 1m
     input_series:
@@ -504,7 +504,7 @@ tests:
           - exp_labels: {severity: warning, group: late, topic: t}
             exp_annotations:
               summary: "Group late is 2h 0m 0s behind in t"
-              runbook: docs/runbooks.md#logclusterconsumerlaghigh
+              runbook: docs/reference/runbooks.md#logclusterconsumerlaghigh
 
   - interval: 15s
     input_series:
@@ -518,7 +518,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "A coordinator on a has been loading for 2m 0s"
-              runbook: docs/runbooks.md#logclustercoordinatorloading
+              runbook: docs/reference/runbooks.md#logclustercoordinatorloading
 
   # A leader that is away for a moment holds transactions up, too.
   - interval: 15s
@@ -533,7 +533,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "A transaction has been open for 2m 0s beyond its timeout: readers wait for it"
-              runbook: docs/runbooks.md#logclustertransactionhangs
+              runbook: docs/reference/runbooks.md#logclustertransactionhangs
 
   # Whoever is asked back may be away for a while.
   - interval: 1m
@@ -548,7 +548,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "A prepared transaction has waited for 1h 20m 0s: nobody says whether its records exist"
-              runbook: docs/runbooks.md#logclustertransactionundecided
+              runbook: docs/reference/runbooks.md#logclustertransactionundecided
 
   # left: its workers are gone. slow: one record fails again and again, the others are done. new: just begun.
   - interval: 1m
@@ -565,7 +565,7 @@ tests:
           - exp_labels: {severity: warning, group: left, topic: t}
             exp_annotations:
               summary: "Nobody has finished a record of t for group left in 15 minutes, and the oldest is 30m 0s old"
-              runbook: docs/runbooks.md#logclusterqueuestandsstill
+              runbook: docs/reference/runbooks.md#logclusterqueuestandsstill
 
   # A partition that moves from one broker to another is no growth.
   - interval: 1m
@@ -583,7 +583,7 @@ tests:
           - exp_labels: {severity: warning, group: growing, topic: t}
             exp_annotations:
               summary: "The workers of group growing do not keep up with t"
-              runbook: docs/runbooks.md#logclusterqueuegrowing
+              runbook: docs/reference/runbooks.md#logclusterqueuegrowing
 
   - interval: 1m
     input_series:
@@ -601,7 +601,7 @@ tests:
           - exp_labels: {severity: warning, group: bad, topic: t}
             exp_annotations:
               summary: "40% of the deliveries of t to group bad fail"
-              runbook: docs/runbooks.md#logclusterqueuerecordsfail
+              runbook: docs/reference/runbooks.md#logclusterqueuerecordsfail
 
   - interval: 1m
     input_series:
@@ -618,7 +618,7 @@ tests:
           - exp_labels: {severity: warning, group: strict, topic: t}
             exp_annotations:
               summary: "2 partitions of t stand still for group strict until somebody decides about a record"
-              runbook: docs/runbooks.md#logclusterqueueblocked
+              runbook: docs/reference/runbooks.md#logclusterqueueblocked
       - {eval_time: 4m, alertname: LogClusterQueueStalled, exp_alerts: []}
       - eval_time: 10m
         alertname: LogClusterQueueStalled
@@ -626,14 +626,14 @@ tests:
           - exp_labels: {severity: warning, group: g, topic: t}
             exp_annotations:
               summary: "The queue of group g is stalled in 2 partitions of t"
-              runbook: docs/runbooks.md#logclusterqueuestalled
+              runbook: docs/reference/runbooks.md#logclusterqueuestalled
       - eval_time: 10m
         alertname: LogClusterQueueDeadLetters
         exp_alerts:
           - exp_labels: {severity: warning, group: g, topic: t}
             exp_annotations:
               summary: "Records of t that group g could not process are in its dead letters"
-              runbook: docs/runbooks.md#logclusterqueuedeadletters
+              runbook: docs/reference/runbooks.md#logclusterqueuedeadletters
       - {eval_time: 30m, alertname: LogClusterQueueDeadLetters, exp_alerts: []}
 
   # A partition that gets another leader delays its records for a moment.
@@ -649,4 +649,4 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "Records that were to come at a time are 2m 0s late"
-              runbook: docs/runbooks.md#logclusterscheduleslate
+              runbook: docs/reference/runbooks.md#logclusterscheduleslate

@@ -1,4 +1,5 @@
-"""The checker of client histories: one implementation for the simulator and the chaos suite (docs/checking.md).
+"""The checker of client histories: one implementation for the simulator and the chaos suite
+(docs/development/checking.md).
 
 Begin with `history`, the format, and `checker`, which names the families of checks.
 

@@ -1,10 +1,10 @@
 """What the checks of consumer groups look at: the group side of the index, as plain data.
 
-Owns the shapes that group_build.py fills and group_checks.py reads; docs/checking.md describes the events behind them.
-A moment is the index of an event. An attempt to set a committed offset takes effect at some moment from `first` to
-`last`, or, when its outcome is unknown, at any moment from `first` on or never (`last` is NEVER). A member's name is
-of one life: who joins again is another member. Invariants: sizes are linear in the operations of groups and the records
-handed to members; dictionaries keep the order of the history, so that reports do not depend on hashes.
+Owns the shapes that group_build.py fills and group_checks.py reads; docs/development/checking.md describes the events
+behind them. A moment is the index of an event. An attempt to set a committed offset takes effect at some moment from
+`first` to `last`, or, when its outcome is unknown, at any moment from `first` on or never (`last` is NEVER). A member's
+name is of one life: who joins again is another member. Invariants: sizes are linear in the operations of groups and the
+records handed to members; dictionaries keep the order of the history, so that reports do not depend on hashes.
 """
 
 from __future__ import annotations

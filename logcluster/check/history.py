@@ -1,10 +1,10 @@
 """The history of a run: what clients asked, what they were told, in one order of time.
 
 Owns the format that the simulator and the chaos suite write and the checker reads: one JSON object a line, `{i, t_ns,
-proc, client, type, f, value, err, meta}`, docs/checking.md. Invariants: indexes ascend; one clock stamps every event;
-`fail` means that nothing was or ever will be applied (promise P9), every doubt is `info`; a logical process that
-completed with `info` is dead and its client goes on under a new one. Source: the history of the Jepsen Kafka
-workload.
+proc, client, type, f, value, err, meta}`, docs/development/checking.md. Invariants: indexes ascend; one clock stamps
+every event; `fail` means that nothing was or ever will be applied (promise P9), every doubt is `info`; a logical
+process that completed with `info` is dead and its client goes on under a new one. Source: the history of the Jepsen
+Kafka workload.
 """
 
 from __future__ import annotations

@@ -1,4 +1,6 @@
-"""Builds the queue side of the index from the operations `deliver`, `settle` and `queue_state` (docs/checking.md)."""
+"""Builds the queue side of the index from the operations `deliver`, `settle` and `queue_state`
+(docs/development/checking.md).
+"""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ def read_config(path: Path, environment: Mapping[str, str]) -> tuple[NodeConfig 
         config = load(path, environment=environment)
     except InvalidConfig as error:
         return None, failed(
-            "config-file", str(path), error.message, error.hint or "correct the file; docs/configuration.md"
+            "config-file", str(path), error.message, error.hint or "correct the file; docs/reference/settings.md"
         )
     return config, passed("config-file", str(path), f"node {config.node.id}: {', '.join(config.node.roles)}")
 

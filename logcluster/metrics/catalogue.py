@@ -1,4 +1,5 @@
-"""Every metric a node shows: name, kind, labels, meaning. Names and labels are stable; docs/metrics.md has this table.
+"""Every metric a node shows: name, kind, labels, meaning. Names and labels are stable; docs/reference/metrics.md has
+this table.
 
 Rules (prometheus.io/docs/practices/naming): one prefix, base units, the unit at the end, `_total` where a value only
 grows. Labels are bounded; what multiplies by partitions or groups is switchable (`metrics.per_partition`,

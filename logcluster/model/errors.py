@@ -157,7 +157,7 @@ class InvalidConfig(RequestError):
     code = 40
     retriable = False
     definite = True
-    default_hint = "see docs/configuration.md for keys and ranges"
+    default_hint = "see docs/reference/settings.md for keys and ranges"
 
 
 class InvalidRequest(RequestError):

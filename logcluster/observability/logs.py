@@ -1,7 +1,7 @@
 """How a node writes its log: one line for each event or message, as JSON or for a console.
 
 Components tell events through `get_logger` of `runtime.event_log`; libraries (asyncio, grpc) log plain text. Both come
-out alike: time, level, node, area, event, then the event's fields. What events there are says docs/logs.md.
+out alike: time, level, node, area, event, then the event's fields. What events there are says docs/reference/events.md.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ processes: there an event is an ordinary record of the logger `logcluster.<area>
 `partition_led partition=orders-2 …`. A node writes it as one JSON object (`observability.logs`).
 
 INFO is a state transition, WARNING needs an action, ERROR a person; nothing is told per record, never a payload. The
-name is a literal, and every event stands in docs/logs.md with its fields; a test compares the two.
+name is a literal, and every event stands in docs/reference/events.md with its fields; a test compares the two.
 """
 
 from __future__ import annotations

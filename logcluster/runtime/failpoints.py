@@ -241,7 +241,8 @@ def takes_errors(name: str) -> bool:
 
 
 def parse(text: str) -> Plan:
-    """Read `name=action,name=action,seed=number`; see docs/testing.md for the actions. The seed is 0 by default.
+    """Read `name=action,name=action,seed=number`; see docs/development/testing.md for the actions. The seed is 0 by
+    default.
 
     Raises:
         InvalidConfig: a name is unknown or given twice, or an action cannot be read or makes no sense there.
@@ -296,7 +297,7 @@ def _parse_action(item: str, name: str, specification: str) -> Action:
 
 
 def _invalid(item: str, why: str, *, hint: str = "") -> InvalidConfig:
-    return InvalidConfig(f"{ENVIRONMENT_VARIABLE}: {item!r}: {why}", hint=hint or "see docs/testing.md")
+    return InvalidConfig(f"{ENVIRONMENT_VARIABLE}: {item!r}: {why}", hint=hint or "see docs/development/testing.md")
 
 
 def _similar(name: str) -> str:
@@ -306,7 +307,11 @@ def _similar(name: str) -> str:
     close = difflib.get_close_matches(name, FAILPOINTS, n=3, cutoff=0.5)
     if close:
         return "did you mean " + " or ".join(close) + "?"
-    return "areas are " + ", ".join(sorted({known.partition(".")[0] for known in FAILPOINTS})) + "; see docs/testing.md"
+    return (
+        "areas are "
+        + ", ".join(sorted({known.partition(".")[0] for known in FAILPOINTS}))
+        + "; see docs/development/testing.md"
+    )
 
 
 class FailpointPlan:

@@ -1,4 +1,5 @@
-"""The deterministic simulator: whole nodes and real clients on virtual time, all from one seed (docs/testing.md).
+"""The deterministic simulator: whole nodes and real clients on virtual time, all from one seed
+(docs/development/testing.md).
 
 Begin with `run`, one run from its seed to its verdict.
 

@@ -22,6 +22,8 @@ MADE_BY_USERS = {"Tls", "TopicPartition", "Cluster"}
 """Whose constructor is public; everything else is made by a method."""
 INTERNAL = {"Batch", "LoopThread", "NodeProcesses"}
 """Reachable from public objects without being offered: no document names them."""
+EVENT_PAGES = ("docs/reference/events.md", "docs/logs.md")
+"""The second is its location in 0.1.0 and 0.2.0."""
 
 
 def collect(root: Path) -> dict[str, Any]:
@@ -35,7 +37,7 @@ def collect(root: Path) -> dict[str, Any]:
         "topic_settings": topic_settings(),
         "group_settings": group_settings(),
         "metrics": metrics(),
-        "events": events(root / "docs" / "logs.md"),
+        "events": events(next(page for name in EVENT_PAGES if (page := root / name).exists())),
     }
 
 

@@ -31,7 +31,12 @@ def test_the_package_metadata_takes_the_version_from_the_source() -> None:
 
 
 def test_deployment_files_and_the_manual_name_this_version() -> None:
-    paths = [ROOT / "README.md", *(ROOT / "docs").glob("*.md"), *(ROOT / "deploy").rglob("*")]
+    paths = [
+        ROOT / "README.md",
+        *(ROOT / "docs").glob("*.md"),
+        *(ROOT / "docs" / "reference").glob("*.md"),
+        *(ROOT / "deploy").rglob("*"),
+    ]
     named = {
         (path.relative_to(ROOT).as_posix(), version)
         for path in paths

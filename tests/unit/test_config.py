@@ -74,7 +74,7 @@ def test_text_of_an_old_code_page_is_refused(key: str) -> None:
 
 
 def test_every_setting_is_documented() -> None:
-    page = (ROOT / "docs" / "configuration.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "reference" / "settings.md").read_text(encoding="utf-8")
     node_keys = [
         f"`{section}.{key}`"
         for section, kind in NodeConfig.__annotations__.items()

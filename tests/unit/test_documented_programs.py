@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-ABOUT_THE_REPOSITORY = {"testing.md", "checking.md"}
 PAGES = [
     ROOT / "README.md",
-    *(path for path in sorted((ROOT / "docs").glob("*.md")) if path.name not in ABOUT_THE_REPOSITORY),
+    *sorted((ROOT / "docs").glob("*.md")),
+    *sorted((ROOT / "docs" / "reference").glob("*.md")),
 ]
 PREAMBLE = "import asyncio\nimport signal\nimport logcluster\nimport logcluster.sync\nimport logcluster.testing\n"
 GIVEN = {

@@ -1,4 +1,4 @@
-"""Generated files are what their scripts make: the typed stubs of proto/, and the classes of the blocking client."""
+"""Generated files are what their scripts make: the typed stubs of proto/ and the classes of the blocking client."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/logs.md and the code name the same events, with the same levels and fields; and names are names."""
+"""docs/reference/events.md and the code name the same events, with the same levels and fields; and names are names."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGE = ROOT / "logcluster"
-DOCUMENT = ROOT / "docs" / "logs.md"
+DOCUMENT = ROOT / "docs" / "reference" / "events.md"
 GENERATED = PACKAGE / "wire" / "gen"
 LEVELS = {"debug": "debug", "info": "info", "warning": "warning", "error": "error", "each": "info/debug"}
 NO_FIELDS = {"of", "exc_info"}
@@ -139,8 +139,8 @@ def test_the_document_lists_every_event_as_it_is_told() -> None:
     told = events_in(list(files().values()))
     documented = events_documented(DOCUMENT.read_text(encoding="utf-8"))
     assert len(told) > 50
-    assert sorted(set(told) - set(documented)) == [], "told, and not in docs/logs.md"
-    assert sorted(set(documented) - set(told)) == [], "in docs/logs.md, and told nowhere"
+    assert sorted(set(told) - set(documented)) == [], "told, and not in docs/reference/events.md"
+    assert sorted(set(documented) - set(told)) == [], "in docs/reference/events.md, and told nowhere"
     assert {name: told[name] for name in told} == {name: documented[name] for name in told}
 
 

@@ -19,8 +19,8 @@ PAGE = re.compile(r"(?<![\w/.-])((?:[\w-]+/)*[\w-]+\.md)(#[\w-]+)?")
 PROMISE = re.compile(r"\bP\d+\b")
 WRITTEN_BY_COMMANDS = {"ablations.md", "table.md"}
 """Names that examples and tests give to files they write."""
-ELSEWHERE = {"doc/keepalive.md"}
-"""Pages of other projects that the text names as such."""
+ELSEWHERE = {"doc/keepalive.md", "docs/logs.md"}
+"""Pages of other projects or of released versions."""
 
 
 def files(*patterns: str) -> list[Path]:
@@ -74,7 +74,7 @@ def missing_page(name: str, anchor: str) -> str | None:
     """Why a page that code names is not there. Its folder in the manual may be left out."""
     if name in WRITTEN_BY_COMMANDS | ELSEWHERE:
         return None
-    found = [path for path in (ROOT / name, DOCS / name, DOCS / "protocol" / name) if path.exists()]
+    found = [path for path in (ROOT / name, DOCS / name, *sorted(DOCS.glob(f"*/{name}"))) if path.exists()]
     if not found:
         return f"there is no {name}"
     return f"{name} has no heading {anchor}" if anchor and anchor[1:] not in anchors(found[0]) else None

@@ -74,12 +74,16 @@ def test_every_rule_says_why_in_one_sentence() -> None:
 
 
 def test_the_document_lists_every_anomaly() -> None:
-    document = (Path(__file__).resolve().parents[3] / "docs" / "checking.md").read_text(encoding="utf-8")
+    document = (Path(__file__).resolve().parents[3] / "docs" / "development" / "checking.md").read_text(
+        encoding="utf-8"
+    )
     assert [name for name in rules() if f"**{name}**" not in document] == []
 
 
 def test_the_document_names_checks_of_promises_that_exist() -> None:
-    document = (Path(__file__).resolve().parents[3] / "docs" / "checking.md").read_text(encoding="utf-8")
+    document = (Path(__file__).resolve().parents[3] / "docs" / "development" / "checking.md").read_text(
+        encoding="utf-8"
+    )
     rows = [line.split("|")[2:4] for line in document.splitlines() if line.startswith("| [P")]
     invariants, anomalies = (
         {name for name in ", ".join(column).split(", ") if name.strip()} for column in zip(*rows, strict=True)

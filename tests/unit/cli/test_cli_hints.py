@@ -100,7 +100,7 @@ def in_source(source: str, place: str) -> Iterator[Mention]:
 
 def mentions() -> Iterator[Mention]:
     # Decision records and the changelog describe other times.
-    pages = [*ROOT.glob("[RC][EO]*.md"), *(ROOT / "docs").glob("*.md"), *(ROOT / "docs" / "protocol").glob("*.md")]
+    pages = [*ROOT.glob("[RC][EO]*.md"), *(page for page in (ROOT / "docs").rglob("*.md") if page.parent.name != "adr")]
     pages += [*(ROOT / "examples").glob("*.md"), *(ROOT / "deploy").rglob("*.md"), *(ROOT / "deploy").rglob("*.yaml")]
     for path in (*pages, *(ROOT / "proto").rglob("*.proto")):
         yield from in_page(path.read_text(encoding="utf-8"), path.relative_to(ROOT).as_posix())

@@ -112,6 +112,6 @@ def test_every_setting_has_one_variable_of_its_own_and_the_page_explains_them() 
     names = environment_variables()
     assert len(set(names.values())) == len(names)
     assert names["listeners.advertised_host"] == "LOGCLUSTER_LISTENERS_ADVERTISED_HOST"
-    page = (ROOT / "docs" / "configuration.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "reference" / "settings.md").read_text(encoding="utf-8")
     assert "LOGCLUSTER_SECTION_KEY" in page
     assert names["node.id"] in page

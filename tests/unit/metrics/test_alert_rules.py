@@ -12,7 +12,7 @@ from queries import ROOT, Alert, alerts, labels_in, metrics_in
 from logcluster.metrics.catalogue import CATALOGUE, series_names
 
 FOLDER = ROOT / "deploy" / "prometheus"
-RUNBOOKS = ROOT / "docs" / "runbooks.md"
+RUNBOOKS = ROOT / "docs" / "reference" / "runbooks.md"
 TARGET_LABELS = {"job", "instance", "cluster", "namespace", "le"}
 
 
@@ -39,7 +39,7 @@ def test_every_alert_has_a_runbook_and_every_runbook_an_alert() -> None:
     headings = re.findall(r"^### (\w+)$", RUNBOOKS.read_text(encoding="utf-8"), flags=re.MULTILINE)
     assert headings == [alert.name for alert in alerts()], "in the order of rules.yaml"
     for alert in alerts():
-        assert alert.runbook == f"docs/runbooks.md#{alert.name.lower()}"
+        assert alert.runbook == f"docs/reference/runbooks.md#{alert.name.lower()}"
         assert alert.severity in {"critical", "warning"}
 
 

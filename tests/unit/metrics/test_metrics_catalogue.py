@@ -38,7 +38,7 @@ def test_names_follow_the_rules(one: Definition) -> None:
 
 
 def test_the_page_has_every_metric_and_no_other() -> None:
-    page = (ROOT / "docs" / "metrics.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "reference" / "metrics.md").read_text(encoding="utf-8")
     documented = [
         line for line in page.splitlines() if re.match(r"\| `[a-z]\w+` \| (gauge|counter|histogram) \|", line)
     ]
@@ -47,6 +47,6 @@ def test_the_page_has_every_metric_and_no_other() -> None:
 
 def test_the_page_names_nothing_that_does_not_exist() -> None:
     for page in ("metrics.md", "runbooks.md"):
-        named = re.findall(r"logcluster_[a-z_]+", (ROOT / "docs" / page).read_text(encoding="utf-8"))
+        named = re.findall(r"logcluster_[a-z_]+", (ROOT / "docs" / "reference" / page).read_text(encoding="utf-8"))
         known = {*CATALOGUE, *(f"{name}_{suffix}" for name in CATALOGUE for suffix in ("bucket", "sum", "count"))}
         assert sorted(set(named) - known) == [], page
