@@ -1,0 +1,241 @@
+"""Follows a page of the manual as a reader would: saves its files, types its commands and compares the output.
+
+| on the page | the runner |
+|---|---|
+| a block after "... as `NAME`:" | saves it as that file |
+| a `console` block | types each `$ ` line; expects exit code 0, or N if the line says `exit code N` |
+| the lines below a command | expects each in the output, in any order; `...` matches any text |
+| `^C` below a command | presses Ctrl-C once the lines above it have appeared |
+| any other `python` block | runs it; a fragment may `await`, and use `asyncio`, `logcluster` and `client` |
+| `<!-- not run: REASON -->` before a block | skips the block |
+| `<!-- needs: PROGRAM -->` before a block | skips the block if that program is not installed |
+| `<!-- run: COMMAND -->` | types a command that the reader does not need to see |
+
+Only the ports and the directory of the local cluster are replaced.
+"""
+
+from __future__ import annotations
+
+import ast
+import os
+import re
+import select
+import shutil
+import signal
+import subprocess
+import sys
+import textwrap
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from e2e_support import free_base_port, run_cli
+
+ELEMENT = re.compile(
+    r"<!-- run: (?P<hidden>[^\n]*?) -->"
+    r"|(?:as\s+`(?P<name>[^`\s]+)`:\n\n)?"
+    r"(?:^ *<!-- (?P<mark>not run|needs): (?P<detail>[^\n]+?) -->\n+)?"
+    r"^(?P<indent> *)```(?P<language>\w*)\n(?P<text>.*?)^(?P=indent)```",
+    re.DOTALL | re.MULTILINE,
+)
+COMMAND = re.compile(r"(?:[^\n]*\\\n)*(?:[^\n]*<< ?'?(\w+)'?[^\n]*\n.*?^\1$|[^\n]*)", re.DOTALL | re.MULTILINE)
+"""A command line with its continuation lines and its here-document."""
+PROMPT = re.compile(r"<exit (\d+)>")
+QUESTIONS = {r"(?i:password[\w '-]*|again): $": "a password for the manual", r"\[y/N\]: $": "y"}
+INSTALLATION = ("python3 -m venv", "pip install")
+SHELL = "import os; os.login_tty(0); os.execvp('bash', ['bash', '--norc', '--noediting'])"
+SILENCE_S_MAX = float(os.environ.get("MANUAL_SILENCE_S", "300"))
+
+
+@dataclass(frozen=True)
+class Block:
+    """A fenced block of a page, or a hidden command."""
+
+    language: str
+    text: str
+    file_name: str | None = None
+    not_run: str | None = None
+    needs: str | None = None
+
+
+def blocks(page: str) -> list[Block]:
+    """The blocks of a page, from top to bottom."""
+    found = []
+    for match in ELEMENT.finditer(page):
+        if match["hidden"]:
+            found.append(Block("console", f"$ {match['hidden']}\n"))
+        else:
+            marks = {match["mark"]: match["detail"]}
+            text = textwrap.dedent(match["text"])
+            found.append(Block(match["language"], text, match["name"], marks.get("not run"), marks.get("needs")))
+    return found
+
+
+def runnable(page: str) -> list[Block]:
+    """The blocks that a test must execute."""
+    return [block for block in blocks(page) if block.language in {"console", "python"} and not block.not_run]
+
+
+def commands(block: str) -> Iterator[tuple[str, list[str]]]:
+    """Each command of a console block, with the output that is shown below it."""
+    before, *steps = re.split(r"^\$ ", block, flags=re.MULTILINE)
+    assert not before.strip(), f"a console block must start with `$ `:\n{block}"
+    for step in steps:
+        command = COMMAND.match(step)[0]
+        yield command, [line for line in step[len(command) :].splitlines() if line.strip()]
+
+
+def missing(shown: list[str], output: str) -> list[str]:
+    """The shown lines that the output lacks. Runs of spaces count as one, and an output line matches only once."""
+    lines = [" ".join(line.removeprefix("^C").split()) for line in output.splitlines()]
+    absent = []
+    for expected in sorted(shown, key=lambda line: "..." in line):
+        if expected.strip() not in {"^C", "..."}:
+            pattern = ".*".join(map(re.escape, " ".join(expected.split()).split("...")))
+            if (line := next((line for line in lines if re.fullmatch(pattern, line)), None)) is None:
+                absent.append(expected)
+            else:
+                lines.remove(line)
+    return absent
+
+
+def as_program(block: str) -> str:
+    """A Python block as a script. A fragment becomes the body of a coroutine, with a client if it uses one."""
+    names = [node for node in ast.walk(ast.parse(block)) if isinstance(node, ast.Name) and node.id == "client"]
+    needs_client = bool(names) and all(isinstance(name.ctx, ast.Load) for name in names)
+    if re.search(r"^import logcluster", block, re.MULTILINE):
+        return block
+    body = f"async with logcluster.connect() as client:\n{textwrap.indent(block, '    ')}" if needs_client else block
+    imports = "import asyncio\nimport logcluster\nimport logcluster.testing\n"
+    return f"{imports}async def main():\n{textwrap.indent(body, '    ')}asyncio.run(main())\n"
+
+
+class Terminal:
+    """An interactive shell on a pseudo-terminal, and a user who responds to its prompts."""
+
+    def __init__(self, directory: Path, environment: Mapping[str, str]) -> None:
+        self._descriptor, other_end = os.openpty()
+        settings = {"PS1": "<exit $?>", "PS2": "", "TERM": "dumb", "NO_COLOR": "1", "HISTFILE": ""}
+        self._shell = subprocess.Popen(
+            [sys.executable, "-c", SHELL], stdin=other_end, cwd=directory, env={**environment, **settings}
+        )
+        os.close(other_end)
+        self._read_to_prompt([])
+
+    def run(self, command: str, shown: list[str]) -> None:
+        """Type a command, and check its exit code and its output."""
+        self._type(command + "\n")
+        exit_code, output = self._read_to_prompt(shown)
+        expected = re.search(r"#.*exit code (\d+)", command)
+        assert exit_code == (int(expected[1]) if expected else 0), f"exit code {exit_code}:\n$ {output}"
+        assert not (absent := missing(shown, output)), f"the output lacks {absent}:\n$ {output}"
+
+    def _read_to_prompt(self, shown: list[str]) -> tuple[int, str]:
+        output = ""
+        before_interrupt = shown[: shown.index("^C")] if "^C" in shown else None
+        while not (prompt := PROMPT.search(output)):
+            assert select.select([self._descriptor], [], [], SILENCE_S_MAX)[0], f"stuck after:\n$ {output}"
+            output += os.read(self._descriptor, 65_536).decode(errors="replace")
+            for question, response in QUESTIONS.items():
+                if re.search(question, output):
+                    self._type(response + "\n")
+                    output += "\n"
+            if before_interrupt is not None and not missing(before_interrupt, output):
+                self._type("\x03")
+                before_interrupt = None
+        return int(prompt[1]), output[: prompt.start()]
+
+    def _type(self, text: str) -> None:
+        os.write(self._descriptor, text.encode())
+
+    def close(self) -> None:
+        """Hang up, which also stops the shell's jobs."""
+        self._shell.send_signal(signal.SIGHUP)
+        os.close(self._descriptor)
+        self._shell.wait()
+
+
+@dataclass(frozen=True)
+class LocalCluster:
+    """The directory and the first port that stand in for the defaults of `logcluster dev up`."""
+
+    directory: Path
+    port: int
+
+    def localize(self, page: str) -> str:
+        """The page with this cluster's ports instead of 7070 to 7099."""
+        page = re.sub(r"\bdev up\b", f"dev up --port {self.port}", page)
+        return re.sub(
+            r"(127\.0\.0\.1:|localhost:)70([789]\d)\b", lambda at: f"{at[1]}{self.port + int(at[2]) - 70}", page
+        )
+
+    @property
+    def bootstrap(self) -> str:
+        return ",".join(f"127.0.0.1:{self.port + 10 * node}" for node in range(3))
+
+    def environment(self) -> dict[str, str]:
+        """The environment of a shell whose commands find this cluster."""
+        inherited = {name: value for name, value in os.environ.items() if not name.startswith("LOGCLUSTER_")}
+        return inherited | {
+            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+            "LOGCLUSTER_DEV_DIR": str(self.directory),
+            "LOGCLUSTER_BOOTSTRAP": self.bootstrap,
+        }
+
+    @property
+    def exists(self) -> bool:
+        return (self.directory / "dev.json").exists()
+
+
+@contextmanager
+def local_cluster(directory: Path, *, started: bool) -> Iterator[LocalCluster]:
+    """A place for a local cluster; with `started`, three brokers run there. Whatever runs at the end is removed."""
+    cluster = LocalCluster(directory, free_base_port())
+    try:
+        if started:
+            up = run_cli("dev", "up", "--detach", "--port", str(cluster.port), "--data", str(directory), timeout_s=200)
+            assert up.returncode == 0, up.stderr
+        yield cluster
+    finally:
+        if cluster.exists:
+            with suppress(subprocess.TimeoutExpired):
+                run_cli("dev", "down", "--purge", "--data", str(directory))
+
+
+def follow(
+    page: str,
+    directory: Path,
+    cluster: LocalCluster,
+    *,
+    installs: bool = False,
+    environment: Mapping[str, str] | None = None,
+) -> list[str]:
+    """Follow the text of a page in `directory`, and return the commands that were typed.
+
+    Commands that install packages need a package index, so they are typed only with `installs`.
+    """
+    typed, programs = [], []
+    with closing(Terminal(directory, {**cluster.environment(), **(environment or {})})) as terminal:
+        for index, block in enumerate(blocks(cluster.localize(page))):
+            if block.not_run or (block.needs and shutil.which(block.needs) is None):
+                continue
+            if block.file_name:
+                path = directory / block.file_name
+                assert path.resolve().is_relative_to(directory.resolve()), f"{path} is outside the test's directory"
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.write_text(block.text, encoding="utf-8")
+                if block.language == "python":
+                    programs.append(path)
+            elif block.language == "python":
+                (directory / f"block_{index}.py").write_text(as_program(block.text), encoding="utf-8")
+                terminal.run(f"python block_{index}.py", [])
+            elif block.language == "console":
+                for command, shown in commands(block.text):
+                    if installs or not command.startswith(INSTALLATION):
+                        terminal.run(command, shown)
+                        typed.append(command)
+    for program in programs:
+        is_imported = re.search(rf"^(import|from) {program.stem}\b", page, re.MULTILINE)
+        assert is_imported or any(program.name in command for command in typed), f"no command runs {program.name}"
+    return typed

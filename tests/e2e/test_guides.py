@@ -1,0 +1,120 @@
+"""The README and the guides, each typed into a terminal from top to bottom. `manual_runner` has the conventions."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from e2e_support import ROOT
+from manual_runner import Block, LocalCluster, blocks, commands, follow, local_cluster, missing, runnable
+
+import logcluster.sync
+
+PAGES = {
+    "README.md": "own",
+    "docs/certificates.md": "pending",
+    "docs/client.md": "pending",
+    "docs/kafka.md": "pending",
+    "docs/kubernetes.md": "pending",
+    "docs/tracing.md": "pending",
+}
+"""How each page gets its cluster.
+
+shared: three running brokers without users or topics, which the page leaves running.
+fresh: three running brokers for this page alone, so it may create users or stop brokers.
+own: the page starts and removes its cluster, or needs none.
+A file name: that test of this folder follows the page.
+"""
+
+pytestmark = pytest.mark.timeout(900)
+
+
+def pages(kind: str) -> list[str]:
+    return [page for page, enrolled in PAGES.items() if enrolled == kind]
+
+
+def read(page: str) -> str:
+    return (ROOT / page).read_text(encoding="utf-8")
+
+
+@pytest.fixture(scope="module")
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    with local_cluster(tmp_path_factory.mktemp("guides") / "dev", started=True) as cluster:
+        yield cluster
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("page", pages("shared"))
+def test_a_page_works_on_a_running_cluster(page: str, shared_cluster: LocalCluster, tmp_path: Path) -> None:
+    with logcluster.sync.connect(shared_cluster.bootstrap) as client:
+        for topic in client.admin.list_topics():
+            client.admin.delete_topic(topic)
+    follow(read(page), tmp_path, shared_cluster)
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("page", pages("fresh"))
+def test_a_page_works_on_a_fresh_cluster(page: str, tmp_path: Path) -> None:
+    with local_cluster(tmp_path / "dev", started=True) as cluster:
+        follow(read(page), tmp_path, cluster)
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("page", pages("own"))
+def test_a_page_works_with_its_own_cluster(page: str, tmp_path: Path) -> None:
+    with local_cluster(tmp_path / "dev", started=False) as cluster:
+        assert follow(read(page), tmp_path, cluster)
+        assert not cluster.exists, "the page must remove its cluster"
+
+
+@pytest.mark.cluster
+@pytest.mark.long
+@pytest.mark.parametrize("page", ["README.md"])
+def test_a_page_works_with_its_own_installation(page: str, tmp_path: Path) -> None:
+    """Needs a package index."""
+    clone = tmp_path / "clone"
+    shutil.copytree(ROOT, clone, ignore=shutil.ignore_patterns(".*", "__pycache__", "tests"))
+    with local_cluster(tmp_path / "dev", started=False) as cluster:
+        assert any(command.startswith("pip install") for command in follow(read(page), clone, cluster, installs=True))
+
+
+def test_every_block_of_a_guide_is_executed_or_says_why_not() -> None:
+    guides = [path.relative_to(ROOT).as_posix() for path in sorted((ROOT / "docs").glob("*.md"))]
+    assert [page for page in guides if runnable(read(page)) and page not in PAGES] == []
+    for page, kind in PAGES.items():
+        if kind not in {"shared", "fresh", "own", "pending"}:
+            assert Path(page).name in Path(__file__).with_name(kind).read_text(encoding="utf-8")
+
+
+def test_the_marks_of_a_page_are_recognized() -> None:
+    page = (
+        "Save this as\n`a.py`:\n\n```python\npass\n```\n\n<!-- run: true -->\n"
+        "<!-- not run: needs root -->\n```console\n$ reboot\n```\n\n"
+        "1. Then:\n\n    <!-- needs: kcat -->\n\n    ```console\n    $ kcat\n    ```\n"
+    )
+    assert blocks(page) == [
+        Block("python", "pass\n", file_name="a.py"),
+        Block("console", "$ true\n"),
+        Block("console", "$ reboot\n", not_run="needs root"),
+        Block("console", "$ kcat\n", needs="kcat"),
+    ]
+    block = "$ a \\\n  b\nout\n$ cat > f <<'EOF'\nx\nEOF\n$ c\n"
+    assert list(commands(block)) == [("a \\\n  b", ["out"]), ("cat > f <<'EOF'\nx\nEOF", []), ("c", [])]
+    assert missing(["a ... c", "x  y", "x y", "...", "z"], "x y\r\na b c\r\n") == ["x y", "z"]
+
+
+@pytest.mark.parametrize(
+    ("page", "complaint"),
+    [
+        ("```console\n$ false\n```", "exit code 1"),
+        ("```console\n$ true  # exit code 3\n```", "exit code 0"),
+        ("```console\n$ echo one\ntwo\n```", "the output lacks"),
+        ("```python\nraise SystemExit(4)\n```", "exit code 4"),
+        ("Save this as `a.py`:\n\n```python\npass\n```", "no command runs a.py"),
+    ],
+)
+def test_a_wrong_page_fails(page: str, complaint: str, tmp_path: Path) -> None:
+    with local_cluster(tmp_path / "dev", started=False) as cluster, pytest.raises(AssertionError, match=complaint):
+        follow(page, tmp_path, cluster)
