@@ -100,13 +100,14 @@ def missing(shown: list[str], output: str) -> list[str]:
     return absent
 
 
-def as_program(block: str) -> str:
+def as_program(block: str, bootstrap: str) -> str:
     """A Python block as a script. A fragment becomes the body of a coroutine, with a client if it uses one."""
     names = [node for node in ast.walk(ast.parse(block)) if isinstance(node, ast.Name) and node.id == "client"]
     needs_client = bool(names) and all(isinstance(name.ctx, ast.Load) for name in names)
     if re.search(r"^import logcluster", block, re.MULTILINE):
         return block
-    body = f"async with logcluster.connect() as client:\n{textwrap.indent(block, '    ')}" if needs_client else block
+    connect = f"async with logcluster.connect({bootstrap!r}) as client:\n"
+    body = connect + textwrap.indent(block, "    ") if needs_client else block
     imports = "import asyncio\nimport logcluster\nimport logcluster.testing\n"
     return f"{imports}async def main():\n{textwrap.indent(body, '    ')}asyncio.run(main())\n"
 
@@ -165,6 +166,7 @@ class LocalCluster:
 
     def localize(self, page: str) -> str:
         """The page with this cluster's ports instead of 7070 to 7099."""
+        page = re.sub(r"\bconnect\((?=\)|\s*\w+=)", 'connect("127.0.0.1:7070", ', page)
         page = re.sub(r"\bdev up\b", f"dev up --port {self.port}", page)
         return re.sub(
             r"(127\.0\.0\.1:|localhost:)70([789]\d)\b", lambda at: f"{at[1]}{self.port + int(at[2]) - 70}", page
@@ -228,7 +230,9 @@ def follow(
                 if block.language == "python":
                     programs.append(path)
             elif block.language == "python":
-                (directory / f"block_{index}.py").write_text(as_program(block.text), encoding="utf-8")
+                (directory / f"block_{index}.py").write_text(
+                    as_program(block.text, cluster.bootstrap), encoding="utf-8"
+                )
                 terminal.run(f"python block_{index}.py", [])
             elif block.language == "console":
                 for command, shown in commands(block.text):
