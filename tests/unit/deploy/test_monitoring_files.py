@@ -30,10 +30,12 @@ def test_own_scrape_configuration_stays(tmp_path: Path) -> None:
     assert own.read_text() == "own"
 
 
-def test_wheel_has_the_license_and_whatever_generate_copies() -> None:
+def test_wheel_has_the_license_and_the_deployment_files() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
 
     shared = project["tool"]["hatch"]["build"]["targets"]["wheel"]["shared-data"]
-    assert shared == {f"deploy/{part}": f"share/logcluster/{part}" for part in ("k8s", "grafana", "prometheus")}
+    parts = ("k8s", "grafana", "prometheus", "systemd")
+    assert shared == {f"deploy/{part}": f"share/logcluster/{part}" for part in parts}
+    assert shared.keys() <= set(project["tool"]["hatch"]["build"]["targets"]["sdist"]["include"])
     assert project["project"]["license-files"] == ["LICENSE"]
     assert "Version 2.0, January 2004" in (ROOT / "LICENSE").read_text("utf-8")
