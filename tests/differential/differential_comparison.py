@@ -1,4 +1,4 @@
-"""Finds the differences between two recorded sessions, and reads those that docs/kafka.md lists."""
+"""Finds the differences between two recorded sessions, and reads those listed in kafka-compatibility.md."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 
 from differential_session import Exchange, codes
 
-MANUAL = Path(__file__).parents[2] / "docs" / "kafka.md"
+MANUAL = Path(__file__).parents[2] / "docs" / "reference" / "kafka-compatibility.md"
 HEADING = "\n## Differences by request\n"
 Key = tuple[str, str]
 """API and situation."""

@@ -1,4 +1,4 @@
-"""The same generated requests go to logcluster and to Apache Kafka; docs/kafka.md must list exactly what differs.
+"""Sends the same requests to logcluster and Apache Kafka; kafka-compatibility.md must list exactly what differs.
 
 `DIFFERENTIAL_SEED=100 pytest tests/differential` generates other requests.
 """
@@ -139,4 +139,4 @@ def test_the_manual_lists_every_difference_and_no_other(kafka_port: int, own_por
         for key in sorted({*found, *listed})
         if found.get(key) != listed.get(key)
     ]
-    assert not problems, "fix these differences, or correct docs/kafka.md:\n" + "\n".join(problems)
+    assert not problems, "fix these differences, or correct docs/reference/kafka-compatibility.md:\n" + "\n".join(problems)

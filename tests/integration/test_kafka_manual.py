@@ -1,4 +1,4 @@
-"""docs/kafka.md names what a broker serves to Kafka's clients, in the versions that it advertises."""
+"""docs/reference/kafka-compatibility.md lists exactly the APIs and versions that a broker advertises."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from logcluster.config import load
 from logcluster.devcluster.layout import free_ports
 from logcluster.node import Node
 
-MANUAL = Path(__file__).parents[2] / "docs" / "kafka.md"
+MANUAL = Path(__file__).parents[2] / "docs" / "reference" / "kafka-compatibility.md"
 ENTRY = re.compile(r"\b([A-Z]\w+) (\d+)(?:–(\d+))?")
 ASK = bytes.fromhex("0000000a 0012 0000 00000001 ffff")
 """ApiVersions of version 0, with its size and without the name of a client."""
 
 
 def documented() -> dict[str, tuple[int, int]]:
-    """What the table under "Requests and versions" says."""
-    _, _, section = MANUAL.read_text(encoding="utf-8").partition("\n## Requests and versions\n")
+    """What the table under "Supported APIs and versions" says."""
+    _, _, section = MANUAL.read_text(encoding="utf-8").partition("\n## Supported APIs and versions\n")
     rows = [line for line in section.partition("\n## ")[0].splitlines() if line.startswith("|")]
     entries = [entry for row in rows for entry in ENTRY.findall(row)]
     found = {name: (int(lowest), int(highest or lowest)) for name, lowest, highest in entries}

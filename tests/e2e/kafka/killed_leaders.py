@@ -20,7 +20,7 @@ KILL_EVERY_S = 15
 AWAY_S = 4
 """Before it is started; it is ready a few seconds later."""
 HANG_AT_TIMES = {"kafka-python", "node"}
-"""When a broker goes, with Kafka too: docs/kafka.md says when. All others answer."""
+"""Clients that can hang when a broker fails: see kafka-compatibility.md#known-client-problems."""
 
 
 class Kills:

@@ -235,7 +235,7 @@ async def test_what_frameworks_set_is_taken_and_kept_only_where_it_does_somethin
 
 
 def test_what_becomes_of_kafkas_settings_is_in_the_manual() -> None:
-    manual = (Path(__file__).resolve().parents[4] / "docs" / "kafka.md").read_text(encoding="utf-8")
+    manual = (Path(__file__).resolve().parents[4] / "docs/reference/kafka-compatibility.md").read_text(encoding="utf-8")
     for names in (OF_TOPICS, OF_GROUPS):
         for name in (*names.without_effect, *names.fixed, *names.renamed, *names.renamed.values()):
             assert f"`{name}`" in manual, name
