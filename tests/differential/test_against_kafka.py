@@ -139,4 +139,6 @@ def test_the_manual_lists_every_difference_and_no_other(kafka_port: int, own_por
         for key in sorted({*found, *listed})
         if found.get(key) != listed.get(key)
     ]
-    assert not problems, "fix these differences, or correct docs/reference/kafka-compatibility.md:\n" + "\n".join(problems)
+    assert not problems, "fix these differences, or correct docs/reference/kafka-compatibility.md:\n" + "\n".join(
+        problems
+    )
