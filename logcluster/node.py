@@ -69,10 +69,10 @@ from logcluster.runtime.clock import Clock, SystemClock
 from logcluster.runtime.disk import DiskExecutor, ThreadedDisk, map_on_threads
 from logcluster.runtime.entropy import Entropy, SystemEntropy
 from logcluster.runtime.interpreter import running_interpreter
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.loop_work import loop_kind
 from logcluster.runtime.processor import Processor, SystemProcessor
 from logcluster.runtime.turn_end import TurnEnd
-from logcluster.runtime.turns import LoopTurns
 from logcluster.storage.filesystem import Filesystem
 from logcluster.storage.kv_store import KeyValueStore, RocksKeyValueStore
 from logcluster.storage.log_manager import LogManager
@@ -132,7 +132,7 @@ class Node:
         self._network, self._is_lane_only = network, lane_only
         self._feature_level_max, self._changes_per_entry_max = feature_level_max, changes_per_entry_max
         self._stack = AsyncExitStack()
-        self._turns, self._turn_end = LoopTurns(), TurnEnd()
+        self._turns, self._turn_end = LoopBudget(), TurnEnd()
         self._incarnation_id = self._entropy.random_id()
         self._fatal: BaseException | None = None
         self._ended = asyncio.Event()
@@ -516,7 +516,7 @@ class Node:
             )
         return KnownRights(lambda: controller.committed, lambda _: self.raft is not None and self.raft.is_up_to_date)
 
-    def _add_servicers(self, turns: LoopTurns, access: Access) -> None:
+    def _add_servicers(self, turns: LoopBudget, access: Access) -> None:
         config = self.config
         shared: Any = {"clock": self._clock, "disk": self._disk, "turns": turns, "access": access}
         outside: Any = {"clock": self._clock, "network": self._network, "turns": turns}

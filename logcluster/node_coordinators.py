@@ -24,8 +24,8 @@ from logcluster.node_schedules import NodeSchedules
 from logcluster.node_transactions import NodeTransactions
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import FaultHandler
-from logcluster.runtime.turns import LoopTurns
 from logcluster.wire.gen.logcluster.v1 import groups_pb2_grpc
 
 
@@ -56,7 +56,7 @@ class NodeCoordinators:
         disk: DiskExecutor,
         random: Callable[[], float],
         random_id: Callable[[], bytes],
-        turns: LoopTurns,
+        turns: LoopBudget,
         on_fault: FaultHandler,
     ) -> None:
         self._broker_id = config.node.id

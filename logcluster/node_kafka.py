@@ -62,8 +62,8 @@ from logcluster.rpc.certificates import Certificates
 from logcluster.rpc.lane.network import LaneNetwork
 from logcluster.rpc.node_tls import NodeTls
 from logcluster.runtime.clock import Clock
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import TaskScope
-from logcluster.runtime.turns import LoopTurns
 
 
 class KafkaNode(Protocol):
@@ -103,7 +103,7 @@ def build_kafka_listener(
     offsets: OffsetRequests,
     changes: AdminRequests,
     access: Access,
-    turns: LoopTurns,
+    turns: LoopBudget,
     clock: Clock,
     network: LaneNetwork | None,
 ) -> KafkaListener:

@@ -32,8 +32,8 @@ from logcluster.core.metadata.group_config import queue_policy
 from logcluster.model.transactions import AddToTransaction
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import FaultHandler, TaskScope
-from logcluster.runtime.turns import LoopTurns
 from logcluster.wire.gen.logcluster.internal.v1 import queues_pb2_grpc as internal
 from logcluster.wire.gen.logcluster.v1 import queues_pb2_grpc
 from logcluster.wire.queue_records import QueueRecordCodec
@@ -69,7 +69,7 @@ class NodeQueues:
         clock: Clock,
         disk: DiskExecutor,
         random: Callable[[], float],
-        turns: LoopTurns,
+        turns: LoopBudget,
         add_to_transaction: AddToTransaction,
         on_fault: FaultHandler,
     ) -> None:

@@ -21,7 +21,7 @@ from logcluster.broker.requests.admin import AdminRequests
 from logcluster.broker.requests.metadata import MetadataRequests, QuorumRequests, ReplicaRequests
 from logcluster.broker.requests.rights import RightsRequests
 from logcluster.node_quorum import QuorumNode
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.storage.log_manager import LogManager
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2_grpc, raft_pb2_grpc
 from logcluster.wire.gen.logcluster.v1 import admin_pb2_grpc, metadata_pb2_grpc, rights_pb2_grpc
@@ -40,7 +40,7 @@ class ServingNode(QuorumNode, Protocol):
 
 
 def add_admin_services(
-    node: ServingNode, servers: Iterable[Any], changes: AdminRequests, *, turns: LoopTurns, access: Access
+    node: ServingNode, servers: Iterable[Any], changes: AdminRequests, *, turns: LoopBudget, access: Access
 ) -> None:
     """Let clients ask about the cluster and change it, by all carriers."""
     metadata = MetadataServicer(

@@ -27,7 +27,7 @@ from logcluster.model.limits import ANSWER_SIZE_BYTES_DEFAULT
 from logcluster.rpc.callers import caller_of
 from logcluster.rpc.interceptors import answered_directly_by
 from logcluster.rpc.lane.server import LaneServer
-from logcluster.runtime.turns import PARTITIONS_PER_TURN, LoopTurns
+from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, LoopBudget
 from logcluster.wire.fetch_answers import FetchedPart, encode_part, join_answer
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb, data_pb2_grpc
 from logcluster.wire.status import error_detail
@@ -61,7 +61,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
         fetch: FetchHandler,
         offsets: OffsetRequests,
         producer_ids: ProducerIdRequests,
-        turns: LoopTurns,
+        turns: LoopBudget,
         quotas: Quotas | None = None,
     ) -> None:
         self._produce = produce

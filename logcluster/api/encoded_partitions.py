@@ -15,7 +15,7 @@ from logcluster.core.metadata.chunked_map import Chunk
 from logcluster.core.metadata.image import TopicImage
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.ids import TopicId
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 
 KEPT_MAX: Final = 6_000
 """Chunks; some 100,000 partitions, in 4 MB."""
@@ -30,10 +30,10 @@ class EncodedPartitions:
     """See the top of the file.
 
     Args:
-        cost: of encoding one chunk, in the unit of `LoopTurns`.
+        cost: of encoding one chunk, in the unit of `LoopBudget`.
     """
 
-    def __init__(self, turns: LoopTurns, encode: Encode, *, cost: int) -> None:
+    def __init__(self, turns: LoopBudget, encode: Encode, *, cost: int) -> None:
         self._turns = turns
         self._encode = encode
         self._cost = cost

@@ -10,17 +10,17 @@ from logcluster.core.metadata.chunked_map import Chunk
 from logcluster.core.metadata.image import TopicImage
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.internal_topics import is_internal
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2 as pb
 
 CHUNK_COST: Final = 150
-"""Of encoding one, in the unit of `LoopTurns`."""
+"""Of encoding one, in the unit of `LoopBudget`."""
 
 
 class EncodedTopics:
     """See the top of the file."""
 
-    def __init__(self, turns: LoopTurns) -> None:
+    def __init__(self, turns: LoopBudget) -> None:
         self._partitions = EncodedPartitions(turns, _encode_chunk, cost=CHUNK_COST)
 
     async def encode(self, topic: TopicImage, *, online: frozenset[int]) -> bytes:

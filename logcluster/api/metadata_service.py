@@ -20,7 +20,7 @@ from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest, LogClusterError, NotReady
 from logcluster.model.internal_topics import is_internal
 from logcluster.rpc.callers import caller_of
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2 as pb, metadata_pb2_grpc
 from logcluster.wire.status import error_detail
 
@@ -45,10 +45,10 @@ class MetadataServicer(metadata_pb2_grpc.MetadataServiceServicer):
         loader: MetadataLoader,
         client: ControllerClient,
         node_status: Callable[[], pb.GetNodeStatusResponse],
-        turns: LoopTurns | None = None,
+        turns: LoopBudget | None = None,
     ) -> None:
         self._loader = loader
-        self._turns = turns or LoopTurns()
+        self._turns = turns or LoopBudget()
         self._encoded = EncodedTopics(self._turns)
         self._client = client
         self._quorum = quorum

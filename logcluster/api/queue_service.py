@@ -30,7 +30,7 @@ from logcluster.model.limits import (
 from logcluster.model.queues import QueueOrder, SettlementKind
 from logcluster.rpc.callers import caller_of
 from logcluster.rpc.interceptors import answered_directly_by
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.wire.gen.logcluster.v1 import data_pb2, queues_pb2 as pb, queues_pb2_grpc
 from logcluster.wire.queue_stalls import stall_to_message
 from logcluster.wire.status import error_detail
@@ -62,7 +62,7 @@ _DECISIONS: Final[dict[int, Decision]] = {
 class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
     """Serves workers, for the partitions that this broker leads."""
 
-    def __init__(self, requests: QueueRequests, *, turns: LoopTurns) -> None:
+    def __init__(self, requests: QueueRequests, *, turns: LoopBudget) -> None:
         self._requests = requests
         self._turns = turns
 

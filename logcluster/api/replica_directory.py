@@ -9,7 +9,7 @@ from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.broker.requests.metadata import LogDirectory
 from logcluster.model.ids import TopicIdPartition
 from logcluster.runtime.clock import Clock
-from logcluster.runtime.turns import in_turns
+from logcluster.runtime.loop_budget import in_turns
 from logcluster.wire.gen.logcluster.v1 import admin_pb2 as pb
 
 

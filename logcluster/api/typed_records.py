@@ -9,7 +9,7 @@ from logcluster.broker.requests.typed_records import HEADER_COST, RECORD_COST, N
 from logcluster.model.errors import InvalidRecord
 from logcluster.model.limits import HEADERS_PER_RECORD_MAX, KIB
 from logcluster.record.steps import STEP_COST_MAX, DecodedRecord
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb, queues_pb2, record_pb2
 
 Answer = pb.PartitionFetch | queues_pb2.AcquiredRecords
@@ -51,7 +51,7 @@ class TypedRecords:
             )
 
 
-async def add_records(answer: Answer, records: Iterable[DecodedRecord], turns: LoopTurns) -> None:
+async def add_records(answer: Answer, records: Iterable[DecodedRecord], turns: LoopBudget) -> None:
     """Write records into an answer, a step per turn of the event loop. Cancellation: the answer is incomplete."""
     cost = 0
     for record in records:

@@ -48,10 +48,10 @@ from logcluster.model.tls import Tls
 from logcluster.record.compression import Compression
 from logcluster.rpc.credentials import Credentials, credentials_of
 from logcluster.rpc.tls import diagnose
+from logcluster.runtime.background_loop import ThreadedLoop
 from logcluster.runtime.clock import Clock, SystemClock
 from logcluster.runtime.entropy import SystemEntropy
 from logcluster.runtime.scope import TaskScope
-from logcluster.runtime.second_loop import ThreadedLoop
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 
 DEFAULT_PORT = 7070

@@ -13,8 +13,8 @@ from logcluster.client.metadata_cache import MetadataCache
 from logcluster.client.open_producers import OpenProducers
 from logcluster.client.origin import Origin
 from logcluster.client.retry import RetryPolicy
+from logcluster.runtime.background_loop import BackgroundLoop
 from logcluster.runtime.clock import Clock
-from logcluster.runtime.second_loop import SecondLoop
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,7 +36,7 @@ Connect = Callable[[], AbstractAsyncContextManager["Context"]]
 class Standby:
     """What goes on while the event loop stands still: another loop, and what connects a client on it."""
 
-    loop: Callable[[], SecondLoop]
+    loop: Callable[[], BackgroundLoop]
     connect: Connect
 
 

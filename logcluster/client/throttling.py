@@ -8,7 +8,7 @@ from typing import Final
 from logcluster.model.errors import LogClusterError, Overloaded
 from logcluster.model.probes import probe
 from logcluster.runtime.clock import Clock
-from logcluster.runtime.seldom import Seldom
+from logcluster.runtime.log_rate_limit import LogRateLimit
 
 logger = logging.getLogger("logcluster.client")
 
@@ -26,7 +26,7 @@ class Throttling:
         self._clock = clock
         self._doing = doing
         self._until_ms: dict[int, int] = {}
-        self._told = Seldom(clock, TOLD_INTERVAL_MS)
+        self._told = LogRateLimit(clock, TOLD_INTERVAL_MS)
         self.error = Overloaded(
             f"this client {doing} more than its quota allows, and the broker slows it down",
             hint="`logcluster quota ls` shows the quotas",

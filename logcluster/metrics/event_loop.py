@@ -15,8 +15,8 @@ from logcluster.metrics.exposition import Sink
 from logcluster.metrics.histogram import Histogram
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
-from logcluster.runtime.long_work import LONG_WORK_S, LongWorkWatch
 from logcluster.runtime.loop_work import LoopWork, watched_work
+from logcluster.runtime.stall_detector import LONG_WORK_S, StallDetector
 
 INTERVAL_MS: Final = 100
 BOUNDS_SECONDS: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
@@ -42,14 +42,14 @@ class EventLoopWatch:
     async def run(self) -> None:
         """Measure until cancelled."""
         with watched_work(asyncio.get_running_loop()) as work:
-            watch = None if work is None else LongWorkWatch(work)
+            watch = None if work is None else StallDetector(work)
             try:
                 await self._measure(work, watch)
             finally:
                 if watch is not None:
                     watch.close()
 
-    async def _measure(self, work: LoopWork | None, watch: LongWorkWatch | None) -> None:
+    async def _measure(self, work: LoopWork | None, watch: StallDetector | None) -> None:
         loop = asyncio.get_running_loop()
         while True:
             due = loop.time() + INTERVAL_MS / 1000
@@ -59,7 +59,7 @@ class EventLoopWatch:
                 duration_s, work.longest_work_s = work.longest_work_s, 0.0
                 self._note_work(duration_s, watch)
 
-    def _note_work(self, duration_s: float, watch: LongWorkWatch) -> None:
+    def _note_work(self, duration_s: float, watch: StallDetector) -> None:
         self.longest_work.observe(duration_s)
         if duration_s < LONG_WORK_S:
             return

@@ -19,7 +19,7 @@ from logcluster.metrics.exposition import Sink
 from logcluster.metrics.histogram import Histogram
 from logcluster.metrics.running_totals import RunningTotals
 from logcluster.runtime.clock import Clock
-from logcluster.runtime.turns import in_turns
+from logcluster.runtime.loop_budget import in_turns
 
 
 def _counters(partition: Partition) -> tuple[int, ...]:

@@ -22,7 +22,7 @@ from logcluster.model.errors import LogClusterError
 from logcluster.model.internal_topics import is_internal
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
-from logcluster.runtime.turns import in_turns
+from logcluster.runtime.loop_budget import in_turns
 
 INTERVAL_MS: Final = 15_000
 ASKED_PER_LOOK_MAX: Final = 50

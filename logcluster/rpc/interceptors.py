@@ -25,7 +25,7 @@ from logcluster.model.errors import LogClusterError
 from logcluster.rpc.callers import caller_of
 from logcluster.rpc.large_requests import UNPARSED, parse_rest, parsed_in_steps
 from logcluster.runtime.event_log import get_logger
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.wire.status import status_from_error
 
 log = get_logger("rpc")
@@ -166,12 +166,12 @@ class Boundary:
         calls_max: int | None = None,
         deadline_ms_max: int = limits.DEADLINE_MS_MAX,
         shares: Shares | None = None,
-        turns: LoopTurns | None = None,
+        turns: LoopBudget | None = None,
     ) -> None:
         self.calls_max = calls_max
         self.shares = shares
         self.deadline_ms_max = deadline_ms_max
-        self._turns = turns or LoopTurns()
+        self._turns = turns or LoopBudget()
         self.calls_running = 0
         self.calls_refused = 0
         self.incidents = 0

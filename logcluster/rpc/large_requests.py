@@ -8,7 +8,7 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError, Message
 
 from logcluster.model.errors import InvalidRequest
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.wire.message_steps import AT_ONCE_SIZE_BYTES_MAX, MessageSteps, is_quick
 
 Deserializer = Callable[[Any], Any]
@@ -31,7 +31,7 @@ def parsed_in_steps(deserialize: Deserializer | None) -> Deserializer | None:
     return begin
 
 
-async def parse_rest(request: MessageSteps, turns: LoopTurns) -> Message:
+async def parse_rest(request: MessageSteps, turns: LoopBudget) -> Message:
     """Parse a request, a step per turn of the event loop.
 
     Raises:

@@ -25,7 +25,7 @@ from logcluster.rpc.lane.network import (
 from logcluster.rpc.tls import is_peer_plain
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
-from logcluster.runtime.seldom import Seldom
+from logcluster.runtime.log_rate_limit import LogRateLimit
 
 TOLD_INTERVAL_MS: Final = 60_000
 
@@ -37,7 +37,7 @@ class PlainCallers:
 
     def __init__(self, clock: Clock) -> None:
         self.total = 0
-        self._told = Seldom(clock, TOLD_INTERVAL_MS)
+        self._told = LogRateLimit(clock, TOLD_INTERVAL_MS)
 
     def came(self, address: str, port: int) -> None:
         """Somebody came in without TLS."""

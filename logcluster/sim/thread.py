@@ -8,7 +8,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import TYPE_CHECKING, Any
 
 from logcluster.client.context import Context, Standby
-from logcluster.runtime.second_loop import Work
+from logcluster.runtime.background_loop import Work
 from logcluster.sim.process import Process
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from grpc.aio import AioRpcError
 
 from logcluster.model.errors import InvalidRequest
 from logcluster.rpc.interceptors import answered_directly_by
-from logcluster.runtime.turns import TURN_COST_MAX, LoopTurns
+from logcluster.runtime.loop_budget import TURN_COST_MAX, LoopBudget
 from logcluster.wire import message_steps
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb, data_pb2_grpc
 from logcluster.wire.status import error_from_rpc
@@ -55,13 +55,13 @@ async def test_the_event_loop_gets_turns_between_the_steps(
     stub: data_pb2_grpc.DataServiceStub, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     spent: list[int] = []
-    spend = LoopTurns.spend
+    spend = LoopBudget.spend
 
-    def note(turns: LoopTurns, cost: int) -> None:
+    def note(turns: LoopBudget, cost: int) -> None:
         spent.append(cost)
         spend(turns, cost)
 
-    monkeypatch.setattr(LoopTurns, "spend", note)
+    monkeypatch.setattr(LoopBudget, "spend", note)
     answer = await stub.Produce(many_records(RECORD_COUNT), timeout=60)
     assert answer.throttle_ms == RECORD_COUNT
     assert len(spent) > 50

@@ -47,7 +47,7 @@ from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.lane.server import LaneServer
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import InlineDisk
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.sim.disk import SimulatedDisk
 from logcluster.sim.loopback import LoopbackNetwork
 from logcluster.storage.filesystem import Filesystem
@@ -255,7 +255,7 @@ class Broker:
             fetch=self.fetch,
             offsets=OffsetRequests(self.manager, disk=executor, access=Access()),
             producer_ids=ProducerIdRequests(ProducerIds(world.controller), access=Access()),
-            turns=LoopTurns(),
+            turns=LoopBudget(),
         )
         data_pb2_grpc.add_DataServiceServicer_to_server(self.data, self.server)
         self.port = await self.server.start(f"broker-{self.broker_id}", 9000)

@@ -15,7 +15,7 @@ from logcluster.record.batch import iterate_headers
 from logcluster.record.builder import Record, build_batch
 from logcluster.record.compression import Compression
 from logcluster.record.reference import ReferenceBatch, ReferenceRecord, encode_batch
-from logcluster.runtime.turns import TURN_COST_MAX, LoopTurns
+from logcluster.runtime.loop_budget import TURN_COST_MAX, LoopBudget
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
 
 GRPC_SIZE_BYTES_MAX = 4 * MIB
@@ -155,20 +155,20 @@ async def test_unpacking_leaves_turns_to_others(world: World, monkeypatch: pytes
         await write(world, [(1_000, None, None, [])] * 20_000)
     waits = 0
     costs = [0]
-    spend, wait = LoopTurns.spend, LoopTurns.next
+    spend, wait = LoopBudget.spend, LoopBudget.next
 
-    def note(turns: LoopTurns, cost: int) -> None:
+    def note(turns: LoopBudget, cost: int) -> None:
         costs[-1] += cost
         spend(turns, cost)
 
-    async def count(turns: LoopTurns) -> None:
+    async def count(turns: LoopBudget) -> None:
         nonlocal waits
         waits += 1
         await wait(turns)
         costs.append(0)
 
-    monkeypatch.setattr(LoopTurns, "spend", note)
-    monkeypatch.setattr(LoopTurns, "next", count)
+    monkeypatch.setattr(LoopBudget, "spend", note)
+    monkeypatch.setattr(LoopBudget, "next", count)
     await fetch(world, 70_000, format=pb.FETCH_FORMAT_RECORDS)
     assert waits >= 8
     assert max(costs) <= 3 * TURN_COST_MAX

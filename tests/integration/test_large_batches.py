@@ -17,7 +17,7 @@ from logcluster.record.builder import build_batch
 from logcluster.record.compression import Compression
 from logcluster.record.header import HEADER_SIZE_BYTES, read_header, seal
 from logcluster.record.steps import WINDOW_SIZE_BYTES
-from logcluster.runtime.turns import TURN_COST_MAX, LoopTurns
+from logcluster.runtime.loop_budget import TURN_COST_MAX, LoopBudget
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
 from logcluster.wire.status import error_from_detail
 
@@ -74,13 +74,13 @@ async def test_others_get_turns_while_a_batch_is_checked(
     world: World, monkeypatch: pytest.MonkeyPatch, codec: Compression
 ) -> None:
     spent: list[int] = []
-    spend = LoopTurns.spend
+    spend = LoopBudget.spend
 
-    def note(turns: LoopTurns, cost: int) -> None:
+    def note(turns: LoopBudget, cost: int) -> None:
         spent.append(cost)
         spend(turns, cost)
 
-    monkeypatch.setattr(LoopTurns, "spend", note)
+    monkeypatch.setattr(LoopBudget, "spend", note)
     data = batch(RECORD_COUNT, codec=codec)
 
     async def work() -> None:

@@ -16,7 +16,7 @@ from logcluster.broker.replication.stream import NEW_LOGS_PER_MESSAGE
 from logcluster.broker.requests.turn_appends import NEW_LOG_COST
 from logcluster.record.batch import validate_batch
 from logcluster.record.builder import build_batch
-from logcluster.runtime.turns import PARTITIONS_PER_TURN, TURN_COST_MAX
+from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, TURN_COST_MAX
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
 
 

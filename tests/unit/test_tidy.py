@@ -27,7 +27,7 @@ BANNED: dict[str, tuple[str, ...]] = {
     "threading": (
         "runtime/threads.py",
         "runtime/exits.py",
-        "runtime/long_work.py",
+        "runtime/stall_detector.py",
         "storage/first_segment.py",
         *RIM,
     ),

@@ -29,9 +29,9 @@ from logcluster.rpc.callers import CLIENT_ID_LENGTH_MAX, host_of
 from logcluster.rpc.lane.connection import write_parts
 from logcluster.rpc.lane.network import LaneProtocol, abort_later, prepare_transport
 from logcluster.rpc.request_budget import EVICTED, STALLED, Lease
-from logcluster.runtime.begun import Begun
+from logcluster.runtime.cpu_time import CpuTimer
+from logcluster.runtime.eager_task import EagerTask
 from logcluster.runtime.event_log import get_logger
-from logcluster.runtime.worked import Worked
 from logcluster.wire.status import status_code_of
 
 if TYPE_CHECKING:
@@ -355,7 +355,7 @@ class KafkaConnection(LaneProtocol):
             exchange.is_direct = False
             work = self._answer_with(handler, exchange, request)
             if served.begins_at_once:
-                begun = Begun(work)
+                begun = EagerTask(work)
                 if begun.is_done:
                     return
                 work = begun.rest()
@@ -365,7 +365,7 @@ class KafkaConnection(LaneProtocol):
         try:
             quotas = self._listener.quotas
             if quotas.is_timing:
-                worked = Worked(handler(request), quotas.processor)
+                worked = CpuTimer(handler(request), quotas.processor)
                 answer = await worked
                 self._throttle.worked(request.caller, worked.seconds)
             else:

@@ -29,7 +29,7 @@ from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.model.errors import UnknownTopicId
 from logcluster.model.limits import FETCH_SIZE_BYTES_MAX
 from logcluster.runtime.clock import Clock
-from logcluster.runtime.turns import PARTITIONS_PER_TURN
+from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN
 
 FETCH_SESSION_ID_NOT_FOUND: Final = 70
 FULL_FETCH_EPOCHS: Final = (-1, 0)

@@ -25,9 +25,9 @@ from logcluster.rpc.lane.rounds import Rounds
 from logcluster.rpc.request_budget import RequestBudget
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
+from logcluster.runtime.log_rate_limit import LogRateLimit
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import TaskScope
-from logcluster.runtime.seldom import Seldom
-from logcluster.runtime.turns import LoopTurns
 
 IDLE_MS_MAX: Final = 10 * 60 * 1000
 """As Kafka's `connections.max.idle.ms`; its clients know that, and connect again."""
@@ -75,7 +75,7 @@ class KafkaListener:
         ssl: ssl_module.SSLContext | None = None,
         connections_max: int = CLIENT_CONNECTIONS_MAX,
         idle_ms_max: int = IDLE_MS_MAX,
-        turns: LoopTurns | None = None,
+        turns: LoopBudget | None = None,
         network: LaneNetwork | None = None,
         scope: TaskScope | None = None,
         budget: RequestBudget | None = None,
@@ -97,7 +97,7 @@ class KafkaListener:
             has_transactions=has_transactions,
         )
         self.served[versions.served().api.key] = versions.served()
-        self.turns = turns or LoopTurns()
+        self.turns = turns or LoopBudget()
         self.scope = scope or TaskScope("kafka")
         self.measures: dict[int, CallMeasure] = {}
         """By the number of the API; see `measure_with`."""
@@ -114,8 +114,8 @@ class KafkaListener:
         self._connections: dict[KafkaConnection, None] = {}
         self._rounds: Rounds[KafkaConnection] = Rounds(idle_ms_max // SILENT_ROUNDS_MAX, KafkaConnection.look)
         self._space = memoryview(bytearray(SPACE_SIZE_BYTES))
-        self._ended_told = Seldom(clock, TOLD_INTERVAL_MS)
-        self._refused_told = Seldom(clock, REFUSALS_TOLD_INTERVAL_MS)
+        self._ended_told = LogRateLimit(clock, TOLD_INTERVAL_MS)
+        self._refused_told = LogRateLimit(clock, REFUSALS_TOLD_INTERVAL_MS)
         self._is_stopping = False
 
     def measure_with(self, measures: CallMeasures) -> None:

@@ -32,10 +32,10 @@ from logcluster.model.errors import LogClusterError, NotReady, UnknownTopicOrPar
 from logcluster.model.ids import TopicId
 from logcluster.model.internal_topics import is_internal
 from logcluster.runtime.clock import Clock
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 
 CHUNK_COST: Final = 50
-"""Of encoding so many partitions as are kept together, in the unit of `LoopTurns`."""
+"""Of encoding so many partitions as are kept together, in the unit of `LoopBudget`."""
 TOPIC_COST: Final = 20
 PATIENCE_MS: Final = 3_000
 LOOK_INTERVAL_MS: Final = 20
@@ -56,13 +56,13 @@ class KafkaMetadataRequests:
         automatic: AutomaticTopics,
         metadata: MetadataRequests,
         clock: Clock,
-        turns: LoopTurns | None = None,
+        turns: LoopBudget | None = None,
     ) -> None:
         self._brokers = brokers
         self._clock = clock
         self._automatic = automatic
         self._metadata = metadata
-        self._turns = turns or LoopTurns()
+        self._turns = turns or LoopBudget()
         self._was_in = False
         """Whether the cluster has taken this broker in since it started."""
         self._encoded = {

@@ -10,7 +10,7 @@ from logcluster.api.kafka.errors import error_code
 from logcluster.api.kafka.requests import Request, Served
 from logcluster.broker.requests.offsets import OffsetRequests, Position
 from logcluster.model.errors import LogClusterError, UnsupportedVersion
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 
 LIST_OFFSETS: Final = MessageApi("ListOffsets", (1, 11))
 OFFSET_FOR_LEADER_EPOCH: Final = MessageApi("OffsetForLeaderEpoch", (2, 4))
@@ -27,7 +27,7 @@ _POSITIONS: Final = {
 IN_OTHER_STORAGE: Final = (-5, -6)
 """The last offset that is there, and the first that is still to go there."""
 PARTITION_COST: Final = 40
-"""Of one that is looked up without the disk, in the unit of `LoopTurns`."""
+"""Of one that is looked up without the disk, in the unit of `LoopBudget`."""
 
 
 class _Named(NamedTuple):
@@ -117,7 +117,7 @@ async def _each(
     partitions: list[Any],
     find: Callable[[str, Any], Awaitable[Any]],
     refuse: Callable[[Any, LogClusterError], Any],
-    turns: LoopTurns,
+    turns: LoopBudget,
 ) -> list[Any]:
     """One answer for each partition of a topic, in order."""
     answers: list[Any] = []

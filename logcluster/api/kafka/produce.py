@@ -31,7 +31,7 @@ from logcluster.model.errors import (
     TopicAuthorizationFailed,
     UnknownTopicId,
 )
-from logcluster.runtime.turns import PARTITIONS_PER_TURN, LoopTurns
+from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, LoopBudget
 
 ACKS_ALL: Final = -1
 ACKS_LEADER: Final = 1
@@ -48,8 +48,8 @@ _BATCH_SIZE_FROM: Final = 12
 class ProduceRequests:
     """Answers produce requests, as soon as each may be."""
 
-    def __init__(self, produce: ProduceHandler, brokers: KafkaBrokers, *, turns: LoopTurns | None = None) -> None:
-        self._turns = turns or LoopTurns()
+    def __init__(self, produce: ProduceHandler, brokers: KafkaBrokers, *, turns: LoopBudget | None = None) -> None:
+        self._turns = turns or LoopBudget()
         self._produce = produce
         self._brokers = brokers
 

@@ -9,7 +9,7 @@ from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import KIB, MIB
 from logcluster.record.header import read_header
 from logcluster.record.steps import READER_ERRORS, BatchRecords, DecodedRecord, decompression_cost
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 
 RECORD_ERRORS_MAX: Final = 1_000
 SEARCH_COST_MAX: Final = 12_000
@@ -20,7 +20,7 @@ Rule = Callable[[bool, int], str | None]
 """`rule(has_key, timestamp_ms)` returns why a record is invalid, or None."""
 
 
-def record_errors(batch: bytes, error: LogClusterError, turns: LoopTurns) -> list[tuple[int, str]]:
+def record_errors(batch: bytes, error: LogClusterError, turns: LoopBudget) -> list[tuple[int, str]]:
     """Return index and reason of each invalid record, within the limits above.
 
     The list is empty if the error concerns the batch as a whole.

@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple, Protocol, Self
 
 from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 
 Buffer = bytes | bytearray | memoryview
 REQUEST_TIMEOUT_MS: Final = 20_000
@@ -69,7 +69,7 @@ class Request(NamedTuple):
     start: int
     presence: Presence | None = None
     """Of who asks; None: nobody will stay."""
-    turns: LoopTurns = LoopTurns()
+    turns: LoopBudget = LoopBudget()
     throttle_ms: int = 0
     over_quota: LogClusterError | None = None
 

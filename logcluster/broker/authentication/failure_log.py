@@ -8,7 +8,7 @@ from typing import Final
 from logcluster.broker.authentication.identity import Peer
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
-from logcluster.runtime.seldom import SeldomForEach
+from logcluster.runtime.log_rate_limit import KeyedLogRateLimit
 
 TOLD_INTERVAL_MS: Final = 60_000
 """So often for each address."""
@@ -24,7 +24,7 @@ class FailureLog:
     def __init__(self, clock: Clock) -> None:
         self.totals: Counter[str] = Counter()
         """Since the start, by listener."""
-        self._seldom = SeldomForEach(clock, TOLD_INTERVAL_MS, per_interval_max=TOLD_PER_INTERVAL_MAX)
+        self._seldom = KeyedLogRateLimit(clock, TOLD_INTERVAL_MS, per_interval_max=TOLD_PER_INTERVAL_MAX)
 
     def failed(self, peer: Peer, user: str, reason: str) -> None:
         """An attempt proved nothing.

@@ -11,7 +11,7 @@ from logcluster.core.controller.creation import PreparedTopics
 from logcluster.core.controller.pieces import Pieces, complete
 from logcluster.core.controller.requests import CreateTopics
 from logcluster.model.probes import probe
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.wire.records import PIECE_RECORDS, encode_batch_pieces
 
 ATTEMPTS_MAX: Final = 3
@@ -35,7 +35,7 @@ def _preparing(controller: Controller, request: CreateTopics) -> Pieces[Prepared
 
 
 async def prepare_entry(
-    controller: Controller, request: CreateTopics, turns: LoopTurns, *, work_max: int, is_over: Callable[[], bool]
+    controller: Controller, request: CreateTopics, turns: LoopBudget, *, work_max: int, is_over: Callable[[], bool]
 ) -> PreparedEntry:
     """Make an entry that can be proposed now, before anything is awaited.
 

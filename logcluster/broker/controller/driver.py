@@ -57,9 +57,9 @@ from logcluster.model.probes import probe
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.process import objects_replaced
 from logcluster.runtime.scope import FaultHandler, TaskScope
-from logcluster.runtime.turns import LoopTurns
 from logcluster.wire.records import encode_batch
 
 log = get_logger("controller")
@@ -104,7 +104,7 @@ class ControllerDriver:
         self._metadata = CommittedMetadata(feature_level_max=config.feature_level_max, shared=shared)
         self._voters = Voters(heartbeat_interval_ms=config.voter_heartbeat_interval_ms)
         self._scope = TaskScope("controller", on_fault=on_fault)
-        self._turns = LoopTurns()
+        self._turns = LoopBudget()
         self._snapshots = Snapshots(
             self._metadata, self._turns, work_max=self._work_max, interval_entries=snapshot_interval_entries
         )

@@ -20,7 +20,7 @@ from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.errors import LogClusterError
 from logcluster.model.invariants import invariant
 from logcluster.model.probes import probe
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 
 TAIL_ENTRIES_MAX: Final = 20_000
 TAIL_SIZE_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -138,7 +138,7 @@ class SessionFeed:
         may_shut_down: Callable[[int], bool],
         sessions: BrokerSessions,
         snapshots: Callable[[], Awaitable[WrittenSnapshot]] | None = None,
-        turns: LoopTurns | None = None,
+        turns: LoopBudget | None = None,
     ) -> None:
         self.broker_id = broker_id
         self.broker_epoch = broker_epoch
@@ -150,7 +150,7 @@ class SessionFeed:
         self._may_shut_down = may_shut_down
         self._sessions = sessions
         self._snapshots = snapshots
-        self._turns = turns or LoopTurns()
+        self._turns = turns or LoopBudget()
         self._parts: Iterator[SnapshotPart] | None = None
         self._sequence = 0
         self._sequence_sent = -1

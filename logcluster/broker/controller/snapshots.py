@@ -13,7 +13,7 @@ from logcluster.broker.controller.committed import CommittedMetadata, encode
 from logcluster.broker.controller.snapshot_parts import WrittenSnapshot
 from logcluster.broker.controller.work import in_turns
 from logcluster.core.controller.pieces import complete
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 
 SNAPSHOT_SIZE_BYTES: Final = 20 * 1024 * 1024
 """A snapshot of the metadata is due when entries of this size have come since the last one."""
@@ -26,7 +26,7 @@ class Snapshots:
         interval_entries: one is due for the log at least every so many entries.
     """
 
-    def __init__(self, metadata: CommittedMetadata, turns: LoopTurns, *, work_max: int, interval_entries: int) -> None:
+    def __init__(self, metadata: CommittedMetadata, turns: LoopBudget, *, work_max: int, interval_entries: int) -> None:
         self.interval_entries = interval_entries
         self._metadata = metadata
         self._turns = turns

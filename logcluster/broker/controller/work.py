@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import TypeVar
 
 from logcluster.core.controller.pieces import Pieces
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 
 T = TypeVar("T")
 
@@ -25,7 +25,7 @@ def by_turn(pieces: Iterator[int], *, work_max: int) -> Iterator[None]:
             yield
 
 
-async def in_turns(pieces: Pieces[T], turns: LoopTurns, *, work_max: int) -> T:
+async def in_turns(pieces: Pieces[T], turns: LoopBudget, *, work_max: int) -> T:
     """Do all the work, and let others have their turn in between. Cancellation: what was done is lost."""
     work = 0
     while True:

@@ -12,8 +12,8 @@ from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.queues.counts import CountBook
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import TaskScope
-from logcluster.runtime.turns import LoopTurns
 
 
 @dataclass(slots=True, kw_only=True)
@@ -32,7 +32,7 @@ class Environment:
     states: QueueStates
     clock: Clock
     disk: DiskExecutor
-    turns: LoopTurns
+    turns: LoopBudget
     random: Callable[[], float]
     scope: TaskScope
     letters: DeadLetterTopics

@@ -35,8 +35,8 @@ from logcluster.model.queues import QueuePartition, QueuePolicy, QueueStall
 from logcluster.model.transactions import AddToTransaction, Outcome, TransactionIdentity
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import FaultHandler, TaskScope
-from logcluster.runtime.turns import LoopTurns
 
 
 class LocalQueues:
@@ -65,7 +65,7 @@ class LocalQueues:
         letters: DeadLetterTopics,
         add_to_transaction: AddToTransaction | None = None,
         idle_ms_max: int = IDLE_MS_MAX,
-        turns: LoopTurns | None = None,
+        turns: LoopBudget | None = None,
         on_fault: FaultHandler | None = None,
     ) -> None:
         self._partitions = partitions
@@ -78,7 +78,7 @@ class LocalQueues:
             states=states,
             clock=clock,
             disk=disk,
-            turns=turns or LoopTurns(),
+            turns=turns or LoopBudget(),
             random=random,
             scope=self._scope,
             letters=letters,

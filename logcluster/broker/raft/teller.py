@@ -15,8 +15,8 @@ from logcluster.core.raft.effects import Apply, ApplySnapshot, LeadershipChanged
 from logcluster.core.raft.messages import Entry, EntryKind
 from logcluster.model.probes import probe
 from logcluster.runtime.failpoints import failpoint
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import TaskScope
-from logcluster.runtime.turns import LoopTurns
 
 News = Apply | ApplySnapshot | LeadershipChanged
 
@@ -46,7 +46,7 @@ class Teller:
         self._scope = scope
         self._on_applied = on_applied
         self._announce = announce
-        self._turns = LoopTurns()
+        self._turns = LoopBudget()
         self._news: deque[News] = deque()
         self._is_telling = False
         self._has_stopped = False

@@ -43,7 +43,7 @@ from logcluster.record.header import CONTROL_FLAG
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.failpoints import failpoint
-from logcluster.runtime.turns import PARTITIONS_PER_TURN, in_turns
+from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, in_turns
 from logcluster.storage.batch_scan import has_batch
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
 from logcluster.wire.replica_messages import (

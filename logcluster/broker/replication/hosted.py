@@ -35,7 +35,7 @@ from logcluster.model.probes import probe
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
-from logcluster.runtime.turns import in_turns
+from logcluster.runtime.loop_budget import in_turns
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.log_manager import LogManager

@@ -33,12 +33,12 @@ from logcluster.model.probes import probe
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 
 log = get_logger("replicas")
 
 ROLE_COST: Final = 25
-"""Of one role, in the unit of `LoopTurns`: 240 in a turn."""
+"""Of one role, in the unit of `LoopBudget`: 240 in a turn."""
 HOSTING_COST: Final = 100
 """Of one that needs a log as well: 60 in a turn."""
 LOOK_COST: Final = 10
@@ -74,7 +74,7 @@ class RoleChanges:
         self._due = DueRoles(broker_id=broker_id)
         self._later: dict[Hashable, Iterator[int]] = {}
         """What can wait for the roles, by what it is about; each step gives its cost."""
-        self._turns = LoopTurns()
+        self._turns = LoopBudget()
         self._waiter: asyncio.Future[None] | None = None
         self._is_behind = False
         self._hosted = hosted

@@ -34,8 +34,8 @@ from logcluster.model.probes import probe
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
+from logcluster.runtime.loop_budget import in_turns
 from logcluster.runtime.scope import TaskScope
-from logcluster.runtime.turns import in_turns
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
 from logcluster.wire.replica_messages import (
     Buffer,

@@ -22,7 +22,7 @@ from logcluster.model.errors import LogClusterError
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.failpoints import failpoint
-from logcluster.runtime.turns import PARTITIONS_PER_TURN, in_turns
+from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, in_turns
 from logcluster.storage.log_flush import SYNCER
 from logcluster.storage.log_manager import LogManager
 

@@ -18,7 +18,7 @@ from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
-from logcluster.runtime.seldom import SeldomForEach
+from logcluster.runtime.log_rate_limit import KeyedLogRateLimit
 
 log = get_logger("audit")
 
@@ -93,7 +93,7 @@ class Refusals:
     """Tells who was refused for want of a right."""
 
     def __init__(self, clock: Clock) -> None:
-        self._seldom = SeldomForEach(clock, REFUSALS_INTERVAL_MS, per_interval_max=REFUSALS_PER_INTERVAL_MAX)
+        self._seldom = KeyedLogRateLimit(clock, REFUSALS_INTERVAL_MS, per_interval_max=REFUSALS_PER_INTERVAL_MAX)
 
     def note(self, caller: Caller, operation: str, name: str) -> None:
         """Somebody may not do that; told once in a while."""

@@ -21,8 +21,8 @@ from logcluster.model.internal_topics import is_internal
 from logcluster.model.names import check_topic_name, refuse_internal
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
+from logcluster.runtime.log_rate_limit import LogRateLimit
 from logcluster.runtime.scope import TaskScope
-from logcluster.runtime.seldom import Seldom
 
 WAITING_MAX: Final = 1_000
 """Topics that are to be made; who asks for more has to ask again."""
@@ -57,7 +57,7 @@ class AutomaticTopics:
         """When, for names about which there was an answer not long ago."""
         self._is_at_work = False
         self._refused_count = 0
-        self._refusals_told = Seldom(clock, PAUSE_MS)
+        self._refusals_told = LogRateLimit(clock, PAUSE_MS)
 
     def want(self, caller: Caller, name: str) -> None:
         """Have a topic made soon that is not there, if there can be one of this name.

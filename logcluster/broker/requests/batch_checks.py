@@ -24,8 +24,8 @@ from logcluster.record.steps import BatchRecords, KeyWatch, check_at_once, check
 from logcluster.record.timestamps import RecordTimes, times_in_header
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.event_log import get_logger
+from logcluster.runtime.loop_budget import TURN_COST_MAX, LoopBudget
 from logcluster.runtime.scope import TaskScope
-from logcluster.runtime.turns import TURN_COST_MAX, LoopTurns
 
 DECOMPRESSED_ON_LOOP_SIZE_BYTES_MAX: Final = 1 * MIB
 """About a millisecond, or four with gzip; more is decompressed by a thread."""
@@ -80,7 +80,7 @@ class BatchChecks:
         is_deep: look at the records; otherwise only their order is kept.
     """
 
-    def __init__(self, *, disk: DiskExecutor, turns: LoopTurns, is_deep: bool = True) -> None:
+    def __init__(self, *, disk: DiskExecutor, turns: LoopBudget, is_deep: bool = True) -> None:
         self.turns = turns
         self._is_deep = is_deep
         self._disk = disk

@@ -10,7 +10,7 @@ from logcluster.record.header import BatchHeader
 from logcluster.record.timestamps import RecordTimes, check_times, correct_newest
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
-from logcluster.runtime.seldom import SeldomForEach
+from logcluster.runtime.log_rate_limit import KeyedLogRateLimit
 
 log = get_logger("replicas")
 AHEAD_WARNING_MS: Final = 3_600_000
@@ -23,7 +23,7 @@ class AheadWarnings:
     """Logs that a topic accepts timestamps far in the future, at most once per topic and interval."""
 
     def __init__(self, clock: Clock) -> None:
-        self._seldom = SeldomForEach(clock, WARNING_INTERVAL_MS, per_interval_max=WARNINGS_PER_INTERVAL_MAX)
+        self._seldom = KeyedLogRateLimit(clock, WARNING_INTERVAL_MS, per_interval_max=WARNINGS_PER_INTERVAL_MAX)
 
     def check(self, replica: Replica, timestamp_ms: int, now_ms: int) -> None:
         """Call with the largest timestamp of a batch that is within the topic's limits."""

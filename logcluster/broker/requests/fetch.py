@@ -42,7 +42,7 @@ from logcluster.model.probes import probe
 from logcluster.record.steps import DecodedRecord
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
-from logcluster.runtime.turns import PARTITIONS_PER_TURN, LoopTurns
+from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, LoopBudget
 from logcluster.storage.batch_scan import LogRead
 from logcluster.storage.log import PartitionLog
 
@@ -109,12 +109,12 @@ class FetchHandler:
         *,
         clock: Clock,
         disk: DiskExecutor,
-        turns: LoopTurns | None = None,
+        turns: LoopBudget | None = None,
         access: Access,
     ) -> None:
         self._partitions = partitions
         self._access = access
-        self._turns = turns or LoopTurns()
+        self._turns = turns or LoopBudget()
         self._unpacker = Unpacker(disk=disk, turns=self._turns)
         self._clock = clock
         self._disk = disk

@@ -13,7 +13,7 @@ from logcluster.broker.replication.partition import Partition
 from logcluster.model.errors import InvalidRequest, NotLeaderOrFollower, UnknownTopicId
 from logcluster.model.ids import TopicId
 from logcluster.model.limits import PARTITIONS_PER_REQUEST_MAX
-from logcluster.runtime.turns import PARTITIONS_PER_TURN, LoopTurns
+from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, LoopBudget
 
 Item = TypeVar("Item")
 
@@ -81,7 +81,7 @@ def check_partition_count(items: Sized) -> None:
         )
 
 
-async def in_turns(items: Iterable[Item], turns: LoopTurns) -> AsyncIterator[Item]:
+async def in_turns(items: Iterable[Item], turns: LoopBudget) -> AsyncIterator[Item]:
     """The items of a long request, with room for others between them."""
     for index, item in enumerate(items, 1):
         if not index % PARTITIONS_PER_TURN:

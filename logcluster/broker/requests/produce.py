@@ -50,7 +50,7 @@ from logcluster.record.steps import KeyWatch
 from logcluster.record.timestamps import times_in_header
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 
 _WRITE_TOPIC: Final = Operation.WRITE_TOPIC
 """A member of an enum takes long to look up."""
@@ -165,7 +165,7 @@ class ProduceHandler:
         *,
         clock: Clock,
         disk: DiskExecutor,
-        turns: LoopTurns | None = None,
+        turns: LoopBudget | None = None,
         deep_check: bool = True,
         access: Access,
         storage: StorageQuotas | None = None,
@@ -180,7 +180,7 @@ class ProduceHandler:
         self._storage = storage or StorageQuotas(tuple)
         self._clock = clock
         self._disk = disk
-        turns = turns or LoopTurns()
+        turns = turns or LoopBudget()
         self._checks = BatchChecks(disk=disk, turns=turns, is_deep=deep_check)
         self._appends = TurnAppends(clock=clock, turns=turns, end_turn=end_turn)
         self.errors: Counter[str] = Counter()

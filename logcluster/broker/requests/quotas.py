@@ -23,8 +23,8 @@ from logcluster.model.rights import (
     STORAGE_BYTES,
 )
 from logcluster.runtime.clock import Clock
+from logcluster.runtime.cpu_time import CpuTimer
 from logcluster.runtime.processor import IdleProcessor, Processor
-from logcluster.runtime.worked import Worked
 
 Result = TypeVar("Result")
 PRODUCE_WAIT_MS_MAX: Final = 30_000
@@ -172,7 +172,7 @@ class Quotas:
             time_remaining_s: until the caller gives up; None: it does not.
         Cancellation: that of the work.
         """
-        worked = Worked(work, self.processor)
+        worked = CpuTimer(work, self.processor)
         result = await worked
         wait_ms = self.requested(caller, worked.seconds)
         if wait_ms:

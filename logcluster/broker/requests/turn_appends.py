@@ -26,10 +26,10 @@ from logcluster.model.limits import KIB
 from logcluster.record.header import NewBatch
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.failpoints import failpoint
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 
 NEW_LOG_COST: Final = 600
-"""Of the first batch of a log, in the unit of `LoopTurns`: its directory and file are made."""
+"""Of the first batch of a log, in the unit of `LoopBudget`: its directory and file are made."""
 LATENESS_MS_MAX: Final = 20
 """After its deadline a batch may still wait together with later ones."""
 _new_tuple: Final = tuple.__new__
@@ -90,7 +90,7 @@ class TurnAppends:
         end_turn: sends followers what they were offered; called with the last batches of a turn.
     """
 
-    def __init__(self, *, clock: Clock, turns: LoopTurns, end_turn: Callable[[], None] | None = None) -> None:
+    def __init__(self, *, clock: Clock, turns: LoopBudget, end_turn: Callable[[], None] | None = None) -> None:
         self.places: dict[tuple[int, str, int, bytes], Place] = {}
         """Those of this turn, by the `id` of the caller, and topic, partition and topic id as named by the request."""
         self._clock = clock

@@ -26,7 +26,7 @@ from logcluster.record.steps import (
     raise_corrupt,
 )
 from logcluster.runtime.disk import DiskExecutor
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 
 RECORD_COST: Final = 6
 """Of turning a record from one form into the other, in looks at a record; a header takes half of it."""
@@ -84,7 +84,7 @@ def fill_in_steps(builder: BatchBuilder, records: Iterable[NewRecord], *, now_ms
     yield cost
 
 
-async def end_step(turns: LoopTurns, cost: int) -> None:
+async def end_step(turns: LoopBudget, cost: int) -> None:
     """Let others have their turn after a step of that cost."""
     probe("fetch.unpacked_in_steps")
     turns.spend(cost)
@@ -119,7 +119,7 @@ class Unpacked(NamedTuple):
 class Unpacker:
     """Takes records out of stored batches, a step per turn of the event loop."""
 
-    def __init__(self, *, disk: DiskExecutor, turns: LoopTurns) -> None:
+    def __init__(self, *, disk: DiskExecutor, turns: LoopBudget) -> None:
         self._disk = disk
         self._turns = turns
         self._large = asyncio.Semaphore(_LARGE_AT_ONCE_MAX)

@@ -38,9 +38,9 @@ from logcluster.model.errors import (
 )
 from logcluster.model.ids import TopicPartition
 from logcluster.model.transactions import TransactionIdentity
+from logcluster.runtime.background_loop import BackgroundLoop
 from logcluster.runtime.entropy import uuid_of
 from logcluster.runtime.scope import TaskScope
-from logcluster.runtime.second_loop import SecondLoop
 
 logger = logging.getLogger("logcluster.client")
 
@@ -89,7 +89,7 @@ class Assignment(PartitionSource):
         self._deliveries = deliveries
         self._on_failed = on_failed
         self._fetcher: Fetcher | None = None
-        self._second_loop: SecondLoop | None = None
+        self._second_loop: BackgroundLoop | None = None
         self._has_progress = asyncio.Event()
         """The application has processed something."""
         deliveries.on_processed = self._has_progress.set

@@ -36,9 +36,9 @@ from logcluster.model.errors import (
     UnknownTopicOrPartition,
 )
 from logcluster.model.queues import QueueStall
+from logcluster.runtime.background_loop import BackgroundLoop
 from logcluster.runtime.entropy import uuid_of
 from logcluster.runtime.scope import TaskScope
-from logcluster.runtime.second_loop import SecondLoop
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
 
 logger = logging.getLogger("logcluster.client")
@@ -80,7 +80,7 @@ class Worker:
         self._news = asyncio.Event()
         self._renewing: set[Place] = set()
         self._keeper: Keeper | None = None
-        self._second_loop: SecondLoop | None = None
+        self._second_loop: BackgroundLoop | None = None
         self.settler = Settler(
             context,
             scope,

@@ -38,7 +38,7 @@ from logcluster.rpc.lane.server_connection import ServerConnection, error_status
 from logcluster.rpc.request_budget import RequestBudget
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
-from logcluster.runtime.seldom import Seldom
+from logcluster.runtime.log_rate_limit import LogRateLimit
 
 StatusCode = grpc.StatusCode
 REFUSALS_TOLD_INTERVAL_MS: Final = 60_000
@@ -114,7 +114,7 @@ class LaneServer:
         self._generic: list[Any] = []
         self._bound: dict[str, BoundMethod] = {}
         self.idle_waiters: list[asyncio.Future[None]] = []
-        self._refusals_told = Seldom(clock, REFUSALS_TOLD_INTERVAL_MS)
+        self._refusals_told = LogRateLimit(clock, REFUSALS_TOLD_INTERVAL_MS)
 
     # What the generated code calls.
 

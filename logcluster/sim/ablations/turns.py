@@ -6,7 +6,7 @@ from typing import Final
 
 from logcluster.broker.requests import typed_records
 from logcluster.record import steps
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.sim.ablations.ablation import Ablation
 from logcluster.sim.ablations.editing import Edit, Patch
 
@@ -36,6 +36,6 @@ ABLATIONS: Final = (
         promise="P10",
         source=_SOURCE,
         expected=TOO_LONG,
-        patch=Patch(Edit(LoopTurns.spend, "if self._cost >= TURN_COST_MAX:", "if False:")),
+        patch=Patch(Edit(LoopBudget.spend, "if self._cost >= TURN_COST_MAX:", "if False:")),
     ),
 )

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.runtime.turns import TURN_COST_MAX
+from logcluster.runtime.loop_budget import TURN_COST_MAX
 from logcluster.sim.event_loop import CURRENT_PROCESS, Schedulable
 from logcluster.sim.invariants.context import Context
 

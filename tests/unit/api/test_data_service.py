@@ -17,7 +17,7 @@ from logcluster.model.caller import NOBODY
 from logcluster.model.errors import InvalidRequest, InvalidRequiredAcks, NotLeaderOrFollower, UnknownTopicOrPartition
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import InlineDisk
-from logcluster.runtime.turns import PARTITIONS_PER_TURN, LoopTurns
+from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, LoopBudget
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
 
 CONTEXT: Any = SimpleNamespace(caller=NOBODY)
@@ -32,9 +32,9 @@ class Elsewhere:
         raise UnknownTopicOrPartition(topic=topic)
 
 
-def servicer(turns: LoopTurns | None = None) -> DataServicer:
+def servicer(turns: LoopBudget | None = None) -> DataServicer:
     finder: Any = Elsewhere()
-    turns = turns or LoopTurns()
+    turns = turns or LoopBudget()
     common: Any = {"clock": SystemClock(), "disk": InlineDisk(), "turns": turns}
     return DataServicer(
         produce=ProduceHandler(finder, **common, access=Access()),
@@ -80,7 +80,7 @@ async def test_a_look_up_names_a_position_or_a_time() -> None:
     assert answer.error.code == InvalidRequest.code
 
 
-class CountedTurns(LoopTurns):
+class CountedTurns(LoopBudget):
     """Counts how often somebody waits for a later turn."""
 
     waits = 0

@@ -25,13 +25,13 @@ from logcluster.core.metadata.records import (
 from logcluster.model.caller import NOBODY
 from logcluster.model.errors import InvalidRequest, NotReady
 from logcluster.model.ids import TopicId
-from logcluster.runtime.turns import TURN_COST_MAX, LoopTurns
+from logcluster.runtime.loop_budget import TURN_COST_MAX, LoopBudget
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2
 
 CONTEXT = cast("Any", SimpleNamespace(caller=NOBODY))
 
 
-def servicer(image: Any, turns: LoopTurns | None = None) -> MetadataServicer:
+def servicer(image: Any, turns: LoopBudget | None = None) -> MetadataServicer:
     return MetadataServicer(
         MetadataRequests(access=Access()),
         cast("Any", None),
@@ -100,7 +100,7 @@ def cluster(partitions: int) -> MetadataImage:
     return EMPTY.apply(records, offset=1, term=1)[0]
 
 
-class CountedTurns(LoopTurns):
+class CountedTurns(LoopBudget):
     """Remembers the cost of each turn."""
 
     def __init__(self) -> None:

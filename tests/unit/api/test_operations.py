@@ -36,7 +36,7 @@ from logcluster.model.caller import Caller
 from logcluster.model.errors import ClusterAuthorizationFailed
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import InlineDisk
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.wire.gen.logcluster.v1 import (
     admin_pb2,
     rights_pb2,
@@ -126,14 +126,14 @@ def servicers(access: Access) -> dict[str, Any]:
             fetch=FetchHandler(beyond, clock=SystemClock(), **common),
             offsets=OffsetRequests(beyond, **common),
             producer_ids=ProducerIdRequests(beyond, access=access),
-            turns=LoopTurns(),
+            turns=LoopBudget(),
         ),
         "AdminService": AdminServicer(admin, broker_id=1, replicas=ReplicaRequests(beyond, access=access)),
         "RightsService": RightsServicer(admin, RightsRequests(beyond, access=access)),
         "GroupService": GroupServicer(GroupRequests(beyond, access=access), coordinator_id=1),
         "QueueService": QueueServicer(
             QueueRequests(beyond, kept=beyond, locate_states=beyond, unpacker=beyond, access=access, quotas=beyond),
-            turns=LoopTurns(),
+            turns=LoopBudget(),
         ),
         "ScheduleService": ScheduleServicer(ScheduleRequests(beyond, access=access, quotas=beyond, storage=beyond)),
         "TransactionService": TransactionServicer(

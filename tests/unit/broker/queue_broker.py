@@ -39,7 +39,7 @@ from logcluster.model.transactions import TransactionIdentity
 from logcluster.record.batch import decode_records, iterate_headers
 from logcluster.record.builder import build_batch
 from logcluster.record.compression import Compression
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.sim.clock import SimulatedClock
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
 
@@ -219,7 +219,7 @@ class QueueBroker:
         self.epoch = 0
         self.feature_level = QUEUES_LEVEL
         self.image: MetadataImage = EMPTY
-        self.turns = LoopTurns()
+        self.turns = LoopBudget()
         self.connections: dict[str, Connection] = {}
         self.queues = self.build()
         self.lead()

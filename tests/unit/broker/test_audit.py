@@ -64,7 +64,7 @@ from logcluster.model.rights import (
     ScramVerifier,
     User,
 )
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.wire.gen.logcluster.v1 import queues_pb2, transactions_pb2
 
 ALICE = Caller("alice", "kafka", "10.0.0.7", "shop")
@@ -294,7 +294,7 @@ async def test_what_operators_do_with_queues_and_transactions_is_told(told: Any)
     context: Any = SimpleNamespace(caller=ALICE, time_remaining=lambda: 5.0)
     requests = QueueRequests(host, kept=host, locate_states=host, unpacker=host, access=Access(), quotas=host)
     requests._inspector = host
-    queues = QueueServicer(requests, turns=LoopTurns())
+    queues = QueueServicer(requests, turns=LoopBudget())
     decision = queues_pb2.DecideRecordsRequest(
         group="jobs", topic="orders", partition=1, offsets=[7, 5], decision=queues_pb2.QUEUE_DECISION_DROP
     )

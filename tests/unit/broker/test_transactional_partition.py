@@ -23,7 +23,7 @@ from logcluster.model.errors import (
     UnknownTopicId,
 )
 from logcluster.model.transactions import TransactionIdentity
-from logcluster.runtime.turns import TURN_COST_MAX
+from logcluster.runtime.loop_budget import TURN_COST_MAX
 from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2 as internal_pb
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb, transactions_pb2 as transactions_pb
 

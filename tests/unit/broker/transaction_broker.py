@@ -31,7 +31,7 @@ from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.record.builder import build_batch
 from logcluster.runtime.disk import InlineDisk
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.checkpoints import PartitionMetadata
 from logcluster.storage.log import PartitionLog
@@ -104,7 +104,7 @@ class Broker:
         self.partition = self._open(ProducerStates())
         self.lead()
         finder: Any = SimpleNamespace(partition=lambda *_: self.partition, partition_by_id=self._by_id)
-        common: Any = {"clock": self.clock, "disk": InlineDisk(), "turns": LoopTurns()}
+        common: Any = {"clock": self.clock, "disk": InlineDisk(), "turns": LoopBudget()}
         self.produce_handler = ProduceHandler(finder, add_to_transaction=self.coordinator, **common, access=Access())
         self.data = DataServicer(
             produce=self.produce_handler,

@@ -31,7 +31,7 @@ from logcluster.record.batch import stamp
 from logcluster.record.builder import build_batch
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import InlineDisk
-from logcluster.runtime.turns import PARTITIONS_PER_TURN
+from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN
 
 
 def values(collect: Callable[[Sink], None]) -> dict[str, float]:

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from logcluster.runtime.begun import Begun
+from logcluster.runtime.eager_task import EagerTask
 
 
 async def test_work_that_waits_for_nothing_is_done_at_once() -> None:
@@ -15,7 +15,7 @@ async def test_work_that_waits_for_nothing_is_done_at_once() -> None:
     async def work() -> None:
         seen.append("worked")
 
-    assert Begun(work()).is_done
+    assert EagerTask(work()).is_done
     assert seen == ["worked"]
 
 
@@ -35,7 +35,7 @@ async def test_the_rest_is_done_where_it_is_awaited() -> None:
         await asyncio.sleep(0)
         raise ValueError("no such thing")
 
-    begun = Begun(work())
+    begun = EagerTask(work())
     assert not begun.is_done
     assert seen == ["begun"]
     rest = asyncio.ensure_future(begun.rest())
@@ -55,7 +55,7 @@ async def test_errors_and_cancellation_are_those_of_the_work() -> None:
             await asyncio.sleep(0)
             raise KeyError("on the way out") from None
 
-    rest = asyncio.ensure_future(Begun(stubborn()).rest())
+    rest = asyncio.ensure_future(EagerTask(stubborn()).rest())
     await asyncio.sleep(0)
     rest.cancel()
     with pytest.raises(KeyError, match="on the way out"):
@@ -66,7 +66,7 @@ async def test_errors_and_cancellation_are_those_of_the_work() -> None:
         raise LookupError("at once")
 
     with pytest.raises(LookupError, match="at once"):
-        Begun(broken())
+        EagerTask(broken())
 
 
 @pytest.mark.parametrize("is_awaited", [False, True])
@@ -79,7 +79,7 @@ async def test_work_that_nobody_goes_on_with_is_closed(is_awaited: bool) -> None
         finally:
             seen.append("closed")
 
-    begun = Begun(work())
+    begun = EagerTask(work())
     if is_awaited:
         rest = asyncio.ensure_future(begun.rest())
         rest.cancel()  # before its first step

@@ -15,8 +15,8 @@ import uvloop
 from logcluster.metrics.event_loop import EventLoopWatch
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.event_loop import PatientSelector, WatchedEventLoop
-from logcluster.runtime.long_work import LongWork, LongWorkWatch, name_work
 from logcluster.runtime.loop_work import IDLE_TICK_S
+from logcluster.runtime.stall_detector import Stall, StallDetector, describe_stall
 
 
 def as_if_in(module, function):
@@ -39,22 +39,22 @@ def nested(*modules, innermost):
 
 
 def look():
-    return name_work(sys._getframe())
+    return describe_stall(sys._getframe())
 
 
 def test_work_is_named_by_who_was_called_and_by_where_it_is():
     step = "nested.<locals>.step"
     found = nested("logcluster.cli.app", "asyncio.events", "logcluster.rpc.lane", "logcluster.core.a", innermost=look)()
-    assert found == LongWork(f"core.a.{step}", f"core.a.{step}")
+    assert found == Stall(f"core.a.{step}", f"core.a.{step}")
     found = nested("asyncio.events", "logcluster.broker.a", "json", "logcluster.storage.b", "json", innermost=look)()
-    assert found == LongWork(f"broker.a.{step}", f"storage.b.{step}")
+    assert found == Stall(f"broker.a.{step}", f"storage.b.{step}")
     assert nested("asyncio.events", "logcluster.rpc.lane", innermost=look)().work == f"rpc.lane.{step}"
     assert nested("logcluster.cli.app", "asyncio.events", "json", innermost=look)() is None
 
 
 def test_a_waiting_loop_works_at_nothing():
     selector = PatientSelector()
-    watch = LongWorkWatch(selector)
+    watch = StallDetector(selector)
     try:
         nested("logcluster.broker.a", innermost=lambda: time.sleep(0.2))()
         assert watch.take() is None
@@ -85,7 +85,7 @@ def test_a_loop_that_is_held_is_measured_counted_and_told(factory, caplog):
 
 
 def test_the_watch_keeps_no_frame_that_it_has_sampled():
-    watch = LongWorkWatch(SimpleNamespace(working_since_s=0.0))
+    watch = StallDetector(SimpleNamespace(working_since_s=0.0))
     buffer = bytearray(8)
 
     def hold():

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
-from logcluster.runtime.turns import BRIEF_PER_TURN, LoopTurns
+from logcluster.runtime.loop_budget import BRIEF_PER_TURN, LoopBudget
 
 
 async def test_a_brief_piece_does_not_wait_behind_long_ones() -> None:
-    turns, done = LoopTurns(), list[str]()
+    turns, done = LoopBudget(), list[str]()
 
     async def work(name: str, *, is_brief: bool) -> None:
         await turns.next(is_brief=is_brief)
@@ -25,7 +25,7 @@ async def test_a_brief_piece_does_not_wait_behind_long_ones() -> None:
 
 
 async def test_who_gave_up_takes_nobody_s_turn() -> None:
-    turns = LoopTurns()
+    turns = LoopBudget()
     tasks = [asyncio.create_task(turns.next()) for _ in range(3)]
     await asyncio.sleep(0)
     tasks[0].cancel()

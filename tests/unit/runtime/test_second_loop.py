@@ -6,7 +6,7 @@ import asyncio
 import threading
 import time
 
-from logcluster.runtime.second_loop import ThreadedLoop
+from logcluster.runtime.background_loop import ThreadedLoop
 
 
 async def test_work_goes_on_while_the_first_loop_is_blocked_and_ends_when_it_is_closed() -> None:

@@ -8,8 +8,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from logcluster.runtime.cpu_time import CpuTimer
 from logcluster.runtime.processor import IdleProcessor
-from logcluster.runtime.worked import Worked
 
 
 class Counter(IdleProcessor):
@@ -39,7 +39,7 @@ async def test_only_its_own_steps_count() -> None:
             processor.work(100)
             await asyncio.sleep(0)
 
-    worked = Worked(work(), processor)
+    worked = CpuTimer(work(), processor)
     busy = asyncio.ensure_future(others())
     assert await worked == "done"
     assert worked.seconds == 3
@@ -68,7 +68,7 @@ async def test_errors_and_cancellation_pass_both_ways() -> None:
         await asyncio.sleep(0)
         raise ValueError("no")
 
-    worked = Worked(waiting(), processor)
+    worked = CpuTimer(waiting(), processor)
 
     async def run() -> None:
         await worked
@@ -80,4 +80,4 @@ async def test_errors_and_cancellation_pass_both_ways() -> None:
         await task
     assert (seen, worked.seconds) == (["cancelled"], 1)
     with pytest.raises(ValueError, match="no"):
-        await Worked(failing(), processor)
+        await CpuTimer(failing(), processor)

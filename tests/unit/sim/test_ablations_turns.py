@@ -13,7 +13,7 @@ from logcluster.record.builder import build_batch
 from logcluster.record.header import read_header
 from logcluster.record.steps import STEP_COST_MAX, WINDOW_SIZE_BYTES, BatchRecords, check_in_steps
 from logcluster.runtime.disk import InlineDisk
-from logcluster.runtime.turns import TURN_COST_MAX, LoopTurns
+from logcluster.runtime.loop_budget import TURN_COST_MAX, LoopBudget
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
 
 RECORD_COUNT = 60_000
@@ -31,14 +31,14 @@ def test_check_in_steps() -> None:
 
 async def test_unpack_in_steps() -> None:
     async def is_kept() -> bool:
-        unpacker = Unpacker(disk=InlineDisk(), turns=LoopTurns())
+        unpacker = Unpacker(disk=InlineDisk(), turns=LoopBudget())
         unpacking = asyncio.ensure_future(unpacker.unpack(BATCH, 0, Room(8 * MIB, 8 * MIB, 8 * MIB)))
         await asyncio.sleep(0)
         is_cut = not unpacking.done()
         unpacked = await unpacking
         assert len(unpacked.records) == unpacked.next_offset == RECORD_COUNT
         answer = pb.PartitionFetch()
-        writing = asyncio.ensure_future(add_records(answer, unpacked.records, LoopTurns()))
+        writing = asyncio.ensure_future(add_records(answer, unpacked.records, LoopBudget()))
         await asyncio.sleep(0)
         is_cut_again = not writing.done()
         await writing
@@ -50,7 +50,7 @@ async def test_unpack_in_steps() -> None:
 
 async def test_full_turn_takes_no_more() -> None:
     async def is_kept() -> bool:
-        turns = LoopTurns()
+        turns = LoopBudget()
         turns.spend(TURN_COST_MAX)
         return turns.is_full
 

@@ -13,7 +13,7 @@ from logcluster.model.limits import MIB
 from logcluster.record.batch import validate_batch, validate_records
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
-from logcluster.runtime.turns import TURN_COST_MAX
+from logcluster.runtime.loop_budget import TURN_COST_MAX
 from logcluster.sim import ablations
 from logcluster.sim.invariants import Invariants
 from logcluster.sim.invariants.loop_work import TURN_WORK_MAX

@@ -28,7 +28,7 @@ from logcluster.api.kafka.codec.steps import finish
 from logcluster.api.kafka.errors import error_code
 from logcluster.api.kafka.requests import NEVER, Answer, Api, MessageHandler, Refusal, Request, RequestHandler, Served
 from logcluster.model.errors import LogClusterError
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 
 _MODULES: Final = (metadata, consumer, producer, admin, sasl)
 _DESCRIPTIONS: Final = f"{__package__}.descriptions"
@@ -113,7 +113,7 @@ class MessageApi:
             raise FrameError(f"this is no {self.api.name} of version {version}: its last field is cut off")
         return message
 
-    async def write(self, answer: Any, version: int, turns: LoopTurns) -> bytes | bytearray:
+    async def write(self, answer: Any, version: int, turns: LoopBudget) -> bytes | bytearray:
         """The bytes of an answer."""
         if has_many_parts(answer):
             return await finish(write_in_steps(answer, version), turns)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Final, TypeVar
 
-from logcluster.runtime.turns import LoopTurns
+from logcluster.runtime.loop_budget import LoopBudget
 
 Result = TypeVar("Result")
 Steps = Generator[int, None, Result]
@@ -39,7 +39,7 @@ def do_all(steps: Steps[Result]) -> Result:
             return result
 
 
-async def finish(steps: Steps[Result], turns: LoopTurns) -> Result:
+async def finish(steps: Steps[Result], turns: LoopBudget) -> Result:
     """Do all of it, a piece per turn of the event loop. Cancellation: the rest is not done."""
     while True:
         try:

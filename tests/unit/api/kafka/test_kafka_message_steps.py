@@ -15,7 +15,7 @@ from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.codec.steps import do_all
 from logcluster.api.kafka.requests import Request
 from logcluster.model.caller import NOBODY
-from logcluster.runtime.turns import TURN_COST_MAX, LoopTurns
+from logcluster.runtime.loop_budget import TURN_COST_MAX, LoopBudget
 
 VERSIONS = {
     "Metadata": (0, 12),
@@ -86,7 +86,7 @@ def offsets_request(count: int) -> bytes:
     return bytes(message.encode(version=7))
 
 
-class NotedTurns(LoopTurns):
+class NotedTurns(LoopBudget):
     def __init__(self) -> None:
         super().__init__()
         self.costs: list[int] = []

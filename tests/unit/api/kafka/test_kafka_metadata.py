@@ -26,8 +26,8 @@ from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.records import MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord
 from logcluster.model.errors import InvalidReplicationFactor, NotReady
 from logcluster.model.ids import TopicId
+from logcluster.runtime.loop_budget import TURN_COST_MAX, LoopBudget
 from logcluster.runtime.scope import TaskScope
-from logcluster.runtime.turns import TURN_COST_MAX, LoopTurns
 
 LIBRARY = MessageApi("Metadata", (0, METADATA.version_max))
 ORDERS, OWN = TopicId(b"orders-topic-id!"), TopicId(b"__own-topic-id!!")
@@ -88,7 +88,7 @@ class Broker:
         *,
         cluster: Cluster | None = None,
         is_automatic: bool = True,
-        turns: LoopTurns | None = None,
+        turns: LoopBudget | None = None,
     ) -> None:
         self.cluster = cluster or Cluster()
         self.clock = Clock()
@@ -235,7 +235,7 @@ async def test_what_is_no_request_is_refused(frame: bytes) -> None:
         await handler(Request(METADATA, 1, 1, CALLER, frame, 0))
 
 
-class CountedTurns(LoopTurns):
+class CountedTurns(LoopBudget):
     """Remembers the cost of each turn."""
 
     def __init__(self) -> None:
@@ -308,7 +308,7 @@ async def test_a_controller_that_refuses_is_left_alone_for_a_moment() -> None:
     assert (await broker.ask(12, "new")).topics[0].error_code == 0
 
 
-class EndlessTurn(LoopTurns):
+class EndlessTurn(LoopBudget):
     """Everything is done in one."""
 
     def spend(self, cost: int) -> None:

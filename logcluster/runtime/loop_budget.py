@@ -24,7 +24,7 @@ BRIEF_PER_TURN: Final = 32
 """Pieces that go on in one turn without having waited for all others."""
 
 
-class LoopTurns:
+class LoopBudget:
     """Shares the turns of one event loop among everybody who has long work to do.
 
     Whoever does a piece says what it cost. At most one waiting piece is let go on per turn, in order; brief ones do not

@@ -21,7 +21,7 @@ _CARRIERS: Final = ("logcluster.runtime.", "logcluster.rpc.")
 """They run what others want done."""
 
 
-class LongWork(NamedTuple):
+class Stall(NamedTuple):
     """What the loop was found at."""
 
     work: str
@@ -30,18 +30,18 @@ class LongWork(NamedTuple):
     """The innermost one of this package."""
 
 
-class LongWorkWatch:
+class StallDetector:
     """Watches the loop of the thread that makes it; `close` it there."""
 
     def __init__(self, loop_work: LoopWork) -> None:
         self._loop_work = loop_work
         self._thread_id = threading.get_ident()
-        self._found: LongWork | None = None
+        self._found: Stall | None = None
         self._end = threading.Event()
         self._thread = threading.Thread(target=self._run, name="long-work", daemon=True)
         self._thread.start()
 
-    def take(self) -> LongWork | None:
+    def take(self) -> Stall | None:
         """What was found since the last call."""
         found, self._found = self._found, None
         return found
@@ -56,13 +56,13 @@ class LongWorkWatch:
             if monotonic_s() - self._loop_work.working_since_s > LONG_WORK_S:
                 self._found = self._sample() or self._found
 
-    def _sample(self) -> LongWork | None:
+    def _sample(self) -> Stall | None:
         # The frame must not outlive this call: it keeps the locals of every function on the loop's stack alive.
         frame = sys._current_frames().get(self._thread_id)
-        return None if frame is None else name_work(frame)
+        return None if frame is None else describe_stall(frame)
 
 
-def name_work(frame: FrameType) -> LongWork | None:
+def describe_stall(frame: FrameType) -> Stall | None:
     """Name what an event loop's thread is at; None when it is nothing of this package.
 
     Args:
@@ -80,4 +80,4 @@ def name_work(frame: FrameType) -> LongWork | None:
     if not names:
         return None
     work = next((name for module, name in reversed(names) if not module.startswith(_CARRIERS)), names[-1][1])
-    return LongWork(work, names[0][1])
+    return Stall(work, names[0][1])

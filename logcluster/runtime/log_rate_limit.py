@@ -8,7 +8,7 @@ from collections.abc import Hashable
 from logcluster.runtime.clock import Clock
 
 
-class Seldom:
+class LogRateLimit:
     """Says when something that happens often may be told again, so that nobody can flood the log."""
 
     __slots__ = ("_clock", "_interval_ms", "_told_ms")
@@ -27,7 +27,7 @@ class Seldom:
         return True
 
 
-class SeldomForEach:
+class KeyedLogRateLimit:
     """The same for many kinds of things at once, of which there may be any number.
 
     Args:

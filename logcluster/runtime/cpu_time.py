@@ -10,7 +10,7 @@ from logcluster.runtime.processor import Processor
 Result = TypeVar("Result")
 
 
-class Worked(Generic[Result]):
+class CpuTimer(Generic[Result]):
     """To be awaited instead of `work`: the same outcome, and `seconds` of this thread that its steps took."""
 
     __slots__ = ("_processor", "_work", "seconds")

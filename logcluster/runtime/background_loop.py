@@ -19,7 +19,7 @@ CLOSE_TIMEOUT_S: Final = 2.0
 Work = Callable[[], Coroutine[Any, Any, None]]
 
 
-class SecondLoop(Protocol):
+class BackgroundLoop(Protocol):
     """Port for work beside an event loop; started once."""
 
     def start(self, work: Work) -> None:
@@ -36,7 +36,7 @@ class SecondLoop(Protocol):
 
 
 class ThreadedLoop:
-    """Implements `SecondLoop`. The thread is a daemon, and ends when the first loop is closed without a word."""
+    """Implements `BackgroundLoop`. The thread is a daemon, and ends when the first loop is closed without a word."""
 
     def __init__(self) -> None:
         self._thread: NativeThread | None = None

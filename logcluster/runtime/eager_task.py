@@ -6,7 +6,7 @@ from collections.abc import Coroutine, Generator
 from typing import Any
 
 
-class Begun:
+class EagerTask:
     """Does the first steps of `work` when it is made, up to where that waits.
 
     They belong to no task, so nothing in them may ask for the current one, as `asyncio.timeout` does. Whoever finds
