@@ -45,7 +45,7 @@ from logcluster.config import NodeConfig
 from logcluster.core.controller.controller import ControllerConfig
 from logcluster.core.controller.sweeps import CHANGES_PER_ENTRY_MAX
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import InvalidConfig, LogClusterError
 from logcluster.model.ids import Endpoint
 from logcluster.node_authentication import NodeAuthentication
@@ -234,7 +234,7 @@ class Node:
             if self.coordinators is not None:
                 self.coordinators.start()
             await self._stack.enter_async_context(self.lifecycle)
-        elif self.logs.space.measure() is Room.PLENTY:
+        elif self.logs.space.measure() is DiskSpaceLevel.PLENTY:
             await self._disk.run(self.logs.keep_ballast)  # brokers do so whenever there is room
         self.is_started = True
         roles, lane = list(self.config.node.roles), str(self.lane_endpoint)
@@ -361,7 +361,7 @@ class Node:
             heartbeat_interval_ms=config.broker.heartbeat_interval_ms,
             session_timeout_ms=config.broker.session_timeout_ms,
             failed_replicas=lambda: self.replicas.failed_replicas,
-            is_disk_full=lambda: self.logs.space.room >= Room.FULL,
+            is_disk_full=lambda: self.logs.space.room >= DiskSpaceLevel.FULL,
         )
         self.replicas = ReplicaManager(
             ReplicaSettings.from_config(config),

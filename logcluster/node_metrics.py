@@ -47,7 +47,7 @@ from logcluster.metrics.quorum_sources import ControllerSource, collect_raft
 from logcluster.metrics.requests import MeasuringInterceptor, RequestMeasures
 from logcluster.metrics.schedule_sources import ScheduleSource
 from logcluster.metrics.transaction_sources import TransactionSource
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.ids import TopicIdPartition
 from logcluster.node_authentication import NodeAuthentication
 from logcluster.node_coordinators import NodeCoordinators
@@ -254,5 +254,5 @@ def _view(node: MeasuredNode) -> NodeView:
         metadata_offset=facts.metadata_offset,
         feature_level=node.loader.image.feature_level,
         is_log_directory_failed=node.logs.failure is not None,
-        is_log_directory_full=node.logs.space.room >= Room.FULL,
+        is_log_directory_full=node.logs.space.room >= DiskSpaceLevel.FULL,
     )

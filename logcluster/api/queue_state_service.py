@@ -9,7 +9,7 @@ from logcluster.api.deadlines import remaining_ms
 from logcluster.core.coordinators.queues.parts import ANSWER_SIZE_BYTES_MAX, Part, take_part
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.ids import TopicId, TopicIdPartition
-from logcluster.model.queues import QueuePartition, QueueProgress, QueueRecordState, QueueStateChange, StoredQueue
+from logcluster.model.queues import QueuePartitionKey, QueueProgress, QueueRecordState, QueueStateChange, StoredQueue
 from logcluster.wire.gen.logcluster.internal.v1 import queues_pb2 as pb, queues_pb2_grpc
 from logcluster.wire.queue_records import (
     history_from_message,
@@ -27,24 +27,24 @@ Context = Any
 class QueueStateHost(Protocol):
     """See `broker.coordinators.queues.host`."""
 
-    async def read(self, queue: QueuePartition, leader_epoch: int, *, timeout_ms: int) -> StoredQueue:
+    async def read(self, queue: QueuePartitionKey, leader_epoch: int, *, timeout_ms: int) -> StoredQueue:
         """Give a leader what there is."""
         ...
 
     async def read_on(
-        self, queue: QueuePartition, leader_epoch: int, version: int, from_offset: int, *, timeout_ms: int
+        self, queue: QueuePartitionKey, leader_epoch: int, version: int, from_offset: int, *, timeout_ms: int
     ) -> Sequence[QueueRecordState]:
         """Give histories that belong to what was read."""
         ...
 
     async def write_ahead(
-        self, queue: QueuePartition, leader_epoch: int, version: int, part: Part, *, timeout_ms: int
+        self, queue: QueuePartitionKey, leader_epoch: int, version: int, part: Part, *, timeout_ms: int
     ) -> None:
         """Keep a part of the write that comes next."""
         ...
 
     async def write(
-        self, queue: QueuePartition, leader_epoch: int, version: int, change: QueueStateChange, *, timeout_ms: int
+        self, queue: QueuePartitionKey, leader_epoch: int, version: int, change: QueueStateChange, *, timeout_ms: int
     ) -> None:
         """Keep what a leader says."""
         ...
@@ -53,7 +53,7 @@ class QueueStateHost(Protocol):
         """Groups that have a queue in a partition."""
         ...
 
-    async def progress_of(self, queue: QueuePartition, *, timeout_ms: int) -> QueueProgress | None:
+    async def progress_of(self, queue: QueuePartitionKey, *, timeout_ms: int) -> QueueProgress | None:
         """A queue's progress; fences no leader."""
         ...
 
@@ -117,8 +117,8 @@ def _time_ms(context: Context) -> int:
     return max(1, remaining_ms(context) * 9 // 10)
 
 
-def _queue(message: pb.QueuePartition) -> QueuePartition:
-    return QueuePartition(message.group, _topic_id(message.topic_id), message.partition)
+def _queue(message: pb.QueuePartition) -> QueuePartitionKey:
+    return QueuePartitionKey(message.group, _topic_id(message.topic_id), message.partition)
 
 
 def _topic_id(topic_id: bytes) -> TopicId:

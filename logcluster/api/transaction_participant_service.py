@@ -12,7 +12,7 @@ from logcluster.broker.replication.transactions import TransactionEnd
 from logcluster.broker.requests.partitions import check_partition_count
 from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.ids import TopicId, TopicIdPartition
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2 as pb, transactions_pb2_grpc
 from logcluster.wire.status import error_detail
@@ -47,7 +47,7 @@ class QueueHost(Protocol):
     """Queues on this broker; see `broker.queues.host`."""
 
     async def end_transaction(
-        self, name: QueuePartition, transaction: TransactionIdentity, outcome: Outcome, *, timeout_ms: int
+        self, name: QueuePartitionKey, transaction: TransactionIdentity, outcome: Outcome, *, timeout_ms: int
     ) -> None:
         """Finish or give back what was accepted in a transaction."""
         ...

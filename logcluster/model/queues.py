@@ -43,7 +43,7 @@ class QueueStall(NamedTuple):
         return self.reason in FAULT_STALLS
 
 
-class QueuePartition(NamedTuple):
+class QueuePartitionKey(NamedTuple):
     """One group on one partition."""
 
     group: str

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Protocol
 from logcluster.model.ids import TopicIdPartition
 
 if TYPE_CHECKING:
-    from logcluster.model.queues import QueuePartition
+    from logcluster.model.queues import QueuePartitionKey
 
 Outcome = Literal["commit", "abort"]
 _UUID: Final = re.compile("[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -59,7 +59,7 @@ class AddToTransaction(Protocol):
         *,
         partitions: Sequence[TopicIdPartition] = (),
         groups: Sequence[str] = (),
-        queues: Sequence[QueuePartition] = (),
+        queues: Sequence[QueuePartitionKey] = (),
         is_announced: bool = False,
         timeout_ms: int,
     ) -> int:

@@ -14,7 +14,7 @@ import errno
 from collections.abc import Callable
 from typing import Final
 
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.limits import MIB
 from logcluster.model.probes import probe
 from logcluster.storage.filesystem import Filesystem
@@ -37,8 +37,8 @@ class DiskSpace:
     """
 
     def __init__(self, filesystem: Filesystem, directory: str, *, reserve_bytes: int = 0) -> None:
-        self.room = Room.PLENTY
-        self.on_change: Callable[[Room], None] | None = None
+        self.room = DiskSpaceLevel.PLENTY
+        self.on_change: Callable[[DiskSpaceLevel], None] | None = None
         self.free_bytes = 0
         self.disk_bytes = 0
         self.reserve_bytes = reserve_bytes
@@ -47,12 +47,12 @@ class DiskSpace:
         self._is_share = reserve_bytes == 0
         self._left_bytes = 0
 
-    def take(self, size_bytes: int) -> Room:
+    def take(self, size_bytes: int) -> DiskSpaceLevel:
         """So much is about to be written, or reserved: what there is room for then."""
         self._left_bytes -= size_bytes
         return self.room if self._left_bytes >= 0 else self.measure(size_bytes)
 
-    def measure(self, size_bytes: int = 0) -> Room:
+    def measure(self, size_bytes: int = 0) -> DiskSpaceLevel:
         """Ask the disk what there is room for once `size_bytes` more are written.
 
         A step is left again only when a quarter of the reserve more is free than when it was reached.
@@ -66,11 +66,11 @@ class DiskSpace:
             return self.room  # a disk that fails says so with the next write
         free_bytes, reserve_bytes, before = self.free_bytes - size_bytes, self.reserve_bytes, self.room
         quarter = reserve_bytes // 4
-        room, next_line = Room.PLENTY, 2 * reserve_bytes
+        room, next_line = DiskSpaceLevel.PLENTY, 2 * reserve_bytes
         for step, line, following in (
-            (Room.SHORT, 2 * reserve_bytes, reserve_bytes + quarter),
-            (Room.FULL, reserve_bytes + quarter, reserve_bytes),
-            (Room.NONE, reserve_bytes, 0),
+            (DiskSpaceLevel.SHORT, 2 * reserve_bytes, reserve_bytes + quarter),
+            (DiskSpaceLevel.FULL, reserve_bytes + quarter, reserve_bytes),
+            (DiskSpaceLevel.NONE, reserve_bytes, 0),
         ):
             if free_bytes < line + (quarter if before >= step else 0):
                 room, next_line = step, following
@@ -86,9 +86,9 @@ class DiskSpace:
 
     def may_reserve(self, size_bytes: int) -> bool:
         """May blocks be reserved ahead of what is written? Only where that brings nobody nearer to a full disk."""
-        if self.room is Room.PLENTY and size_bytes > self._left_bytes:
+        if self.room is DiskSpaceLevel.PLENTY and size_bytes > self._left_bytes:
             self.measure()
-        if self.room is not Room.PLENTY or size_bytes > self._left_bytes:
+        if self.room is not DiskSpaceLevel.PLENTY or size_bytes > self._left_bytes:
             return False
         self._left_bytes -= size_bytes
         return True

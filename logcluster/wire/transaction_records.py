@@ -31,7 +31,7 @@ from logcluster.core.coordinators.transactions.records import (
 )
 from logcluster.model.errors import CorruptMessage
 from logcluster.model.ids import TopicId, TopicIdPartition
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome
 from logcluster.wire.gen.logcluster.internal.v1 import queues_pb2, transaction_records_pb2 as pb
 
@@ -178,14 +178,14 @@ def _open_value(message: pb.OpenTransactionValue) -> OpenValue:
     )
 
 
-def queue_to_message(queue: QueuePartition) -> queues_pb2.QueuePartition:
+def queue_to_message(queue: QueuePartitionKey) -> queues_pb2.QueuePartition:
     """Write which queue is part of a transaction."""
     return queues_pb2.QueuePartition(group=queue.group, topic_id=queue.topic_id, partition=queue.partition)
 
 
-def queue_from_message(message: queues_pb2.QueuePartition) -> QueuePartition:
+def queue_from_message(message: queues_pb2.QueuePartition) -> QueuePartitionKey:
     """Read it."""
-    return QueuePartition(message.group, TopicId(message.topic_id), message.partition)
+    return QueuePartitionKey(message.group, TopicId(message.topic_id), message.partition)
 
 
 def _prepared(value: PreparedValue) -> bytes:

@@ -15,7 +15,7 @@ import logcluster
 from chaos.targets.base import FILLER_FILE, SmallFilesystems, take_space, why_no_mounts
 from logcluster.config import NodeConfig, load
 from logcluster.devcluster.layout import free_ports
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.limits import MIB
 from logcluster.node import Node
 
@@ -93,13 +93,13 @@ async def test_a_full_node_goes_on_and_takes_records_again_when_there_is_room(co
             await consumer.commit()
         await client.admin.create_topic("third", partitions=1)
         await client.admin.delete_topic("first")
-        await eventually(lambda: room.room < Room.FULL, timeout_ms=20_000)
+        await eventually(lambda: room.room < DiskSpaceLevel.FULL, timeout_ms=20_000)
 
         # Shorter retention makes room as well, and at once.
         again = await fill(client, "second")
         assert again > 50
         await client.admin.alter_topic("second", {"retention.bytes": str(4 * MIB)})
-        await eventually(lambda: room.room < Room.FULL, timeout_ms=20_000)
+        await eventually(lambda: room.room < DiskSpaceLevel.FULL, timeout_ms=20_000)
         async with client.producer() as producer:
             await producer.send("second", b"after")
         assert node.fatal is None
@@ -113,7 +113,7 @@ async def test_a_full_node_goes_on_and_takes_records_again_when_there_is_room(co
             async with client.producer() as producer:
                 await producer.send("second", b"refused")
         (disk / FILLER_FILE).unlink()
-        await eventually(lambda: node.logs.space.room < Room.FULL, timeout_ms=20_000)
+        await eventually(lambda: node.logs.space.room < DiskSpaceLevel.FULL, timeout_ms=20_000)
         async with client.producer() as producer:
             await producer.send("second", b"taken")
 

@@ -13,7 +13,7 @@ from logcluster.model.errors import CoordinatorNotAvailable, FencedQueueState, N
 from logcluster.model.finished_offsets import FinishedOffsets
 from logcluster.model.ids import TopicId
 from logcluster.model.queues import (
-    QueuePartition,
+    QueuePartitionKey,
     QueueProgress,
     QueueRecordState,
     QueueStateChange,
@@ -42,14 +42,14 @@ class Brokers:
     def states(self) -> list[QueueStates]:
         return [node.queues.states for node in self.running()]
 
-    def queue(self, partition: int = 0, group: str = "workers") -> QueuePartition:
-        return QueuePartition(group, self.topic_id, partition)
+    def queue(self, partition: int = 0, group: str = "workers") -> QueuePartitionKey:
+        return QueuePartitionKey(group, self.topic_id, partition)
 
     def leader_epoch(self, partition: int = 0) -> int:
         registration = self.running()[0].loader.image.partition(self.topic_id, partition)
         return int(registration.leader_epoch)
 
-    def keeper(self, queue: QueuePartition) -> Any:
+    def keeper(self, queue: QueuePartitionKey) -> Any:
         """The machine that keeps the state of a queue."""
         node = self.running()[0]
         place = node.queues.states._topic.coordinator_of(name_of(queue))
@@ -190,7 +190,7 @@ def test_the_sweep_removes_queues_of_deleted_topics_and_keeps_unused_ones() -> N
         brokers = Brokers(scene)
         states = brokers.states()[0]
         await scene.client.admin.create_topic("short", partitions=1)
-        gone = QueuePartition("workers", brokers.running()[0].loader.image.topic_ids["short"], 0)
+        gone = QueuePartitionKey("workers", brokers.running()[0].loader.image.topic_ids["short"], 0)
         busy, idle = brokers.queue(1), brokers.queue(2)
         for queue, session_count in ((gone, 1), (busy, 1), (idle, 0)):
             version = (await states.read(queue, 9, timeout_ms=TIMEOUT_MS)).version
@@ -198,7 +198,7 @@ def test_the_sweep_removes_queues_of_deleted_topics_and_keeps_unused_ones() -> N
             await states.write(queue, 9, version + 1, kept, timeout_ms=TIMEOUT_MS)
         await scene.client.admin.delete_topic("short")
 
-        async def groups_of(queue: QueuePartition) -> list[str]:
+        async def groups_of(queue: QueuePartitionKey) -> list[str]:
             return await states.groups_of(queue.topic_id, queue.partition, timeout_ms=TIMEOUT_MS)
 
         while await groups_of(gone):

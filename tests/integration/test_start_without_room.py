@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from chaos.targets.base import FILLER_FILE, SmallFilesystems, take_space, why_no_mounts
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import StorageFailure
 from logcluster.model.limits import MIB
 from logcluster.storage.ballast import BALLAST_FILE
@@ -62,8 +62,8 @@ def test_the_quorums_store_opens_on_a_disk_without_a_byte_free(disk: Path) -> No
         store = RocksKeyValueStore(path)
         write(store, 1_000)
         store.close()
-    assert manager.space.measure() is Room.NONE
+    assert manager.space.measure() is DiskSpaceLevel.NONE
     (disk / FILLER_FILE).unlink()
-    assert manager.space.measure() is Room.PLENTY
+    assert manager.space.measure() is DiskSpaceLevel.PLENTY
     assert manager.keep_ballast()
     manager.close(clean=False)

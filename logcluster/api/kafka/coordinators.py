@@ -19,7 +19,7 @@ from logcluster.model.caller import Caller
 from logcluster.model.errors import CoordinatorNotAvailable, InvalidRequest, LogClusterError
 from logcluster.model.ids import TopicId
 from logcluster.model.limits import GROUPS_PER_REQUEST_MAX
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 
 FIND_COORDINATOR: Final = MessageApi("FindCoordinator", (0, 6))
 MANY_KEYS_FROM: Final = 4
@@ -96,7 +96,7 @@ def _fields(found: KafkaBroker | LogClusterError) -> dict[str, Any]:
     return {"error_code": 0, "error_message": None, "node_id": found.broker_id, "host": found.host, "port": found.port}
 
 
-def _queue(key: str) -> QueuePartition:
+def _queue(key: str) -> QueuePartitionKey:
     """What a share group has of a partition, called `group:topic id:partition`.
 
     Raises:
@@ -107,6 +107,6 @@ def _queue(key: str) -> QueuePartition:
         decoded = base64.b64decode(topic_id + "==", altchars=b"-_", validate=True)
         if len(decoded) != UUID_SIZE_BYTES or not group:
             raise ValueError("no topic id")
-        return QueuePartition(group, TopicId(decoded), int(partition))
+        return QueuePartitionKey(group, TopicId(decoded), int(partition))
     except (ValueError, binascii.Error) as error:
         raise InvalidRequest(f"{key!r} is not a group, a topic id and a partition") from error

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.state_writer import STATE_TIMEOUT_MS
 from logcluster.core.metadata.feature_levels import QUEUE_BEGINNINGS_LEVEL
-from logcluster.model.queues import QueuePartition, QueuePolicy, StoredQueue
+from logcluster.model.queues import QueuePartitionKey, QueuePolicy, StoredQueue
 
 PARTITIONS_ASKED_MAX: Final = 4
 """Any partition that has begun knows the count. More than one is asked in case the first had no leader then."""
@@ -26,7 +26,7 @@ class Beginning(NamedTuple):
 
 
 async def beginning_of(
-    stored: StoredQueue, queue: QueuePartition, policy: QueuePolicy, environment: Environment
+    stored: StoredQueue, queue: QueuePartitionKey, policy: QueuePolicy, environment: Environment
 ) -> Beginning:
     """As `find_beginning`; a queue with progress keeps its partition count, also through a reset."""
     if stored.progress is not None:
@@ -34,7 +34,7 @@ async def beginning_of(
     return await find_beginning(queue, policy, environment)
 
 
-async def find_beginning(queue: QueuePartition, policy: QueuePolicy, environment: Environment) -> Beginning:
+async def find_beginning(queue: QueuePartitionKey, policy: QueuePolicy, environment: Environment) -> Beginning:
     """Decide how a queue without progress begins.
 
     Raises:

@@ -17,7 +17,7 @@ from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics, Letter
 from logcluster.broker.queues.log_reader import LogReader
 from logcluster.broker.queues.window import Portion
 from logcluster.core.metadata.group_config import dead_letter_topic
-from logcluster.core.queues.queue_partition import QueuePartition as QueueCore
+from logcluster.core.queues.queue_partition import QueuePartitionKey as QueueCore
 from logcluster.model.errors import (
     InvalidProducerEpoch,
     LogClusterError,
@@ -27,7 +27,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.limits import MIB
 from logcluster.model.probes import probe
-from logcluster.model.queues import DeadLetterBatch, QueuePartition, QueueRecordState
+from logcluster.model.queues import DeadLetterBatch, QueuePartitionKey, QueueRecordState
 from logcluster.record.batch import decode_records
 from logcluster.record.builder import Record, build_batch
 from logcluster.record.compression import Compression
@@ -69,7 +69,7 @@ class DeadLetterCopier:
         core: QueueCore,
         reader: LogReader,
         *,
-        queue: QueuePartition,
+        queue: QueuePartitionKey,
         topic: str,
         topics: DeadLetterTopics,
         clock: Clock,

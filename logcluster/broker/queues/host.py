@@ -31,7 +31,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.names import check_group_id
-from logcluster.model.queues import QueuePartition, QueuePolicy, QueueStall
+from logcluster.model.queues import QueuePartitionKey, QueuePolicy, QueueStall
 from logcluster.model.transactions import AddToTransaction, Outcome, TransactionIdentity
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
@@ -337,7 +337,7 @@ class LocalQueues:
         return leadership.leader_epoch
 
     async def end_transaction(
-        self, name: QueuePartition, transaction: TransactionIdentity, outcome: Outcome, *, timeout_ms: int
+        self, name: QueuePartitionKey, transaction: TransactionIdentity, outcome: Outcome, *, timeout_ms: int
     ) -> None:
         """Finish what was accepted from a queue in a transaction, or let it be delivered again. May be repeated.
 

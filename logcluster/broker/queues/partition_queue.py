@@ -24,7 +24,7 @@ from logcluster.broker.queues.window import Portion
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.queues.deliveries import Acquired, Refusal, Settlement, by_delivery_count
 from logcluster.core.queues.disposal import Decision
-from logcluster.core.queues.queue_partition import QueuePartition as QueueCore
+from logcluster.core.queues.queue_partition import QueuePartitionKey as QueueCore
 from logcluster.model.errors import (
     FencedQueueState,
     LogClusterError,
@@ -34,7 +34,7 @@ from logcluster.model.errors import (
     RequestTimedOut,
 )
 from logcluster.model.probes import probe
-from logcluster.model.queues import QueueOrder, QueuePartition, QueuePolicy, StoredQueue
+from logcluster.model.queues import QueueOrder, QueuePartitionKey, QueuePolicy, StoredQueue
 from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.runtime.event_log import get_logger
 
@@ -79,7 +79,7 @@ class PartitionQueue:
     ) -> None:
         self._reset_offset = reset_offset
         replica = leadership.replica
-        self.name = QueuePartition(group, replica.topic_id, replica.index)
+        self.name = QueuePartitionKey(group, replica.topic_id, replica.index)
         self.topic = replica.topic
         self.leadership = leadership
         self.order: QueueOrder = order

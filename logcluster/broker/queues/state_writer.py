@@ -12,11 +12,11 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Final, Protocol
 
-from logcluster.core.queues.queue_partition import QueuePartition as QueueCore
+from logcluster.core.queues.queue_partition import QueuePartitionKey as QueueCore
 from logcluster.model.errors import Disconnected, FencedQueueState, LogClusterError
 from logcluster.model.ids import TopicId
 from logcluster.model.probes import probe
-from logcluster.model.queues import QueuePartition, QueueProgress, QueueStateChange, StoredQueue
+from logcluster.model.queues import QueuePartitionKey, QueueProgress, QueueStateChange, StoredQueue
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.scope import TaskScope
@@ -34,12 +34,12 @@ Notify = Callable[[LogClusterError | None], None]
 class QueueStates(Protocol):
     """Where the state of queues is kept; see `broker.coordinators.queues.state_client`."""
 
-    async def read(self, queue: QueuePartition, leader_epoch: int, *, timeout_ms: int) -> StoredQueue:
+    async def read(self, queue: QueuePartitionKey, leader_epoch: int, *, timeout_ms: int) -> StoredQueue:
         """Raises FencedQueueState: a later leader has read it."""
         ...
 
     async def write(
-        self, queue: QueuePartition, leader_epoch: int, version: int, change: QueueStateChange, *, timeout_ms: int
+        self, queue: QueuePartitionKey, leader_epoch: int, version: int, change: QueueStateChange, *, timeout_ms: int
     ) -> None:
         """After every error the state has to be read again."""
         ...
@@ -48,7 +48,7 @@ class QueueStates(Protocol):
         """Groups that have a queue in a partition."""
         ...
 
-    async def progress_of(self, queue: QueuePartition, *, timeout_ms: int) -> QueueProgress | None:
+    async def progress_of(self, queue: QueuePartitionKey, *, timeout_ms: int) -> QueueProgress | None:
         """The progress of a queue that any broker may lead."""
         ...
 
@@ -71,7 +71,7 @@ class StateWriter:
         stored: StoredQueue,
         *,
         gone: tuple[int, ...] = (),
-        queue: QueuePartition,
+        queue: QueuePartitionKey,
         leader_epoch: int,
         states: QueueStates,
         clock: Clock,

@@ -18,7 +18,7 @@ from logcluster.core.compaction.pace import CompactionPace
 from logcluster.core.compaction.plan import CompactionPolicy
 from logcluster.core.metadata.config_keys import INT64_MAX
 from logcluster.core.metadata.topic_config import TopicConfig
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import LogClusterError
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.limits import MIB
@@ -107,7 +107,7 @@ class Compactor:
     async def compact_all(self) -> None:
         """Compact every partition for which it is worth a pass now."""
         for partition in list(self._hosted):
-            if self._log_manager.failure is not None or self._log_manager.space.room is not Room.PLENTY:
+            if self._log_manager.failure is not None or self._log_manager.space.room is not DiskSpaceLevel.PLENTY:
                 return  # a pass needs room for another copy of a segment
             if self._wants_compaction(partition):
                 try:

@@ -26,7 +26,7 @@ from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.ports import DirectStream
 from logcluster.broker.replication.replica import Replica
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import (
     CorruptLog,
     InvalidRequest,
@@ -67,7 +67,7 @@ PARTITIONS_PER_MESSAGE_MAX: Final = 100
 HIGH_WATERMARK_DELAY_MS: Final = 20
 PATIENCE_MS: Final = 2
 SUBSCRIPTIONS_MAX: Final = 100_000
-_NO_ROOM: Final = Room.NONE
+_NO_ROOM: Final = DiskSpaceLevel.NONE
 """A member of an enum takes long to look up."""
 
 PartitionLookup = Callable[[TopicId, int], Partition]
@@ -169,7 +169,7 @@ class ReplicaFeed:
         self._credit_bytes = 0
         self._starved: dict[FeedSubscription, None] = {}
         """There is data for them, and no credit."""
-        self._room = Room.PLENTY
+        self._room = DiskSpaceLevel.PLENTY
         self._subscriptions: dict[int, FeedSubscription] = {}
         self._answers: list[pb.PartitionData] = []
         self._read_news: list[PartitionNews] = []
@@ -260,7 +260,7 @@ class ReplicaFeed:
 
     def _on_room(self, disk_room: int) -> None:
         """The follower's disk takes more, or less, than before."""
-        self._room = Room(min(max(disk_room, Room.PLENTY), Room.NONE))
+        self._room = DiskSpaceLevel(min(max(disk_room, DiskSpaceLevel.PLENTY), DiskSpaceLevel.NONE))
         for subscription in self._subscriptions.values():
             subscription.leadership.on_replica_room(self.follower_id, self._room)
             self.ready[subscription] = None

@@ -14,13 +14,13 @@ from logcluster.broker.replication.replicated_batches import check_replicated
 from logcluster.broker.replication.role import Role
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.replication.follower import FollowerState
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import DiskFull, LogClusterError
 from logcluster.model.probes import probe
 from logcluster.record.header import CONTROL_FLAG
 from logcluster.storage.batch_scan import has_batch
 
-_NO_ROOM: Final = Room.NONE
+_NO_ROOM: Final = DiskSpaceLevel.NONE
 """A member of an enum takes long to look up."""
 
 

@@ -27,7 +27,7 @@ from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.replication.in_sync import LeaderSettings
 from logcluster.core.replication.leader import LeaderState, disk_full
 from logcluster.core.replication.producer_state import advance_sequence
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import (
     ConcurrentTransactions,
     CorruptLog,
@@ -49,7 +49,7 @@ from logcluster.runtime.failpoints import failpoint
 
 _new_tuple: Final = tuple.__new__
 """Calling the class of a named tuple takes twice as long."""
-_FULL: Final = Room.FULL
+_FULL: Final = DiskSpaceLevel.FULL
 """A member of an enum takes long to look up."""
 
 
@@ -437,7 +437,7 @@ class Leadership(Role[int]):
         if state.has_outsiders and state.has_newcomer():
             self._host.request_isr_change(self)
 
-    def on_replica_room(self, follower_id: int, room: Room) -> None:
+    def on_replica_room(self, follower_id: int, room: DiskSpaceLevel) -> None:
         """A follower said what its disk has room for; the cluster's own topics go on everywhere."""
         if self.replica.space is not None:
             self.state.on_replica_room(follower_id, room)

@@ -29,7 +29,7 @@ from logcluster.broker.replication.streams import LeaderStreams
 from logcluster.broker.replication.upkeep import ReplicaUpkeep, UpkeepSettings
 from logcluster.config import NodeConfig
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import CorruptLog, LogClusterError, StorageFailure
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.limits import LOG_TAIL_CACHE_SIZE_BYTES_MAX
@@ -167,7 +167,7 @@ class ReplicaManager:
         return self._broker_epoch()
 
     @property
-    def disk_room(self) -> Room:
+    def disk_room(self) -> DiskSpaceLevel:
         return self.log_manager.space.room
 
     @property
@@ -330,7 +330,7 @@ class ReplicaManager:
         self._roles.stop(error)
         self._on_failure(error)
 
-    def _on_disk_room(self, before: Room) -> None:
+    def _on_disk_room(self, before: DiskSpaceLevel) -> None:
         """The disk takes more, or less, than before: leaders and the controller go by it."""
         tell_disk_room(self.log_manager.directory, self.log_manager.space, before)
         self._streams.on_disk_room()

@@ -15,7 +15,7 @@ from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.replica import Replica
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.registrations import PartitionRegistration
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import DiskFull, LogClusterError
 from logcluster.model.ids import TopicId
 from logcluster.runtime.clock import Clock
@@ -203,11 +203,11 @@ def tell_directory_failed(path: str, error: LogClusterError) -> None:
     )
 
 
-def tell_disk_room(path: str, space: DiskSpace, before: Room) -> None:
+def tell_disk_room(path: str, space: DiskSpace, before: DiskSpaceLevel) -> None:
     """A disk has become full, or is so no longer."""
     free_bytes, reserve_bytes = space.free_bytes, space.reserve_bytes
-    if before < Room.FULL <= space.room:
+    if before < DiskSpaceLevel.FULL <= space.room:
         hint = DiskFull.default_hint
         log.warning("log_directory_full", path=path, free_bytes=free_bytes, reserve_bytes=reserve_bytes, hint=hint)
-    elif space.room < Room.FULL <= before:
+    elif space.room < DiskSpaceLevel.FULL <= before:
         log.info("log_directory_has_room", path=path, free_bytes=free_bytes, reserve_bytes=reserve_bytes)

@@ -26,7 +26,7 @@ from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.ports import DirectStream
 from logcluster.core.replication.follower import AskAgain, FollowerDecision, Restart, Truncate
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.epochs import EpochEnd
 from logcluster.model.errors import DiskFull, LogClusterError, OffsetOutOfRange
 from logcluster.model.limits import MIB
@@ -91,7 +91,7 @@ class StreamIdentity(Protocol):
     def cluster_id(self) -> str: ...
 
     @property
-    def disk_room(self) -> Room: ...
+    def disk_room(self) -> DiskSpaceLevel: ...
 
     def known_broker_epoch(self, broker_id: int) -> int | None: ...
 

@@ -17,7 +17,7 @@ from logcluster.broker.replication.hosted import HostedPartitions
 from logcluster.broker.replication.isr_updates import IsrUpdates
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
@@ -149,10 +149,12 @@ class ReplicaUpkeep:
     async def look_at_space(self, now_ms: int) -> None:
         """Find out whether the disk has room, and make some when it is short."""
         space = self._log_manager.space
-        if self._log_manager.failure is not None or (now_ms < self._next_space_ms and space.room is Room.PLENTY):
+        if self._log_manager.failure is not None or (
+            now_ms < self._next_space_ms and space.room is DiskSpaceLevel.PLENTY
+        ):
             return
         self._next_space_ms = now_ms + SPACE_CHECK_MS
-        if space.measure() is Room.PLENTY:
+        if space.measure() is DiskSpaceLevel.PLENTY:
             return
         if now_ms >= self._next_early_retention_ms:
             self._next_early_retention_ms = now_ms + EARLY_RETENTION_MS
@@ -162,7 +164,7 @@ class ReplicaUpkeep:
     async def _keep_ballast(self) -> None:
         """Once there is plenty of room, keep some for the next start."""
         log_manager = self._log_manager
-        if self._has_ballast or log_manager.failure is not None or log_manager.space.room is not Room.PLENTY:
+        if self._has_ballast or log_manager.failure is not None or log_manager.space.room is not DiskSpaceLevel.PLENTY:
             return
         try:
             self._has_ballast = await self._disk.run(log_manager.keep_ballast)
@@ -226,7 +228,7 @@ class ReplicaUpkeep:
         log = partition.log
         failpoint("replication.upkeep.before_retention")
         release = self.release
-        if release is not None and self._log_manager.space.room is not Room.PLENTY:
+        if release is not None and self._log_manager.space.room is not DiskSpaceLevel.PLENTY:
             release = None
         try:
             log.apply_retention(

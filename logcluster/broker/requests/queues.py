@@ -36,7 +36,7 @@ from logcluster.model.limits import (
     QUEUE_RECORDS_PER_ANSWER_MAX,
     QUEUE_TOPICS_MAX,
 )
-from logcluster.model.queues import QueueOrder, QueuePartition, QueueStall
+from logcluster.model.queues import QueueOrder, QueuePartitionKey, QueueStall
 from logcluster.model.transactions import TransactionIdentity
 
 SESSION_ID_LENGTH_MAX: Final = 64
@@ -45,7 +45,7 @@ PEEKED_DEFAULT: Final = 10
 PEEKED_MAX: Final = 1_000
 DECIDED_MAX: Final = 1_000
 
-LocateStates = Callable[[Sequence[QueuePartition]], Awaitable[list[CoordinatorPlace | LogClusterError]]]
+LocateStates = Callable[[Sequence[QueuePartitionKey]], Awaitable[list[CoordinatorPlace | LogClusterError]]]
 
 
 class Acquisition(NamedTuple):
@@ -255,7 +255,7 @@ class QueueRequests:
             await self._queues.reset(group, item, start_offset, timeout_ms=timeout_ms)
 
     async def locate_states(
-        self, caller: Caller, queues: Iterable[QueuePartition]
+        self, caller: Caller, queues: Iterable[QueuePartitionKey]
     ) -> list[CoordinatorPlace | LogClusterError]:
         """The brokers that store these queues' state; for nodes only. Cancellation: the topic may be created."""
         self._access.check(caller, Operation.ACT_AS_NODE)

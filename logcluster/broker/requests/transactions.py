@@ -35,7 +35,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.limits import PREPARED_SIZE_BYTES_MAX, TRANSACTIONS_PER_REQUEST_MAX
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.record.batch import validate_batch
 from logcluster.wire.gen.logcluster.v1.transactions_pb2 import PreparedRecords
@@ -60,7 +60,7 @@ class TransactionHost(Protocol):
         *,
         partitions: Sequence[TopicIdPartition] = (),
         groups: Sequence[str] = (),
-        queues: Sequence[QueuePartition] = (),
+        queues: Sequence[QueuePartitionKey] = (),
         is_announced: bool = False,
         timeout_ms: int,
     ) -> int:

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum
 
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 
 
 class ReplicaProgress:
@@ -41,7 +41,7 @@ class ReplicaProgress:
         """Registration of the process that reports; None until its first report to this leader epoch."""
         self.is_subscribed = False
         """Whether it reports now; one that does not is not in sync just because nothing is written."""
-        self.room = Room.PLENTY
+        self.room = DiskSpaceLevel.PLENTY
         """On its disk, as it last said."""
         self.reported_offset = 0
         self.log_end_offset = 0

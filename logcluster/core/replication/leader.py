@@ -27,7 +27,7 @@ from logcluster.core.replication.in_sync import (
     ProposalKind,
     ReplicaProgress,
 )
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import (
     DiskFull,
     IneligibleReplica,
@@ -160,7 +160,7 @@ class LeaderState:
             NotEnoughReplicas: the in-sync set is below the minimum; nothing was written.
             DiskFull: as many replicas as are missing have no room for the records; nothing was written.
         """
-        full = [remote.broker_id for remote in self._remotes.values() if remote.room is Room.NONE]
+        full = [remote.broker_id for remote in self._remotes.values() if remote.room is DiskSpaceLevel.NONE]
         taking = [member for member in self.in_sync_replicas if member not in full]
         if len(taking) < self.effective_min_in_sync_replicas <= len({*self.in_sync_replicas, *full}):
             probe("replication.append.refused_for_full_followers")
@@ -174,7 +174,7 @@ class LeaderState:
     def has_successor_with_room(self) -> bool:
         """Could another in-sync replica lead and take what this one has no room for?"""
         return any(
-            remote.room < Room.FULL and remote.is_subscribed and remote.broker_id in self.in_sync_replicas
+            remote.room < DiskSpaceLevel.FULL and remote.is_subscribed and remote.broker_id in self.in_sync_replicas
             for remote in self._remotes.values()
         )
 
@@ -280,7 +280,7 @@ class LeaderState:
             probe("replication.follower.gone")
         remote.is_subscribed = False
 
-    def on_replica_room(self, broker_id: int, room: Room) -> None:
+    def on_replica_room(self, broker_id: int, room: DiskSpaceLevel) -> None:
         """A follower said what its disk has room for; one that takes no data is in sync while there is none for it."""
         remote = self._remotes.get(broker_id)
         if remote is not None:
@@ -320,7 +320,7 @@ class LeaderState:
     def _is_in_time(self, remote: ReplicaProgress, now_ms: int) -> bool:
         if remote.is_subscribed and remote.reported_offset >= self.log_end_offset:
             return True
-        if remote.room is Room.NONE:
+        if remote.room is DiskSpaceLevel.NONE:
             return False
         caught_up_ms = remote.last_caught_up_ms
         return caught_up_ms is not None and now_ms - caught_up_ms <= self.replica_lag_time_ms_max
@@ -335,7 +335,7 @@ class LeaderState:
             and remote.reported_offset >= self.epoch_start_offset
             and remote.is_subscribed
             and self._is_eligible(remote)
-            and (remote.room is not Room.NONE or remote.reported_offset >= self.log_end_offset)
+            and (remote.room is not DiskSpaceLevel.NONE or remote.reported_offset >= self.log_end_offset)
         )
 
     # -- the in-sync set -----------------------------------------------------------------------------------------
@@ -504,7 +504,7 @@ class LeaderState:
             members.update(dict.fromkeys(self._doubtful))
         self._in_sync_remotes = tuple(remote for key, remote in self._remotes.items() if key in members)
         self._outsiders = tuple(remote for key, remote in self._remotes.items() if key not in members)
-        self.has_full_member = any(remote.room is Room.NONE for remote in self._in_sync_remotes)
+        self.has_full_member = any(remote.room is DiskSpaceLevel.NONE for remote in self._in_sync_remotes)
 
     # -- self-check ----------------------------------------------------------------------------------------------
 

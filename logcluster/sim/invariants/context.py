@@ -17,7 +17,7 @@ from logcluster.core.raft.messages import HardState
 from logcluster.core.raft.roles import Role
 from logcluster.core.raft.state import ReplicaState
 from logcluster.core.replication.leader import LeaderState
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.node import Node
 from logcluster.sim.findings import Finding
 from logcluster.sim.invariants.catalogue import INVARIANTS
@@ -61,7 +61,7 @@ class Watch:
         self.committed: MetadataImage = EMPTY
         self.reign: Reign | None = None
         self.damaged_count = 0
-        self.room = Room.PLENTY
+        self.room = DiskSpaceLevel.PLENTY
         """What its disk had room for after its last event."""
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from logcluster.broker.replication.partition import Partition
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.internal_topics import is_internal
 from logcluster.sim.invariants.context import Context, Seen, Watch
 from logcluster.sim.invariants.stored_log import StoredLogWalk
@@ -18,7 +18,7 @@ class DiskSpace:
     def on_growth(self, watch: Watch, partition: Partition, seen: Seen) -> None:
         """A log has grown within this event, before and after which the broker knew what its disk has room for."""
         room = min(watch.room, watch.node.logs.space.room)
-        limit = Room.FULL if partition.leader is not None else Room.NONE
+        limit = DiskSpaceLevel.FULL if partition.leader is not None else DiskSpaceLevel.NONE
         is_emptied = partition.log.log_start_offset == partition.log.log_end_offset  # to begin at a later offset
         if room < limit or is_emptied or is_internal(partition.topic):
             return

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from logcluster.broker.queues.partition_queue import PartitionQueue
-from logcluster.core.queues.queue_partition import QueuePartition as QueueCore
+from logcluster.core.queues.queue_partition import QueuePartitionKey as QueueCore
 from logcluster.core.queues.window import Window
 from logcluster.model.invariants import InvariantViolation
-from logcluster.model.queues import EndReason, QueuePartition
+from logcluster.model.queues import EndReason, QueuePartitionKey
 from logcluster.sim.invariants.context import Context, Watch
 
 
@@ -73,10 +73,10 @@ class Queues:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._accounts: dict[QueuePartition, _Account] = {}
+        self._accounts: dict[QueuePartitionKey, _Account] = {}
         self._seen: dict[QueueCore, _Seen] = {}
 
-    def ended(self, name: QueuePartition) -> dict[int, EndedRecord]:
+    def ended(self, name: QueuePartitionKey) -> dict[int, EndedRecord]:
         """Records that are stored as ended otherwise than accepted."""
         account = self._accounts.get(name)
         return {} if account is None else account.ended

@@ -34,7 +34,7 @@ from logcluster.model.errors import (
     UnknownTopicOrPartition,
 )
 from logcluster.model.ids import TopicId, TopicIdPartition
-from logcluster.model.queues import QueuePartition, QueuePolicy, QueueProgress, QueueStateChange, StoredQueue
+from logcluster.model.queues import QueuePartitionKey, QueuePolicy, QueueProgress, QueueStateChange, StoredQueue
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.record.batch import decode_records, iterate_headers
 from logcluster.record.builder import build_batch
@@ -56,14 +56,14 @@ class Keeper:
     """
 
     def __init__(self) -> None:
-        self.kept: dict[QueuePartition, tuple[int, int, QueueProgress | None, dict[int, Any]]] = {}
+        self.kept: dict[QueuePartitionKey, tuple[int, int, QueueProgress | None, dict[int, Any]]] = {}
         self.failures: list[LogClusterError] = []
         self.gate = asyncio.Event()
         self.gate.set()
         self.writes: list[QueueStateChange] = []
-        self.writing: dict[QueuePartition, None] = {}
+        self.writing: dict[QueuePartitionKey, None] = {}
 
-    async def read(self, queue: QueuePartition, leader_epoch: int, *, timeout_ms: int) -> StoredQueue:
+    async def read(self, queue: QueuePartitionKey, leader_epoch: int, *, timeout_ms: int) -> StoredQueue:
         await asyncio.sleep(0.001)
         epoch, version, progress, records = self.kept.get(queue, (0, 0, None, {}))
         if epoch > leader_epoch:
@@ -72,7 +72,7 @@ class Keeper:
         return StoredQueue(version=version + 1, progress=progress, records=tuple(records.values()))
 
     async def write(
-        self, queue: QueuePartition, leader_epoch: int, version: int, change: QueueStateChange, *, timeout_ms: int
+        self, queue: QueuePartitionKey, leader_epoch: int, version: int, change: QueueStateChange, *, timeout_ms: int
     ) -> None:
         assert queue not in self.writing, "one write at a time"
         self.writing[queue] = None
@@ -97,7 +97,7 @@ class Keeper:
     async def groups_of(self, topic_id: TopicId, partition: int, *, timeout_ms: int) -> list[str]:
         return [queue.group for queue in self.kept if queue[1:] == (topic_id, partition)]
 
-    async def progress_of(self, queue: QueuePartition, *, timeout_ms: int) -> QueueProgress | None:
+    async def progress_of(self, queue: QueuePartitionKey, *, timeout_ms: int) -> QueueProgress | None:
         await asyncio.sleep(0.001)
         return self.kept[queue][2] if queue in self.kept else None
 
@@ -179,7 +179,7 @@ class TransactionCoordinator:
     """
 
     def __init__(self) -> None:
-        self.asked: list[tuple[TransactionIdentity, Sequence[QueuePartition]]] = []
+        self.asked: list[tuple[TransactionIdentity, Sequence[QueuePartitionKey]]] = []
         self.refusal: LogClusterError | None = None
         self.gate = asyncio.Event()
         self.gate.set()
@@ -190,7 +190,7 @@ class TransactionCoordinator:
         *,
         partitions: Sequence[TopicIdPartition] = (),
         groups: Sequence[str] = (),
-        queues: Sequence[QueuePartition] = (),
+        queues: Sequence[QueuePartitionKey] = (),
         is_announced: bool = False,
         timeout_ms: int,
     ) -> int:

@@ -20,11 +20,11 @@ from logcluster.model.errors import (
     OffsetNotAvailable,
     TransactionAborted,
 )
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity
 
 FIRST, SECOND = TransactionIdentity("a", 7, 0), TransactionIdentity("a", 7, 1)
-QUEUE = QueuePartition("g", TOPIC_ID, 0)
+QUEUE = QueuePartitionKey("g", TOPIC_ID, 0)
 
 
 def accept(

@@ -9,12 +9,12 @@ from logcluster.core.coordinators.queues.coordinator import QueueCoordinator
 from logcluster.core.coordinators.queues.queue_state import QueueState, name_of
 from logcluster.core.coordinators.queues.records import QueueRecord
 from logcluster.model.ids import TopicId
-from logcluster.model.queues import QueuePartition, QueueProgress, QueueRecordState, QueueStateChange, StoredQueue
+from logcluster.model.queues import QueuePartitionKey, QueueProgress, QueueRecordState, QueueStateChange, StoredQueue
 from logcluster.wire.queue_records import QueueRecordCodec
 
 Answer = TypeVar("Answer")
 CODEC = QueueRecordCodec()
-NAME = name_of(QueuePartition("workers", TopicId(b"o" * 16), 0))
+NAME = name_of(QueuePartitionKey("workers", TopicId(b"o" * 16), 0))
 RETENTION_MS = 10_000
 
 

@@ -25,10 +25,10 @@ from logcluster.model.errors import (
     UnsupportedVersion,
 )
 from logcluster.model.ids import TopicId
-from logcluster.model.queues import QueuePartition, StoredQueue
+from logcluster.model.queues import QueuePartitionKey, StoredQueue
 from logcluster.sim.clock import SimulatedClock
 
-QUEUE = QueuePartition("workers", TopicId(b"o" * 16), 0)
+QUEUE = QueuePartitionKey("workers", TopicId(b"o" * 16), 0)
 
 
 class Keeper:

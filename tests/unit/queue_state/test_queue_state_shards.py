@@ -18,12 +18,12 @@ from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC, QueueCo
 from logcluster.core.metadata.records import TopicRecord
 from logcluster.model.errors import LogClusterError, NotCoordinator
 from logcluster.model.ids import TopicId, TopicIdPartition
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 
 Answer = TypeVar("Answer")
 SHARD = TopicIdPartition(TopicId(b"q" * 16), 0)
 ORDERS = TopicId(b"o" * 16)
-QUEUE = QueuePartition("workers", ORDERS, 0)
+QUEUE = QueuePartitionKey("workers", ORDERS, 0)
 
 
 class Kept:
@@ -129,7 +129,7 @@ async def test_stored_queues_come_in_pages_each_once(monkeypatch: pytest.MonkeyP
     async with running() as broker:
         kept = Kept(broker)
         await kept.lead(1)
-        queues = [QueuePartition(group, ORDERS, index) for index in (1, 10, 2) for group in ("a", "b")]
+        queues = [QueuePartitionKey(group, ORDERS, index) for index in (1, 10, 2) for group in ("a", "b")]
         for queue in queues:
             stored = await kept.committed(kept.host.read(queue, 1, timeout_ms=5_000))
             written = kept.host.write(queue, 1, stored.version + 1, change(1, *failed(1, 2)), timeout_ms=5_000)

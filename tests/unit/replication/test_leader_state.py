@@ -9,7 +9,7 @@ import pytest
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.replication.in_sync import AlterReaction, IsrProposal, LeaderSettings, ProposalKind
 from logcluster.core.replication.leader import PROPOSAL_BACKOFF_MS, LeaderState
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import (
     Disconnected,
     DiskFull,
@@ -463,7 +463,7 @@ def full_follower(*, log_end_offset: int = 10) -> LeaderState:
     leader = make_leader(log_end_offset=log_end_offset)
     for follower_id in (2, 3):
         report(leader, follower_id, log_end_offset)
-    leader.on_replica_room(3, Room.NONE)
+    leader.on_replica_room(3, DiskSpaceLevel.NONE)
     return leader
 
 
@@ -482,7 +482,7 @@ def test_a_full_follower_joins_only_with_everything_and_is_not_waited_for() -> N
     leader = make_leader(in_sync_replicas=(1, 2), log_end_offset=10)
     report(leader, 2, 10)
     append(leader, 12)
-    leader.on_replica_room(3, Room.NONE)
+    leader.on_replica_room(3, DiskSpaceLevel.NONE)
     report(leader, 3, 10)
     assert not leader.has_newcomer()
     report(leader, 2, 12)
@@ -494,13 +494,13 @@ def test_a_full_follower_joins_only_with_everything_and_is_not_waited_for() -> N
 def test_an_append_is_refused_when_those_with_room_are_too_few() -> None:
     leader = full_follower()
     leader.check_can_commit()
-    leader.on_replica_room(2, Room.NONE)
+    leader.on_replica_room(2, DiskSpaceLevel.NONE)
     with pytest.raises(DiskFull, match="the disks of brokers 2, 3 are full"):
         leader.check_can_commit()
     leader = make_leader(in_sync_replicas=(1,), log_end_offset=10)
     with pytest.raises(NotEnoughReplicas):
         leader.check_can_commit()
-    leader.on_replica_room(3, Room.NONE)
+    leader.on_replica_room(3, DiskSpaceLevel.NONE)
     with pytest.raises(DiskFull, match="the disk of broker 3 is full"):
         leader.check_can_commit()
 
@@ -508,9 +508,9 @@ def test_an_append_is_refused_when_those_with_room_are_too_few() -> None:
 def test_a_successor_is_in_sync_and_takes_records_of_producers() -> None:
     leader = full_follower()
     assert leader.has_successor_with_room()
-    leader.on_replica_room(2, Room.FULL)
+    leader.on_replica_room(2, DiskSpaceLevel.FULL)
     assert not leader.has_successor_with_room()
-    leader.on_replica_room(2, Room.SHORT)
+    leader.on_replica_room(2, DiskSpaceLevel.SHORT)
     assert leader.has_successor_with_room()
     leader.on_replica_gone(2, 0)
     assert not leader.has_successor_with_room()

@@ -43,7 +43,7 @@ from logcluster.core.raft.messages import (
     VoterId,
 )
 from logcluster.core.raft.node import RaftNode
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.epochs import LeaderEpochHistory
 from logcluster.node_quorum import raft_config
 from logcluster.runtime.clock import SystemClock
@@ -100,7 +100,9 @@ async def test_deposed_leader_stream() -> None:
     async def is_kept() -> bool:
         partition = make_partition()
         async with TaskScope("test") as scope:
-            identity: Any = SimpleNamespace(broker_id=1, broker_epoch=11, cluster_id="c", disk_room=Room.PLENTY)
+            identity: Any = SimpleNamespace(
+                broker_id=1, broker_epoch=11, cluster_id="c", disk_room=DiskSpaceLevel.PLENTY
+            )
             stream = make_stream(identity, scope)
             partition.follow(registration(2, leader_epoch=1), stream)
             handle = stream._request([], 0).subscribe[0].handle
@@ -117,7 +119,9 @@ async def test_a_stream_goes_on_without_the_fence() -> None:
     with ablations.apply("deposed-leader-stream"):
         partition = make_partition()
         async with TaskScope("test") as scope:
-            identity: Any = SimpleNamespace(broker_id=1, broker_epoch=11, cluster_id="c", disk_room=Room.PLENTY)
+            identity: Any = SimpleNamespace(
+                broker_id=1, broker_epoch=11, cluster_id="c", disk_room=DiskSpaceLevel.PLENTY
+            )
             stream = make_stream(identity, scope)
             partition.follow(registration(2, leader_epoch=1), stream)
             handle = stream._request([], 0).subscribe[0].handle

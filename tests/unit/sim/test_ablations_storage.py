@@ -23,7 +23,7 @@ from test_partition_rim import FakeStream
 from logcluster.broker.replication.replica_manager import ReplicaManager, ReplicaSettings
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.records import MetadataRecord, RegisterBrokerRecord, RemoveTopicRecord, TopicRecord
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import CorruptLog, CorruptMessage, DiskFull, LeaderNotAvailable
 from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.runtime.clock import SystemClock
@@ -237,7 +237,7 @@ def test_full_follower_leaves() -> None:
         leader = make_leader()
         for follower_id in (2, 3):
             report(leader, follower_id, 0, now_ms=0)
-        leader.on_replica_room(3, Room.NONE)
+        leader.on_replica_room(3, DiskSpaceLevel.NONE)
         leader.on_append(1, 0)
         return leader.propose(0) is not None
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from logcluster.client.client import Client
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import LogClusterError
 from logcluster.sim.faults.allowed_damage import AllowedDamage, DamageClass
 from logcluster.sim.faults.injector import ACTIONS, Injector
@@ -255,7 +255,7 @@ def test_a_stopped_log_directory_is_repaired(kind: FaultKind, repair: str) -> No
 
 
 def test_a_full_disk_needs_no_repair() -> None:
-    rooms: set[Room] = set()
+    rooms: set[DiskSpaceLevel] = set()
 
     def look(stage: Stage, _: int) -> None:
         node = stage.world.nodes[1].node
@@ -264,7 +264,7 @@ def test_a_full_disk_needs_no_repair() -> None:
 
     stage = Stage(fault(FaultKind.DISK_FULL, "node:1", duration_ms=1_500)).run(look)
     assert not stage.notes("repair")
-    assert max(rooms) >= Room.FULL
+    assert max(rooms) >= DiskSpaceLevel.FULL
 
 
 def test_an_armed_failpoint_kills_its_node_in_the_middle_and_it_returns() -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.disk_space import RESERVE_BYTES_MAX, DiskSpace
 
@@ -34,16 +34,16 @@ def leave(disk: SimulatedDisk, free_bytes: int) -> None:
 @pytest.mark.parametrize(
     ("free_bytes", "room"),
     [
-        (16_000, Room.PLENTY),
-        (15_999, Room.SHORT),
-        (10_000, Room.SHORT),
-        (9_999, Room.FULL),
-        (8_000, Room.FULL),
-        (7_999, Room.NONE),
-        (0, Room.NONE),
+        (16_000, DiskSpaceLevel.PLENTY),
+        (15_999, DiskSpaceLevel.SHORT),
+        (10_000, DiskSpaceLevel.SHORT),
+        (9_999, DiskSpaceLevel.FULL),
+        (8_000, DiskSpaceLevel.FULL),
+        (7_999, DiskSpaceLevel.NONE),
+        (0, DiskSpaceLevel.NONE),
     ],
 )
-def test_steps_follow_from_the_reserve(disk: CountingDisk, free_bytes: int, room: Room) -> None:
+def test_steps_follow_from_the_reserve(disk: CountingDisk, free_bytes: int, room: DiskSpaceLevel) -> None:
     leave(disk, free_bytes)
     assert DiskSpace(disk, "/", reserve_bytes=RESERVE).measure() is room
 
@@ -70,20 +70,20 @@ def test_what_is_taken_counts_before_the_disk_is_asked_again(disk: CountingDisk)
     space.measure()
     looks = disk.looks
     for _ in range(24):
-        assert space.take(1_000) is Room.PLENTY
+        assert space.take(1_000) is DiskSpaceLevel.PLENTY
     assert disk.looks == looks
     leave(disk, 16_000)
-    assert space.take(1_000) is Room.SHORT
+    assert space.take(1_000) is DiskSpaceLevel.SHORT
     assert disk.looks == looks + 1
 
 
 def test_no_append_takes_the_reserve(disk: CountingDisk) -> None:
     space = DiskSpace(disk, "/", reserve_bytes=RESERVE)
     file = disk.open("/log", create=True)
-    while space.take(700) < Room.FULL:
+    while space.take(700) < DiskSpaceLevel.FULL:
         file.write_at(file.size(), bytes(700))
     assert disk.free_bytes("/") >= RESERVE + RESERVE // 4
-    while space.take(700) < Room.NONE:
+    while space.take(700) < DiskSpaceLevel.NONE:
         file.write_at(file.size(), bytes(700))
     assert disk.free_bytes("/") >= RESERVE
 
@@ -92,12 +92,12 @@ def test_nothing_is_reserved_ahead_when_that_would_leave_too_little(disk: Counti
     leave(disk, 20_000)
     space = DiskSpace(disk, "/", reserve_bytes=RESERVE)
     assert not space.may_reserve(4_001)
-    assert space.room is Room.PLENTY
+    assert space.room is DiskSpaceLevel.PLENTY
     assert space.may_reserve(3_000)
     disk.open("/log", create=True).preallocate(3_000)
     assert not space.may_reserve(3_000)
     leave(disk, 15_000)
-    assert space.measure() is Room.SHORT
+    assert space.measure() is DiskSpaceLevel.SHORT
     assert not space.may_reserve(1)
 
 
@@ -119,4 +119,4 @@ def test_a_disk_that_cannot_be_asked_changes_nothing(disk: CountingDisk, monkeyp
         raise OSError(5, "it does not answer", path)
 
     monkeypatch.setattr(disk, "free_bytes", fail)
-    assert space.measure() is Room.FULL
+    assert space.measure() is DiskSpaceLevel.FULL

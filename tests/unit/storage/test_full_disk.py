@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from logcluster.model.disk_room import Room
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import DiskFull, StorageFailure
 from logcluster.storage.ballast import BALLAST_FILE, keep_ballast
 
@@ -162,9 +162,9 @@ def test_a_log_is_not_cut_while_the_checkpoint_cannot_say_so(storage: Any) -> No
 def test_nothing_is_reserved_ahead_when_room_is_short(storage: Any) -> None:
     storage.append()
     fill(storage, 30_000)
-    assert storage.manager.space.measure() is Room.PLENTY
+    assert storage.manager.space.measure() is DiskSpaceLevel.PLENTY
     storage.manager.space.reserve_bytes, storage.manager.space._is_share = 20_000, False
-    assert storage.manager.space.measure() is Room.SHORT
+    assert storage.manager.space.measure() is DiskSpaceLevel.SHORT
     storage.append(10)
     path = f"{storage.directory}/{storage.segments()[-1]}"
     assert len(storage.disk.content(path)) == storage.log._segments.active.size_bytes

@@ -11,12 +11,12 @@ from transaction_bench import parts
 from logcluster.broker.coordinators.transactions.gathering import GatheredAdditions
 from logcluster.model.errors import LogClusterError, ProducerFenced
 from logcluster.model.ids import TopicIdPartition
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.runtime.scope import TaskScope
 
 FIRST, SECOND = TransactionIdentity("a", 7, 0), TransactionIdentity("a", 7, 1)
-QUEUE = QueuePartition("workers", parts(0)[0].topic_id, 0)
+QUEUE = QueuePartitionKey("workers", parts(0)[0].topic_id, 0)
 
 
 class Coordinator:
@@ -31,7 +31,7 @@ class Coordinator:
         *,
         partitions: Sequence[TopicIdPartition] = (),
         groups: Sequence[str] = (),
-        queues: Sequence[QueuePartition] = (),
+        queues: Sequence[QueuePartitionKey] = (),
         is_announced: bool = False,
         timeout_ms: int,
     ) -> int:

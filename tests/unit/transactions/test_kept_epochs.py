@@ -14,7 +14,7 @@ from logcluster.model.errors import (
     TransactionAborted,
 )
 from logcluster.model.ids import TopicId
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity
 
 
@@ -156,7 +156,7 @@ def test_an_epoch_may_be_used_up_by_the_next_end(bench: Bench) -> None:
 
 def test_queues_take_part_only_with_an_epoch_of_their_own(bench: Bench) -> None:
     """Their records are held back under the producer epoch alone."""
-    queue = QueuePartition("workers", TopicId(b"t" * 16), 0)
+    queue = QueuePartitionKey("workers", TopicId(b"t" * 16), 0)
     producer = bench.init()
     bench.add(producer, 0)
     bench.end(producer, keeps_epoch=True)

@@ -23,7 +23,7 @@ from logcluster.model.errors import (
     RequestTimedOut,
 )
 from logcluster.model.ids import TopicIdPartition, TopicPartition
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.runtime.event_log import Event
 from logcluster.runtime.scope import TaskScope
@@ -44,7 +44,7 @@ class Scene:
         self.requests: list[tuple[int, list[tuple[str, int]]]] = []
         self.groups: list[str] = []
         self.group_error: LogClusterError | None = None
-        self.queues: list[QueuePartition] = []
+        self.queues: list[QueuePartitionKey] = []
         self.queue_error: LogClusterError | None = None
         self.told: list[str] = []
         self.endings = Endings(
@@ -96,7 +96,7 @@ class Scene:
             raise self.group_error
 
     async def end_settlements(
-        self, transaction: TransactionIdentity, outcome: Outcome, queue: QueuePartition, *, timeout_ms: int
+        self, transaction: TransactionIdentity, outcome: Outcome, queue: QueuePartitionKey, *, timeout_ms: int
     ) -> None:
         self.queues.append(queue)
         if self.queue_error is not None:
@@ -112,7 +112,7 @@ class Scene:
         name: str,
         *indexes: int,
         groups: Sequence[str] = (),
-        queues: Sequence[QueuePartition] = (),
+        queues: Sequence[QueuePartitionKey] = (),
         epoch: int = 1,
         producer_epoch: int = 0,
     ) -> None:
@@ -217,7 +217,7 @@ async def test_only_what_was_deleted_need_not_be_told() -> None:
 @in_virtual_time
 async def test_leaders_of_queues_are_asked_until_they_answer_or_the_topic_is_deleted() -> None:
     (partition,) = parts(0)
-    queue = QueuePartition("workers", *partition)
+    queue = QueuePartitionKey("workers", *partition)
     async with playing() as scene:
         scene.queue_error = NotLeaderOrFollower()
         scene.end("a", queues=[queue])

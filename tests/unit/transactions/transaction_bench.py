@@ -10,7 +10,7 @@ from logcluster.core.coordinators.transactions.coordinator import TransactionCoo
 from logcluster.core.coordinators.transactions.records import ProducerKey, TransactionRecord
 from logcluster.core.coordinators.transactions.requests import InitResult, InitTransactions, TransactionSettings
 from logcluster.model.ids import TopicId, TopicIdPartition
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.wire.transaction_records import TransactionRecordCodec
 
@@ -88,7 +88,7 @@ class Bench:
         transaction: TransactionIdentity,
         *indexes: int,
         groups: Sequence[str] = (),
-        queues: Sequence[QueuePartition] = (),
+        queues: Sequence[QueuePartitionKey] = (),
     ) -> int:
         now = self.now_ms, self.wall_ms
         return self.accept(self.coordinator.add(self.entity, transaction, parts(*indexes), groups, queues, *now))

@@ -12,13 +12,13 @@ from logcluster.core.coordinators.queues.records import HistoryRecord, QueueReco
 from logcluster.model.errors import CorruptMessage
 from logcluster.model.finished_offsets import FinishedOffsets
 from logcluster.model.ids import TopicId
-from logcluster.model.queues import DeadLetterBatch, QueuePartition, QueueProgress, QueueRecordState
+from logcluster.model.queues import DeadLetterBatch, QueuePartitionKey, QueueProgress, QueueRecordState
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.wire.queue_records import QueueRecordCodec
 
 CODEC = QueueRecordCodec()
 TOPIC_ID = TopicId(bytes(range(16)))
-NAME = name_of(QueuePartition("workers/ä", TOPIC_ID, 3))
+NAME = name_of(QueuePartitionKey("workers/ä", TOPIC_ID, 3))
 LETTERS = DeadLetterBatch(
     producer_id=7, producer_epoch=2, base_sequence=5, topic="dlq.workers", topic_id=TOPIC_ID, partition=1,
     offsets=(2**40, 3),

@@ -17,7 +17,7 @@ from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.errors import CoordinatorLoadInProgress, NotCoordinator
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.names import check_group_id
-from logcluster.model.queues import QueuePartition, QueueProgress, QueueRecordState, QueueStateChange, StoredQueue
+from logcluster.model.queues import QueuePartitionKey, QueueProgress, QueueRecordState, QueueStateChange, StoredQueue
 from logcluster.runtime.clock import Clock
 
 SWEEP_TIMEOUT_MS: Final = 10_000
@@ -62,7 +62,7 @@ class LocalQueueStates:
 
     # -- leaders of partitions -----------------------------------------------------------------------------------------
 
-    async def read(self, queue: QueuePartition, leader_epoch: int, *, timeout_ms: int) -> StoredQueue:
+    async def read(self, queue: QueuePartitionKey, leader_epoch: int, *, timeout_ms: int) -> StoredQueue:
         """Give a leader what there is. Raises: as `QueueCoordinator.read` and `CoordinatorRuntime.submit`."""
         check_group_id(queue.group)
         decide, stored = self._coordinator.read, None
@@ -74,7 +74,7 @@ class LocalQueueStates:
         return stored
 
     async def read_on(
-        self, queue: QueuePartition, leader_epoch: int, version: int, from_offset: int, *, timeout_ms: int
+        self, queue: QueuePartitionKey, leader_epoch: int, version: int, from_offset: int, *, timeout_ms: int
     ) -> tuple[QueueRecordState, ...]:
         """Give histories that belong to what was read. Raises: as `QueueCoordinator.read_on`."""
         decide = self._coordinator.read_on
@@ -83,7 +83,7 @@ class LocalQueueStates:
         )
 
     async def write(
-        self, queue: QueuePartition, leader_epoch: int, version: int, change: QueueStateChange, *, timeout_ms: int
+        self, queue: QueuePartitionKey, leader_epoch: int, version: int, change: QueueStateChange, *, timeout_ms: int
     ) -> None:
         """Keep what a leader says. Raises: as `QueueCoordinator.write` and `CoordinatorRuntime.submit`."""
         decide = self._coordinator.write
@@ -92,7 +92,7 @@ class LocalQueueStates:
         )
 
     async def write_ahead(
-        self, queue: QueuePartition, leader_epoch: int, version: int, part: Part, *, timeout_ms: int
+        self, queue: QueuePartitionKey, leader_epoch: int, version: int, part: Part, *, timeout_ms: int
     ) -> None:
         """Keep a part of the write that comes next. Raises: as `write`."""
         decide = self._coordinator.write_ahead
@@ -100,11 +100,11 @@ class LocalQueueStates:
             queue, lambda state, *now: decide(state, leader_epoch, version, part, *now), timeout_ms=timeout_ms
         )
 
-    async def progress_of(self, queue: QueuePartition, *, timeout_ms: int) -> QueueProgress | None:
+    async def progress_of(self, queue: QueuePartitionKey, *, timeout_ms: int) -> QueueProgress | None:
         """A queue's progress; fences no leader. Raises: as `CoordinatorRuntime.submit`."""
         return await self._ask(queue, self._coordinator.progress_of, timeout_ms=timeout_ms)
 
-    async def _ask(self, queue: QueuePartition, handler: StateHandler[Answer], *, timeout_ms: int) -> Answer:
+    async def _ask(self, queue: QueuePartitionKey, handler: StateHandler[Answer], *, timeout_ms: int) -> Answer:
         """Let a queue handle a request. No answer, and no refusal, comes from a leader that was deposed unawares."""
         return await self._runtime.submit(name_of(queue), handler, timeout_ms=timeout_ms, is_linearizable=True)
 
@@ -173,14 +173,14 @@ class LocalQueueStates:
                 count += 1
         return count
 
-    async def _delete(self, queue: QueuePartition, deadline_ms: int) -> None:
+    async def _delete(self, queue: QueuePartitionKey, deadline_ms: int) -> None:
         decide, leader_epoch, is_left = self._coordinator.delete, self._leader_epoch(queue), True
         while is_left:
             is_left = await self._ask(
                 queue, lambda state, *now: decide(state, leader_epoch, *now), timeout_ms=self._remaining_ms(deadline_ms)
             )
 
-    def _leader_epoch(self, queue: QueuePartition) -> int | None:
+    def _leader_epoch(self, queue: QueuePartitionKey) -> int | None:
         registration = self._image().partition(queue.topic_id, queue.partition)
         return None if registration is None else registration.leader_epoch
 

@@ -20,7 +20,7 @@ from logcluster.model.errors import (
     LogClusterError,
 )
 from logcluster.model.ids import Endpoint, TopicId, TopicIdPartition
-from logcluster.model.queues import QueuePartition, QueueProgress, QueueStateChange, StoredQueue
+from logcluster.model.queues import QueuePartitionKey, QueueProgress, QueueStateChange, StoredQueue
 from logcluster.runtime.clock import Clock
 from logcluster.wire.gen.logcluster.internal.v1 import queues_pb2 as pb, queues_pb2_grpc
 from logcluster.wire.queue_records import (
@@ -67,7 +67,7 @@ class QueueStates:
         self._channels = channels
         self._clock = clock
 
-    async def locate(self, queues: Sequence[QueuePartition]) -> list[CoordinatorPlace | LogClusterError]:
+    async def locate(self, queues: Sequence[QueuePartitionKey]) -> list[CoordinatorPlace | LogClusterError]:
         """Who keeps these, in their order; makes the internal topic when it is first asked for.
 
         Raises:
@@ -78,7 +78,7 @@ class QueueStates:
         self._image().check_feature_level(QUEUES_LEVEL, "queues")
         return await self._topic.locate(queues, name_of)
 
-    async def read(self, queue: QueuePartition, leader_epoch: int, *, timeout_ms: int) -> StoredQueue:
+    async def read(self, queue: QueuePartitionKey, leader_epoch: int, *, timeout_ms: int) -> StoredQueue:
         """Read a queue, so as to hand its records out; it exists from then on. Earlier leaders can write no more.
 
         Args:
@@ -110,7 +110,7 @@ class QueueStates:
         return await self._ask(name_of(queue), ask_here, ask, timeout_ms=timeout_ms)
 
     async def write(
-        self, queue: QueuePartition, leader_epoch: int, version: int, change: QueueStateChange, *, timeout_ms: int
+        self, queue: QueuePartitionKey, leader_epoch: int, version: int, change: QueueStateChange, *, timeout_ms: int
     ) -> None:
         """Keep a change; returns when it is committed.
 
@@ -134,7 +134,7 @@ class QueueStates:
 
     async def _write(
         self,
-        queue: QueuePartition,
+        queue: QueuePartitionKey,
         leader_epoch: int,
         version: int,
         change: QueueStateChange | Part,
@@ -181,7 +181,7 @@ class QueueStates:
 
         return await self._ask(partition_prefix(key), ask_here, ask, timeout_ms=timeout_ms)
 
-    async def progress_of(self, queue: QueuePartition, *, timeout_ms: int) -> QueueProgress | None:
+    async def progress_of(self, queue: QueuePartitionKey, *, timeout_ms: int) -> QueueProgress | None:
         """The progress of a queue that any broker may lead; needs `QUEUE_BEGINNINGS_LEVEL`.
 
         Raises:
@@ -233,5 +233,5 @@ class QueueStates:
             await self._clock.sleep_ms(PAUSE_MS)
 
 
-def _queue(queue: QueuePartition) -> pb.QueuePartition:
+def _queue(queue: QueuePartitionKey) -> pb.QueuePartition:
     return pb.QueuePartition(group=queue.group, topic_id=queue.topic_id, partition=queue.partition)

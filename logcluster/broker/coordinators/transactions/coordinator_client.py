@@ -11,7 +11,7 @@ from logcluster.broker.coordinators.internal_topic import CoordinatorPlace, Inte
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint, TopicIdPartition
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import AddToTransaction, TransactionIdentity
 from logcluster.runtime.clock import Clock
 from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2 as pb, transactions_pb2_grpc
@@ -51,7 +51,7 @@ class CoordinatorClient:
         *,
         partitions: Sequence[TopicIdPartition] = (),
         groups: Sequence[str] = (),
-        queues: Sequence[QueuePartition] = (),
+        queues: Sequence[QueuePartitionKey] = (),
         is_announced: bool = False,
         timeout_ms: int,
     ) -> int:

@@ -23,7 +23,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.ids import TopicIdPartition, TopicPartition
 from logcluster.model.probes import probe
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
@@ -103,7 +103,7 @@ class Participants(Protocol):
         ...
 
     async def end_settlements(
-        self, transaction: TransactionIdentity, outcome: Outcome, queue: QueuePartition, *, timeout_ms: int
+        self, transaction: TransactionIdentity, outcome: Outcome, queue: QueuePartitionKey, *, timeout_ms: int
     ) -> None:
         """Ask the leader of a queue's partition, whoever it is. Raises LogClusterError."""
         ...
@@ -303,7 +303,7 @@ class Endings:
 
     # -- queues ----------------------------------------------------------------------------------------------------
 
-    async def _tell_queue(self, ending: Ending, queue: QueuePartition) -> None:
+    async def _tell_queue(self, ending: Ending, queue: QueuePartitionKey) -> None:
         """Ask the leader of a queue's partition until it answers, or the topic is deleted."""
         while self._is_current(ending):
             image = self._image()

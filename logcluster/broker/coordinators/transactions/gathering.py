@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from logcluster.model.errors import Disconnected, LogClusterError
 from logcluster.model.ids import TopicIdPartition
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import AddToTransaction, TransactionIdentity
 from logcluster.runtime.scope import TaskScope
 
@@ -20,7 +20,7 @@ class _Gathered:
     def __init__(self) -> None:
         self.partitions: dict[TopicIdPartition, None] = {}
         self.groups: dict[str, None] = {}
-        self.queues: dict[QueuePartition, None] = {}
+        self.queues: dict[QueuePartitionKey, None] = {}
         self.timeout_ms = 0
         self.answers: list[asyncio.Future[int | LogClusterError]] = []
         """One for each caller."""
@@ -44,7 +44,7 @@ class GatheredAdditions:
         *,
         partitions: Sequence[TopicIdPartition] = (),
         groups: Sequence[str] = (),
-        queues: Sequence[QueuePartition] = (),
+        queues: Sequence[QueuePartitionKey] = (),
         is_announced: bool = False,
         timeout_ms: int,
     ) -> int:

@@ -43,7 +43,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.ids import TopicIdPartition, TopicPartition
 from logcluster.model.limits import TRANSACTION_EPOCH_MAX
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
@@ -164,7 +164,7 @@ class LocalTransactionHost(Listener):
         *,
         partitions: Sequence[TopicIdPartition] = (),
         groups: Sequence[str] = (),
-        queues: Sequence[QueuePartition] = (),
+        queues: Sequence[QueuePartitionKey] = (),
         is_announced: bool = False,
         timeout_ms: int,
     ) -> int:
@@ -220,7 +220,7 @@ class LocalTransactionHost(Listener):
         *,
         partitions: Sequence[TopicIdPartition] = (),
         groups: Sequence[str] = (),
-        queues: Sequence[QueuePartition] = (),
+        queues: Sequence[QueuePartitionKey] = (),
         is_announced: bool = False,
         timeout_ms: int,
     ) -> int:

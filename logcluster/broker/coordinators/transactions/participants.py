@@ -18,7 +18,7 @@ from logcluster.broker.requests.markers import MarkerHandler
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.errors import BrokerNotAvailable, LeaderNotAvailable, LogClusterError, UnknownServerError
 from logcluster.model.ids import Endpoint
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2 as pb, transactions_pb2_grpc
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as public_pb
@@ -41,7 +41,7 @@ class Queues(Protocol):
     """Queues in the partitions that this broker leads."""
 
     async def end_transaction(
-        self, name: QueuePartition, transaction: TransactionIdentity, outcome: Outcome, *, timeout_ms: int
+        self, name: QueuePartitionKey, transaction: TransactionIdentity, outcome: Outcome, *, timeout_ms: int
     ) -> None:
         """Finish or give back what was accepted in a transaction; raises LogClusterError."""
         ...
@@ -151,7 +151,7 @@ class ClusterParticipants:
             raise error_from_rpc(error) from error
 
     async def end_settlements(
-        self, transaction: TransactionIdentity, outcome: Outcome, queue: QueuePartition, *, timeout_ms: int
+        self, transaction: TransactionIdentity, outcome: Outcome, queue: QueuePartitionKey, *, timeout_ms: int
     ) -> None:
         """Ask the leader of a queue's partition to finish or give back what was accepted in a transaction.
 

@@ -6,7 +6,7 @@ from logcluster.core.coordinators.machine import Entity
 from logcluster.core.coordinators.queues.records import QueueRecord, StateRecord, StateValue
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.invariants import invariant
-from logcluster.model.queues import QueuePartition, QueueRecordState
+from logcluster.model.queues import QueuePartitionKey, QueueRecordState
 
 
 class QueueState(Entity[QueueRecord]):
@@ -70,13 +70,13 @@ def partition_prefix(partition: TopicIdPartition) -> str:
     return f"{partition}/"
 
 
-def name_of(queue: QueuePartition) -> str:
+def name_of(queue: QueuePartitionKey) -> str:
     """What a queue is called among the entities."""
     return partition_prefix(TopicIdPartition(queue.topic_id, queue.partition)) + queue.group
 
 
-def queue_of(name: str) -> QueuePartition:
+def queue_of(name: str) -> QueuePartitionKey:
     """The queue of an entity."""
     partition, _, group = name.partition("/")
     topic_id, _, index = partition.partition("-")
-    return QueuePartition(group, TopicId(bytes.fromhex(topic_id)), int(index))
+    return QueuePartitionKey(group, TopicId(bytes.fromhex(topic_id)), int(index))

@@ -46,7 +46,7 @@ from logcluster.model.errors import (
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.limits import INSTANCE_ID_BYTES_MAX, TRANSACTION_EPOCH_MAX, TRANSACTION_PAUSE_MS_MAX
 from logcluster.model.probes import probe
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity, name_of
 
 TRANSACTION_TOPIC: Final = "__transaction_state"
@@ -61,7 +61,7 @@ REASONS: Final[dict[EndCause, str]] = {
 }
 
 AnyResult = Result[TransactionRecord, None]
-Item = TypeVar("Item", str, TopicIdPartition, QueuePartition)
+Item = TypeVar("Item", str, TopicIdPartition, QueuePartitionKey)
 
 
 class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
@@ -157,7 +157,7 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
         transaction: TransactionIdentity,
         partitions: Sequence[TopicIdPartition],
         groups: Sequence[str],
-        queues: Sequence[QueuePartition],
+        queues: Sequence[QueuePartitionKey],
         now_ms: int,
         wall_ms: int,
     ) -> Result[TransactionRecord, int]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final, Literal, NamedTuple
 
 from logcluster.model.ids import TopicIdPartition
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome
 
 OpenState = Literal["ongoing", "committing", "aborting"]
@@ -85,7 +85,7 @@ class OpenValue(NamedTuple):
     groups: tuple[str, ...]
     began_ms: int
     continues: bool = False
-    queues: tuple[QueuePartition, ...] = ()
+    queues: tuple[QueuePartitionKey, ...] = ()
     keeps_epoch: bool = False
 
     @property

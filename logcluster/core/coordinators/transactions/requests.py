@@ -8,7 +8,7 @@ from typing import Literal, NamedTuple
 from logcluster.core.coordinators.transactions.records import OpenState, ProducerKey
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.limits import TRANSACTION_PARTICIPANTS_MAX
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 
 TransactionState = Literal["empty"] | OpenState
 """empty: no transaction is open."""
@@ -76,6 +76,6 @@ class TransactionDescription:
     timeout_ms: int
     partitions: tuple[TopicIdPartition, ...]
     groups: tuple[str, ...]
-    queues: tuple[QueuePartition, ...]
+    queues: tuple[QueuePartitionKey, ...]
     last_outcome: str
     last_reason: str

@@ -31,7 +31,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.ids import TopicId
 from logcluster.model.limits import GROUPS_PER_REQUEST_MAX
-from logcluster.model.queues import QueuePartition
+from logcluster.model.queues import QueuePartitionKey
 
 TOPIC_ID = TopicId(b"\xff" * 16)
 SHARE_KEY = "a:b:" + base64.urlsafe_b64encode(TOPIC_ID).decode().rstrip("=") + ":3"
@@ -147,7 +147,7 @@ async def test_many_groups_are_found_at_once_and_errors_are_per_group(version: i
 async def test_the_state_of_a_share_group_is_asked_for_by_partition() -> None:
     world = World()
     assert [code for *_, code in await world.many(6, SHARE_KEY, key_type=SHARE)] == [0]
-    assert world.queues.asked == [[QueuePartition("a:b", TOPIC_ID, 3)]]
+    assert world.queues.asked == [[QueuePartitionKey("a:b", TOPIC_ID, 3)]]
     for key in ("a:b:3", "a:b", "a:AAAA:3", SHARE_KEY + "x", SHARE_KEY[3:]):
         assert [code for *_, code in await world.many(6, key, key_type=SHARE)] == [InvalidRequest.code]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import IntEnum
 
 
-class Room(IntEnum):
+class DiskSpaceLevel(IntEnum):
     """Each step takes less than the one before; the numbers travel."""
 
     PLENTY = 0
