@@ -27,7 +27,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from logcluster.core.queues.deliveries import Settlement
-from logcluster.core.queues.queue_partition import QueuePartition
+from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.queues import QueuePolicy, StoredQueue
 from logcluster.record.builder import build_batch
 from logcluster.record.header import read_header, stamp
@@ -69,7 +69,7 @@ class Run:
         self._cut: dict[int, CutBatch] = {}
         self._sessions = [f"session-{number}" for number in range(options.sessions)]
         self._count_max = options.batch
-        self._queue = QueuePartition(
+        self._queue = QueuePartitionState(
             StoredQueue(),
             policy=QueuePolicy(),
             order="key" if keys else "none",

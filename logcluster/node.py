@@ -42,8 +42,8 @@ from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.config import NodeConfig
+from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX
 from logcluster.core.controller.controller import ControllerConfig
-from logcluster.core.controller.sweeps import CHANGES_PER_ENTRY_MAX
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import InvalidConfig, LogClusterError

@@ -15,7 +15,7 @@ from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.queues.counts import QueueCounts
 from logcluster.core.queues.deliveries import QueueDescription
-from logcluster.core.queues.queue_partition import QueuePartition as QueueCore
+from logcluster.core.queues.queue_partition import QueuePartitionState as QueueCore
 from logcluster.metrics.batch_times import BatchTimes, Unread
 from logcluster.metrics.exposition import Sink
 from logcluster.model.errors import LogClusterError

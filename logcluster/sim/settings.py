@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from typing import Any, Final
 
-from logcluster.core.controller.sweeps import CHANGES_PER_ENTRY_MAX
+from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
 from logcluster.sim.faults.swarm import SHARED_MACHINES_FROM
 from logcluster.sim.world import WorldOptions

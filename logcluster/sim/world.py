@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Protocol, TypeVar
 
 from logcluster.client.client import Client
-from logcluster.core.controller.sweeps import CHANGES_PER_ENTRY_MAX
+from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.rpc.channels import ChannelPool
 from logcluster.sim import partition_work, record_work

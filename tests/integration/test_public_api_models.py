@@ -15,7 +15,7 @@ from transaction_machine import TransactionMachine
 from logcluster import InvalidRecordState
 from logcluster.client.queue.delivery import ACCEPT
 from logcluster.client.queue.outcomes import automatic_outcome
-from logcluster.core.queues.histories import History
+from logcluster.core.queues.delivery_states import DeliveryHistory
 from logcluster.testing import Cluster
 from logcluster.wire.gen.logcluster.v1.queues_pb2 import SETTLEMENT_KIND_RELEASE
 
@@ -78,7 +78,7 @@ def test_the_queue_machine_notices_when_the_automatic_accept_overrules_nack(is_f
 
     monkeypatch.setattr("logcluster.client.queue.queue.automatic_outcome", overruling)
     if not is_fixed_on_leader:
-        monkeypatch.setattr(History, "is_refused", lambda *_: False)
+        monkeypatch.setattr(DeliveryHistory, "is_refused", lambda *_: False)
     with pytest.raises((AssertionError, InvalidRecordState)) as caught:
         check_queues_in_virtual_time()
     assert "'nack'" in "".join(caught.value.__notes__), "the failing sequence has an explicit nack"

@@ -14,9 +14,9 @@ from unittest.mock import patch
 from hypothesis import settings, strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from logcluster.core.queues import backlog, pace
+from logcluster.core.queues import backlog, read_ahead
 from logcluster.core.queues.deliveries import Settlement
-from logcluster.core.queues.queue_partition import QueuePartition
+from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.ids import TopicId
 from logcluster.model.queues import DeadLetterBatch, QueuePolicy, StoredQueue
 
@@ -79,7 +79,7 @@ class QueueMachine(RuleBasedStateMachine):
         self.change = None
         self.said = []
         self.held_before, self.hands = self.hands, {}
-        self.queue = QueuePartition(
+        self.queue = QueuePartitionState(
             self.stored,
             policy=POLICY,
             order=self.order,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logcluster.core.queues.queue_partition import QueuePartition as QueueCore
+from logcluster.core.queues.queue_partition import QueuePartitionState as QueueCore
 from logcluster.runtime.event_log import get_logger
 
 log = get_logger("queues")

@@ -18,7 +18,7 @@ from logcluster.broker.queues.reading import (
 )
 from logcluster.broker.queues.window import WINDOW_SIZE_BYTES_MAX, HeldBatch, Portion, RecordWindow
 from logcluster.broker.replication.replica import Replica
-from logcluster.core.queues.queue_partition import QueuePartition as QueueCore
+from logcluster.core.queues.queue_partition import QueuePartitionState as QueueCore
 from logcluster.model.errors import LogClusterError, OffsetNotAvailable, OffsetOutOfRange
 from logcluster.model.limits import KIB
 from logcluster.model.probes import probe

@@ -9,7 +9,7 @@ from functools import partial
 from logcluster.broker.queues.partition_queue import PartitionQueue
 from logcluster.broker.queues.window import Portion
 from logcluster.core.queues.deliveries import Refusal
-from logcluster.core.queues.queue_partition import QueuePartition as QueueCore
+from logcluster.core.queues.queue_partition import QueuePartitionState as QueueCore
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
 from logcluster.record.batch import decode_records
 from logcluster.record.dead_letters import content_checksum

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from logcluster.broker.queues.partition_queue import PartitionQueue
-from logcluster.core.queues.pace import KEPT_COUNT_MAX
+from logcluster.core.queues.read_ahead import KEPT_COUNT_MAX
 from logcluster.model.queues import QueueStall
 from logcluster.runtime.event_log import get_logger
 

@@ -31,8 +31,8 @@ from logcluster.core.raft.effects import (
     Accepted,
     Apply,
     ApplySnapshot,
+    BootstrapChanged,
     Effect,
-    FoundingChanged,
     LeadershipChanged,
     Persist,
     Refused,
@@ -431,7 +431,7 @@ class RaftDriver:
                 self._writer.send_after_write(effect)
             case Apply() | ApplySnapshot() | LeadershipChanged():
                 self._teller.tell(effect)
-            case FoundingChanged() | StrangerNoticed():
+            case BootstrapChanged() | StrangerNoticed():
                 tell_operator(effect, self._config.node_id)
             case Accepted(causality_id=causality_id, index=index):
                 self._accepted(causality_id, index)

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol, assert_never
 
-from logcluster.core.raft.census import FoundingReport, Obstacle
-from logcluster.core.raft.effects import FoundingChanged, RefusalReason, Refused, StrangerNoticed
+from logcluster.core.raft.bootstrap_check import BootstrapReport, Obstacle
+from logcluster.core.raft.effects import BootstrapChanged, RefusalReason, Refused, StrangerNoticed
 from logcluster.core.raft.messages import (
     AppendRequest,
     AppendResponse,
@@ -162,7 +162,7 @@ def refusal_error(refused: Refused) -> LogClusterError:
     return error_type(refused.reason.value, hint=hint, leader_id=refused.leader_id)
 
 
-def founding_reason(report: FoundingReport) -> str:
+def founding_reason(report: BootstrapReport) -> str:
     """Why this voter takes no part in elections yet, for people."""
     if report.obstacles:
         return "; ".join(f"voter {node_id}: {obstacle.value}" for node_id, obstacle in report.obstacles)
@@ -212,7 +212,7 @@ _NEXT_STEPS: dict[Obstacle, str] = {
 }
 
 
-def next_steps(report: FoundingReport, node_id: int) -> str:
+def next_steps(report: BootstrapReport, node_id: int) -> str:
     """What an operator can do about the obstacles that this node has found."""
     steps = dict.fromkeys(_NEXT_STEPS[obstacle] for _, obstacle in report.obstacles)
     return "; ".join(steps).format(replace=_replace(node_id), node_id=node_id)
@@ -226,7 +226,7 @@ def stranger_warning(node_id: int) -> str:
     )
 
 
-def tell_operator(effect: FoundingChanged | StrangerNoticed, node_id: int) -> None:
+def tell_operator(effect: BootstrapChanged | StrangerNoticed, node_id: int) -> None:
     """Log what an operator should know of a cluster that cannot begin, or of a voter that would begin anew."""
     if isinstance(effect, StrangerNoticed):
         log.warning("voter_without_history", voter_id=effect.node_id, reason=stranger_warning(effect.node_id))

@@ -14,8 +14,8 @@ from dataclasses import dataclass, replace
 from logcluster.broker.replication.hosted import HostedPartitions
 from logcluster.broker.replication.partition import Partition
 from logcluster.config import NodeConfig
-from logcluster.core.compaction.pace import CompactionPace
 from logcluster.core.compaction.plan import CompactionPolicy
+from logcluster.core.compaction.throttle import CompactionPace
 from logcluster.core.metadata.config_keys import INT64_MAX
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.disk_space_level import DiskSpaceLevel

@@ -19,8 +19,10 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from logcluster.core.controller.alter_partitions import check_broker_epoch
+from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX, BulkChanges
 from logcluster.core.controller.partitions import CopyState, change_partition, without
 from logcluster.core.controller.requests import (
+    BulkChangePurpose,
     ContinueSweep,
     DrainBroker,
     DrainBrokerResult,
@@ -30,12 +32,10 @@ from logcluster.core.controller.requests import (
     RegisterBroker,
     RegisterBrokerResult,
     Result,
-    SweepPurpose,
     UnregisterBroker,
 )
 from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState, PartitionKey
-from logcluster.core.controller.sweeps import CHANGES_PER_ENTRY_MAX, Sweeps
 from logcluster.core.metadata.feature_levels import MACHINES_LEVEL
 from logcluster.core.metadata.image_records import registration_record
 from logcluster.core.metadata.records import (
@@ -63,7 +63,9 @@ FailedEpochs = Mapping[PartitionKey, int]
 class Brokers:
     """Handlers of everything about brokers; they read the state and write to sessions only."""
 
-    def __init__(self, state: ControllerState, sessions: BrokerSessions, sweeps: Sweeps, *, cluster_id: str) -> None:
+    def __init__(
+        self, state: ControllerState, sessions: BrokerSessions, sweeps: BulkChanges, *, cluster_id: str
+    ) -> None:
         self._state = state
         self._sessions = sessions
         self._sweeps = sweeps
@@ -102,7 +104,7 @@ class Brokers:
         left: list[MetadataRecord] = []
         if before is not None:
             left = self._leave_before_return(request, before)
-            if self._sweeps.get(SweepPurpose.LEAVE, request.broker_id) is not None:
+            if self._sweeps.get(BulkChangePurpose.LEAVE, request.broker_id) is not None:
                 probe("controller.register.in_steps")
                 fenced = () if before.is_fenced else (_fencing(before),)
                 return Result(records=(*fenced, *left), response=None, more=replace(request, is_continued=True))
@@ -119,9 +121,9 @@ class Brokers:
         Raises:
             DuplicateBrokerRegistration: another process has come meanwhile.
         """
-        sweep = self._sweeps.get(SweepPurpose.LEAVE, request.broker_id)
+        sweep = self._sweeps.get(BulkChangePurpose.LEAVE, request.broker_id)
         if sweep is not None and sweep.owner == request.incarnation_id:
-            return self._sweeps.take_step(SweepPurpose.LEAVE, request.broker_id)
+            return self._sweeps.take_step(BulkChangePurpose.LEAVE, request.broker_id)
         if sweep is not None and sweep.owner is not None and request.is_continued:
             # Two that begin anew in turn would never come to an end.
             probe("controller.register.overtaken")
@@ -169,7 +171,7 @@ class Brokers:
         failed = {(item.topic_id, item.partition): item.leader_epoch for item in request.failed_replicas}
         has_recovered = self._sessions.note_damaged(broker.broker_id, failed)
         records: list[MetadataRecord] = []
-        begun: SweepPurpose | None = None
+        begun: BulkChangePurpose | None = None
         is_fenced = broker.is_fenced
         if session.is_failed:
             if not broker.is_fenced:
@@ -177,12 +179,12 @@ class Brokers:
                 # Back after a repair, it holds what it had synced: the same as after an unclean stop.
                 reason = f"broker {broker.broker_id}'s log directory failed"
                 records = self._fence(broker, copy=CopyState.UNCLEAN_STOP, reason=reason)
-                begun = SweepPurpose.LEAVE
+                begun = BulkChangePurpose.LEAVE
                 is_fenced = True
         elif request.want_shutdown and not broker.in_controlled_shutdown:
             probe("controller.shutdown.begun")
             records = self._begin_shutdown(broker)
-            begun = SweepPurpose.LEAVE
+            begun = BulkChangePurpose.LEAVE
             session.shutdown_offset = index
         else:
             if request.want_shutdown:
@@ -192,17 +194,17 @@ class Brokers:
                     session.shutdown_offset = self._state.image.offset
             elif broker.is_fenced and session.metadata_offset >= max(session.unfence_offset, broker.broker_epoch):
                 probe("controller.broker.unfenced")
-                begun = SweepPurpose.FILL_VACANCIES
+                begun = BulkChangePurpose.FILL_VACANCIES
                 records = self._unfence(broker)
                 is_fenced = False
             elif has_recovered:
-                begun = SweepPurpose.FILL_VACANCIES
+                begun = BulkChangePurpose.FILL_VACANCIES
                 records = self._sweeps.fill_vacancies(
                     broker.broker_id, is_activated=False, reason=f"broker {broker.broker_id} is repaired"
                 )
             records += self._step_aside(broker.broker_id, failed)
             if not records and self._sessions.note_full(broker.broker_id, is_full=request.disk_full):
-                begun = SweepPurpose.MAKE_ROOM
+                begun = BulkChangePurpose.MAKE_ROOM
                 records = self._sweeps.lead_where_there_is_room(broker.broker_id)
         records = [*self._note_machine(broker, request.machine), *records]
         may_shut_down = request.want_shutdown and self.may_shut_down(request.broker_id)
@@ -223,7 +225,7 @@ class Brokers:
         session = self._sessions.get(broker_id)
         if session is None or session.shutdown_offset is None:
             return False
-        if self._sweeps.get(SweepPurpose.LEAVE, broker_id) is not None:
+        if self._sweeps.get(BulkChangePurpose.LEAVE, broker_id) is not None:
             return False
         for other_id, other in self._state.image.brokers.items():
             if other_id == broker_id or not other.is_active:
@@ -244,18 +246,18 @@ class Brokers:
             session.unfence_offset = index
         reason = f"broker {request.broker_id} fenced: {request.reason}"
         records = self._fence(broker, copy=CopyState.CLEAN, reason=reason)
-        more = self._sweeps.more(SweepPurpose.LEAVE, request.broker_id)
+        more = self._sweeps.more(BulkChangePurpose.LEAVE, request.broker_id)
         return Result(records=tuple(records), response=None, more=more)
 
     def continue_sweep(self, request: ContinueSweep, *, index: int) -> Result:
         """Take the next step of a change of many partitions."""
         records = self._sweeps.go_on(request)
         session = self._sessions.get(request.broker_id)
-        if records and request.purpose is SweepPurpose.LEAVE and session is not None and session.shutdown_offset:
+        if records and request.purpose is BulkChangePurpose.LEAVE and session is not None and session.shutdown_offset:
             # Who shuts down waits until everybody knows all of the leaders that replace it.
             session.shutdown_offset = index
         response = None
-        if request.purpose is SweepPurpose.DRAIN:
+        if request.purpose is BulkChangePurpose.DRAIN:
             response = DrainBrokerResult(leaders_remaining=self._state.led_count(request.broker_id) - len(records))
         return Result(
             records=tuple(records), response=response, more=self._sweeps.more(request.purpose, request.broker_id)
@@ -282,14 +284,14 @@ class Brokers:
                 )
             )
         moved: list[MetadataRecord] = []
-        self._sweeps.drop(SweepPurpose.DRAIN, broker.broker_id)
+        self._sweeps.drop(BulkChangePurpose.DRAIN, broker.broker_id)
         if request.drain:
             moved = self._sweeps.drain(broker.broker_id)
         remaining = self._state.led_count(broker.broker_id) - len(moved)
         return Result(
             records=(*records, *moved),
             response=DrainBrokerResult(leaders_remaining=remaining),
-            more=self._sweeps.more(SweepPurpose.DRAIN, broker.broker_id),
+            more=self._sweeps.more(BulkChangePurpose.DRAIN, broker.broker_id),
         )
 
     def unregister(self, request: UnregisterBroker, *, now_ms: int) -> Result:
@@ -349,7 +351,7 @@ class Brokers:
         """Trust a broker, and let it lead what has no leader and may be led by it."""
         broker_id = broker.broker_id
         # Where it still counts as in sync it is: it is the same process, and nobody wrote without it.
-        self._sweeps.drop(SweepPurpose.LEAVE, broker_id)
+        self._sweeps.drop(BulkChangePurpose.LEAVE, broker_id)
         change = BrokerChangeRecord(broker_id=broker_id, broker_epoch=broker.broker_epoch, fenced=False)
         filled = self._sweeps.fill_vacancies(
             broker_id, is_activated=not broker.in_controlled_shutdown, reason=f"broker {broker_id} is back"

@@ -17,6 +17,7 @@ from random import Random
 
 from logcluster.core.controller.alter_partitions import alter_partitions, check_broker_epoch
 from logcluster.core.controller.brokers import Brokers
+from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX, BulkChanges
 from logcluster.core.controller.creation import PreparedTopics, prepare
 from logcluster.core.controller.groups import alter_group_config
 from logcluster.core.controller.leaders import Leaders
@@ -46,7 +47,6 @@ from logcluster.core.controller.requests import (
 from logcluster.core.controller.rights import Rights
 from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState
-from logcluster.core.controller.sweeps import CHANGES_PER_ENTRY_MAX, Sweeps
 from logcluster.core.controller.topics import Topics
 from logcluster.core.controller.upgrades import Upgrades, VoterLevels
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
@@ -116,7 +116,7 @@ class Controller:
         )
         self._config = config
         trust = config.trust_synced_logs
-        self._sweeps = Sweeps(
+        self._sweeps = BulkChanges(
             self.state,
             self.sessions,
             changes_max=config.changes_per_entry_max,

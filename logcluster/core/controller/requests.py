@@ -95,7 +95,7 @@ class FenceBroker:
     reason: str
 
 
-class SweepPurpose(Enum):
+class BulkChangePurpose(Enum):
     """What many partitions are changed for."""
 
     LEAVE = "leave"
@@ -109,7 +109,7 @@ class SweepPurpose(Enum):
 class ContinueSweep:
     """The controller itself goes on with a change that is too large for one entry; ignored once that is complete."""
 
-    purpose: SweepPurpose
+    purpose: BulkChangePurpose
     broker_id: int
 
 

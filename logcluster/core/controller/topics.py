@@ -12,6 +12,7 @@ from dataclasses import replace
 from random import Random
 from typing import Final
 
+from logcluster.core.controller.bulk_changes import LOOKS_PER_CHANGE
 from logcluster.core.controller.partitions import LiveBrokers, PartitionRules, change_partition
 from logcluster.core.controller.pieces import Pieces, collect, complete
 from logcluster.core.controller.placement import PlacementBroker, place
@@ -26,7 +27,6 @@ from logcluster.core.controller.requests import (
 )
 from logcluster.core.controller.sessions import DamagedReplicas
 from logcluster.core.controller.state import ControllerState
-from logcluster.core.controller.sweeps import LOOKS_PER_CHANGE
 from logcluster.core.metadata.config_keys import config_changes
 from logcluster.core.metadata.feature_levels import level_needed
 from logcluster.core.metadata.image import TopicImage

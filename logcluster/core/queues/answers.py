@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from logcluster.core.queues.deliveries import Refusal, Settlement
-from logcluster.core.queues.histories import History
+from logcluster.core.queues.delivery_states import DeliveryHistory
 
 ENDED_OTHERWISE: Final = "that delivery ended otherwise"
 
@@ -20,7 +20,7 @@ def refusal_of_finished(settlement: Settlement, *, is_accepted: bool) -> str:
     return "it is accepted" if is_accepted else "it ended otherwise"
 
 
-def refusal_of_ended(settlement: Settlement, history: History) -> str:
+def refusal_of_ended(settlement: Settlement, history: DeliveryHistory) -> str:
     """Why that cannot be said of a delivery that is over, of a record that nobody has; empty: it ended so."""
     if settlement.delivery_count == history.delivery_count:
         if settlement.kind == "release" and history.end_reason in (None, "failed"):

@@ -12,7 +12,7 @@ import heapq
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from logcluster.core.queues.histories import Histories, History
+from logcluster.core.queues.delivery_states import DeliveryHistory, DeliveryStates
 from logcluster.core.queues.key_order import KeyOrder
 from logcluster.core.queues.ready import ReadyRecords
 from logcluster.core.queues.window import Window
@@ -35,7 +35,7 @@ class Backlog:
     """
 
     def __init__(self, progress: QueueProgress, states: Sequence[QueueRecordState], *, is_ordered: bool) -> None:
-        self.histories = Histories(states)
+        self.histories = DeliveryStates(states)
         self.window = Window(progress.start_offset, progress.finished)
         self.order = KeyOrder(is_kept=is_ordered)
         self.ready = ReadyRecords()
@@ -121,7 +121,7 @@ class Backlog:
         """Whether it was read, or is kept, and is not finished."""
         return offset in self.histories.kept or (offset < self.window.read_offset and not self.window.is_passed(offset))
 
-    def keep(self, offset: int) -> History:
+    def keep(self, offset: int) -> DeliveryHistory:
         """The history of an unfinished record; it gets one if it has none, and the start offset can pass it."""
         history = self.histories.kept.get(offset)
         if history is None:
@@ -154,7 +154,7 @@ class Backlog:
         else:
             self.delayed.pop(offset, None)
 
-    def rest(self, history: History) -> None:
+    def rest(self, history: DeliveryHistory) -> None:
         """A delivery has ended: the record is in nobody's hands, and goes on when that is written."""
         self.histories.change(history)
         self._resting.add(history.offset)

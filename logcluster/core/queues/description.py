@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
+from logcluster.core.queues.acquisition_locks import AcquisitionLocks
+from logcluster.core.queues.archiving import Archiver
 from logcluster.core.queues.backlog import Backlog
 from logcluster.core.queues.deliveries import QueueDescription, RecordDescription, RecordState
-from logcluster.core.queues.endings import Endings
-from logcluster.core.queues.hands import Hands
-from logcluster.core.queues.histories import History
-from logcluster.core.queues.pace import Pace
+from logcluster.core.queues.delivery_states import DeliveryHistory
+from logcluster.core.queues.read_ahead import ReadAhead
 from logcluster.core.queues.transactions import TransactionalAccepts
 
 
@@ -18,9 +18,9 @@ class QueueView:
     """That part of a `QueuePartition`."""
 
     _backlog: Backlog
-    _hands: Hands
-    _endings: Endings
-    _pace: Pace
+    _hands: AcquisitionLocks
+    _endings: Archiver
+    _pace: ReadAhead
     transactions: TransactionalAccepts
     end_offset: int
 
@@ -67,7 +67,7 @@ class QueueView:
 
 
 def _describe_queue(
-    backlog: Backlog, hands: Hands, endings: Endings, *, end_offset: int, is_full: bool
+    backlog: Backlog, hands: AcquisitionLocks, endings: Archiver, *, end_offset: int, is_full: bool
 ) -> QueueDescription:
     window, kept = backlog.window, backlog.histories.kept
     return QueueDescription(
@@ -85,10 +85,12 @@ def _describe_queue(
     )
 
 
-def _describe_record(backlog: Backlog, hands: Hands, endings: Endings, offset: int) -> RecordDescription | None:
+def _describe_record(
+    backlog: Backlog, hands: AcquisitionLocks, endings: Archiver, offset: int
+) -> RecordDescription | None:
     if not backlog.is_unfinished(offset):
         return None
-    history = backlog.histories.kept.get(offset) or History(offset, None, 0)
+    history = backlog.histories.kept.get(offset) or DeliveryHistory(offset, None, 0)
     lock = hands.held.get(offset)
     state: RecordState = "available"
     if lock is not None or history.transaction is not None:

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from typing import Literal
 
 from logcluster.core.queues.counts import QueueCounts
+from logcluster.core.queues.delivery_states import DeliveryHistory
 from logcluster.core.queues.description import QueueView
-from logcluster.core.queues.histories import History
 from logcluster.core.queues.idleness import Idleness
 from logcluster.core.queues.retry import action_after
 from logcluster.model.queues import DeadLetterBatch, EndReason, QueuePolicy, QueueRecordState
@@ -38,13 +38,13 @@ class QueueDisposal(QueueView):
             else:
                 self._endings.add(history.offset, "dead-letter")
 
-    def _end(self, history: History, reason: EndReason) -> None:
+    def _end(self, history: DeliveryHistory, reason: EndReason) -> None:
         """An unfinished record that is in no place is not delivered again."""
         history.end_reason = reason
         self._backlog.histories.change(history)
         self._dispose(history)
 
-    def _dispose(self, history: History) -> None:
+    def _dispose(self, history: DeliveryHistory) -> None:
         """Do with an ended record what the policy says."""
         assert history.end_reason is not None
         action = action_after(self._policy, history.end_reason)

@@ -14,17 +14,17 @@ from bisect import bisect_left
 from collections.abc import Callable, Container, Iterable, Sequence
 from typing import Final
 
+from logcluster.core.queues.acquisition_locks import AcquisitionLocks, Lock, Session, offsets_within
 from logcluster.core.queues.answers import ENDED_OTHERWISE, join_refusals, refusal_of_ended, refusal_of_finished
+from logcluster.core.queues.archiving import Archiver
 from logcluster.core.queues.backlog import LOST_ALONE_COUNT, WINDOW_LENGTH_MAX, Backlog
 from logcluster.core.queues.clock_jumps import ClockJumps
 from logcluster.core.queues.counts import QueueCounts
 from logcluster.core.queues.deliveries import Acquired, Refusal, Settlement
+from logcluster.core.queues.delivery_states import DeliveryHistory, next_deliveries
 from logcluster.core.queues.disposal import Decision, QueueDisposal
-from logcluster.core.queues.endings import Endings
-from logcluster.core.queues.hands import Hands, Lock, Session, offsets_within
-from logcluster.core.queues.histories import History, next_deliveries
 from logcluster.core.queues.idleness import IDLE_MS_MAX, Idleness
-from logcluster.core.queues.pace import Pace
+from logcluster.core.queues.read_ahead import ReadAhead
 from logcluster.core.queues.retry import delay_after_failure
 from logcluster.core.queues.transactions import TransactionalAccepts
 from logcluster.model.queues import (
@@ -36,7 +36,7 @@ from logcluster.model.queues import (
 )
 from logcluster.model.transactions import Outcome, TransactionIdentity
 
-__all__ = ["Decision", "QueuePartition"]
+__all__ = ["Decision", "QueuePartitionState"]
 
 RETURN_TIME_MS: Final = 1_000
 """How long a new leader waits for the sessions that were there, before it hands out what they may still have."""
@@ -47,7 +47,7 @@ DELAY_MS_MAX: Final = 100 * 366 * 24 * 3_600 * 1_000
 _NOTHING: Final = Acquired([], [])
 
 
-class QueuePartition(QueueDisposal):
+class QueuePartitionState(QueueDisposal):
     """See above.
 
     Args:
@@ -92,10 +92,10 @@ class QueuePartition(QueueDisposal):
         self._policy = policy
         self._random = random
         self._backlog = Backlog(progress, stored.records, is_ordered=order == "key")
-        self._hands = Hands()
+        self._hands = AcquisitionLocks()
         self._clocks = ClockJumps(self._backlog)
-        self._pace = Pace(self._backlog, self._hands, policy.in_flight_count_max)
-        self._endings = Endings(progress.rejected_offsets, progress.dead_letters)
+        self._pace = ReadAhead(self._backlog, self._hands, policy.in_flight_count_max)
+        self._endings = Archiver(progress.rejected_offsets, progress.dead_letters)
         self.transactions = TransactionalAccepts(self._backlog, self._hands)
         self._expected_sessions = self._told_sessions = progress.session_count
         self._return_until_ms = now_ms + RETURN_TIME_MS
@@ -432,7 +432,7 @@ class QueuePartition(QueueDisposal):
         is_returned = settlement.kind == "release" and settlement.is_returned
         return "" if settlement.kind == "accept" or is_returned else "it will be delivered again"
 
-    def _end_delivery(self, offset: int, lock: Lock) -> History:
+    def _end_delivery(self, offset: int, lock: Lock) -> DeliveryHistory:
         """A delivery is over, and the record is not finished."""
         history = self._backlog.keep(offset)
         history.delivery_count = lock.delivery_count

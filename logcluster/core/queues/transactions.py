@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from logcluster.core.queues.acquisition_locks import AcquisitionLocks
 from logcluster.core.queues.answers import ENDED_OTHERWISE, join_refusals
 from logcluster.core.queues.backlog import Backlog
 from logcluster.core.queues.deliveries import Refusal, Settlement
-from logcluster.core.queues.hands import Hands
-from logcluster.core.queues.histories import History
+from logcluster.core.queues.delivery_states import DeliveryHistory
 from logcluster.model.transactions import Outcome, TransactionIdentity
 
 
@@ -21,7 +21,7 @@ class TransactionalAccepts:
 
     __slots__ = ("_backlog", "_endings", "_hands")
 
-    def __init__(self, backlog: Backlog, hands: Hands) -> None:
+    def __init__(self, backlog: Backlog, hands: AcquisitionLocks) -> None:
         self._backlog = backlog
         self._hands = hands
         self._endings: dict[TransactionIdentity, dict[int, Settlement | None]] = {}
@@ -81,7 +81,7 @@ class TransactionalAccepts:
         self._add(offset, transaction)
         return ""
 
-    def note(self, history: History, settlement: Settlement) -> str:
+    def note(self, history: DeliveryHistory, settlement: Settlement) -> str:
         """Somebody settles a record that is accepted in a transaction; returns why that is refused, or nothing.
 
         The transaction decides. If it is aborted, the first release or rejection of the delivery counts.

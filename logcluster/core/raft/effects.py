@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from logcluster.core.raft.census import FoundingReport
+from logcluster.core.raft.bootstrap_check import BootstrapReport
 from logcluster.core.raft.messages import Entry, HardState, Request, Response, Snapshot
 
 
@@ -76,10 +76,10 @@ class LeadershipChanged:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FoundingChanged:
+class BootstrapChanged:
     """What keeps this voter from the first election has changed; None: nothing does any more."""
 
-    report: FoundingReport | None
+    report: BootstrapReport | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -134,7 +134,7 @@ Effect = (
     | Apply
     | ApplySnapshot
     | LeadershipChanged
-    | FoundingChanged
+    | BootstrapChanged
     | StrangerNoticed
     | Accepted
     | Refused

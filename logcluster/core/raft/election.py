@@ -8,7 +8,7 @@ followers still hear it stays. A vote leaves after term and vote are on disk, a 
 
 from __future__ import annotations
 
-from logcluster.core.raft.founding import may_vote_for, notice_stranger
+from logcluster.core.raft.bootstrap import may_vote_for, notice_stranger
 from logcluster.core.raft.leading import become_leader, send_appends
 from logcluster.core.raft.membership import tell_removed
 from logcluster.core.raft.messages import TimeoutNowRequest, TimeoutNowResponse, VoteRequest, VoteResponse

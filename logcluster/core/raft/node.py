@@ -13,8 +13,8 @@ from __future__ import annotations
 import random
 from typing import assert_never
 
-from logcluster.core.raft import election, following, founding, leading, membership
-from logcluster.core.raft.census import FoundingReport
+from logcluster.core.raft import bootstrap, election, following, leading, membership
+from logcluster.core.raft.bootstrap_check import BootstrapReport
 from logcluster.core.raft.config import RaftConfig
 from logcluster.core.raft.effects import Effect, RefusalReason, Refused
 from logcluster.core.raft.inputs import (
@@ -121,7 +121,7 @@ class RaftNode:
         return self._state.voters.current
 
     @property
-    def founding(self) -> FoundingReport | None:
+    def founding(self) -> BootstrapReport | None:
         """What keeps this voter from the first election of a new cluster; None once it took part in anything."""
         return self._state.census.report() if self._state.census is not None else None
 
@@ -225,14 +225,14 @@ class RaftNode:
                 if isinstance(state.role, Leader):
                     leading.on_leader_deadline(state, state.role)
                 elif state.census is not None:
-                    founding.on_deadline(state)
+                    bootstrap.on_deadline(state)
                 else:
                     election.on_election_deadline(state)
             case PeerUnreachable(peer_id=peer_id):
                 election.on_peer_unreachable(state, peer_id)
             case Started():
                 election.arm(state)
-                founding.begin(state)
+                bootstrap.begin(state)
             case Propose() | SnapshotTaken() | AddVoter() | RemoveVoter() | TransferLeadership():
                 self._on_command(event)
             case _:
@@ -264,7 +264,7 @@ class RaftNode:
             case TimeoutNowRequest():
                 election.on_timeout_now(state, request, event.causality_id)
             case CensusRequest():
-                founding.on_census_request(state, request, event.causality_id)
+                bootstrap.on_census_request(state, request, event.causality_id)
             case _:
                 assert_never(request)
 
@@ -276,7 +276,7 @@ class RaftNode:
             return
         if isinstance(request, CensusRequest) or isinstance(response, CensusResponse):
             if isinstance(request, CensusRequest) and isinstance(response, CensusResponse):
-                founding.on_census_response(state, event.peer_id, request, response)
+                bootstrap.on_census_response(state, event.peer_id, request, response)
             return
         if response.term > state.term:
             state.become_follower(term=response.term, leader_id=None)
@@ -296,7 +296,7 @@ class RaftNode:
             election.on_vote_failed(state, event.peer_id, request)
             return
         if isinstance(request, CensusRequest):
-            founding.on_census_failed(state, event.peer_id)
+            bootstrap.on_census_failed(state, event.peer_id)
             return
         leader = state.role
         if not isinstance(leader, Leader) or request.term != state.term:

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import random
 
-from logcluster.core.raft.census import FoundingReport, census_of, needs_founding
+from logcluster.core.raft.bootstrap_check import BootstrapReport, census_of, needs_founding
 from logcluster.core.raft.config import RaftConfig
 from logcluster.core.raft.effects import (
     Apply,
     ApplySnapshot,
+    BootstrapChanged,
     Effect,
-    FoundingChanged,
     LeadershipChanged,
     Persist,
     RefusalReason,
@@ -65,7 +65,7 @@ class ReplicaState:
         self.role: Role = self._first_role()
         self._effects: list[Effect] = []
         self._announced: LeadershipChanged | None = None
-        self._reported: FoundingReport | None = None
+        self._reported: BootstrapReport | None = None
         self._hard_state_dirty = False
         self._truncate_from: int | None = None
         self._base_dirty = False
@@ -308,7 +308,7 @@ class ReplicaState:
         report = self.census.report() if self.census is not None else None
         if report != self._reported:
             self._reported = report
-            self.emit(FoundingChanged(report=report))
+            self.emit(BootstrapChanged(report=report))
         effects = self._effects
         self._effects = []
         persist = self._take_persist()

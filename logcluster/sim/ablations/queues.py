@@ -7,8 +7,8 @@ from typing import Final
 from logcluster.broker.queues.state_writer import StateWriter
 from logcluster.core.coordinators.queues.coordinator import _check_epoch, _check_write
 from logcluster.core.queues.backlog import Backlog
-from logcluster.core.queues.histories import Histories, History
-from logcluster.core.queues.queue_partition import QueuePartition
+from logcluster.core.queues.delivery_states import DeliveryHistory, DeliveryStates
+from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.sim.ablations.ablation import Ablation
 from logcluster.sim.ablations.editing import Edit, Patch
 
@@ -43,7 +43,7 @@ ABLATIONS: Final = (
         dormant="workers of a run seldom speak of a record so late; the scenario `released-by-a-former-holder` does",
         patch=Patch(
             Edit(
-                QueuePartition.settle,
+                QueuePartitionState.settle,
                 "if lock and lock.session.session_id == session_id and lock.delivery_count == delivery_count:",
                 "if lock:",
             )
@@ -56,7 +56,7 @@ ABLATIONS: Final = (
         source="clients of release 0.2.0: an accept follows every handler that returns",
         expected=frozenset({"ended-twice"}),
         dormant="the client sends one outcome for each delivery; the scenario `accepted-after-its-release` sends two",
-        patch=Patch(Edit(History.state, "refused_delivery=self.refused_delivery", "refused_delivery=0")),
+        patch=Patch(Edit(DeliveryHistory.state, "refused_delivery=self.refused_delivery", "refused_delivery=0")),
     ),
     Ablation(
         name="queue-key-held-by-failed",
@@ -82,7 +82,7 @@ ABLATIONS: Final = (
         profile="queues",
         patch=Patch(
             Edit(
-                Histories.take_changes,
+                DeliveryStates.take_changes,
                 "return tuple([self.kept[offset].state() for offset in sorted(changed)]),",
                 "return (),",
             )

@@ -30,7 +30,7 @@ from logcluster.wire.status import error_from_detail
 if TYPE_CHECKING:
     from logcluster.broker.queues.partition_queue import PartitionQueue
     from logcluster.client.dead_letters import DeadLetter
-    from logcluster.core.queues.queue_partition import QueuePartition as QueueCore
+    from logcluster.core.queues.queue_partition import QueuePartitionState as QueueCore
     from logcluster.sim.invariants.queues import Queues
     from logcluster.sim.process import Process
     from logcluster.sim.world import World

@@ -20,7 +20,7 @@ from logcluster.core.raft.effects import (
     Accepted,
     Apply,
     ApplySnapshot,
-    FoundingChanged,
+    BootstrapChanged,
     LeadershipChanged,
     Persist,
     Refused,
@@ -329,9 +329,9 @@ class Theatre:
             case LeadershipChanged(term=term, leader_id=leader_id, is_leader=is_leader):
                 leader = "nobody" if leader_id is None else f"n{leader_id}"
                 self.lines.append(f"n{node_id} term {term}: {leader} leads{', active' if is_leader else ''}")
-            case FoundingChanged(report=None):
+            case BootstrapChanged(report=None):
                 self.lines.append(f"n{node_id} is founded")
-            case FoundingChanged(report=report):
+            case BootstrapChanged(report=report):
                 silent = ",".join(f"n{peer_id}" for peer_id in report.silent)
                 words = [f"waits for {silent}"] if silent else []
                 words += [f"n{peer_id}: {obstacle}" for peer_id, obstacle in report.obstacles]

@@ -11,7 +11,7 @@ from controller_world import World, settle
 from logcluster.broker.controller import snapshots
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.raft.ports import CommittedEntry
-from logcluster.core.controller import placement, precedents, sweeps
+from logcluster.core.controller import bulk_changes, decision_cache, placement
 from logcluster.core.controller.requests import CreateTopics, FenceBroker, Heartbeat, NewTopic
 from logcluster.core.metadata.image import MetadataDraft
 from logcluster.core.raft.messages import Snapshot
@@ -19,7 +19,7 @@ from logcluster.wire import records
 from logcluster.wire.gen.logcluster.internal.v1.controller_pb2 import MetadataEntry, MetadataSnapshotTransfer
 
 PARTITIONS = 4_000
-TURN_MAX = 4 * sweeps.CHANGES_PER_ENTRY_MAX
+TURN_MAX = 4 * bulk_changes.CHANGES_PER_ENTRY_MAX
 """Steps of `Work` in a turn; a partition that is changed takes some four."""
 
 

@@ -13,7 +13,7 @@ from queue_broker import MIB, QueueBroker
 from logcluster.broker.queues import log_reader, sessions
 from logcluster.broker.queues.group_queues import CHECK_INTERVAL_MS
 from logcluster.broker.queues.stalls import CHECKS_MIN
-from logcluster.core.queues import pace
+from logcluster.core.queues import read_ahead
 from logcluster.model.errors import CoordinatorNotAvailable, LogClusterError, NotEnoughReplicas, StorageFailure
 
 REPORT_MS = (CHECKS_MIN + 1) * CHECK_INTERVAL_MS
@@ -37,7 +37,7 @@ def break_reads(monkeypatch):
 @in_virtual_time
 async def test_the_retry_limit_is_reported_and_logged_until_records_finish(monkeypatch, caplog):
     caplog.set_level(logging.INFO, logger="logcluster")
-    monkeypatch.setattr(pace, "KEPT_COUNT_MAX", 2)
+    monkeypatch.setattr(read_ahead, "KEPT_COUNT_MAX", 2)
     async with QueueBroker() as bench:
         bench.produce(b"bad", b"bad")
         await bench.join()

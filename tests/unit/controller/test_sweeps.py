@@ -8,11 +8,13 @@ from random import Random
 import pytest
 from controller_bench import CLUSTER_ID, Bench
 
+from logcluster.core.controller.bulk_changes import STALL_MS_MAX
+from logcluster.core.controller.decision_cache import DecisionCache
 from logcluster.core.controller.leaders import MOVES_PAUSE_MS
-from logcluster.core.controller.precedents import Precedents
 from logcluster.core.controller.requests import (
     AlterPartition,
     AlterPartitions,
+    BulkChangePurpose,
     ContinueSweep,
     DrainBroker,
     ElectLeaders,
@@ -20,9 +22,7 @@ from logcluster.core.controller.requests import (
     Heartbeat,
     IsrMember,
     RegisterBroker,
-    SweepPurpose,
 )
-from logcluster.core.controller.sweeps import STALL_MS_MAX
 from logcluster.core.metadata.feature_levels import UNFINISHED_CHANGES_LEVEL
 from logcluster.core.metadata.records import FeatureLevelRecord, PartitionChangeRecord, RegisterBrokerRecord
 from logcluster.model.errors import DuplicateBrokerRegistration
@@ -107,7 +107,7 @@ def test_partitions_that_stand_alike_are_changed_as_each_would_be_alone(monkeypa
         return made
 
     with_precedents = after_some_deaths()
-    monkeypatch.setattr(Precedents, "change", lambda precedents, partition: precedents._decide(partition))
+    monkeypatch.setattr(DecisionCache, "change", lambda precedents, partition: precedents._decide(partition))
     assert with_precedents.log == after_some_deaths().log
     assert len({part.leader_epoch for part in parts(with_precedents)}) > 1
 
@@ -152,7 +152,7 @@ def test_it_waits_for_a_broker_that_may_say_why_it_left():
     successor = Bench(image=made.image, changes_per_entry_max=CHANGES_MAX)
     assert successor.controller.due(0) == []
     successor.now_ms = 2_000
-    assert ContinueSweep(purpose=SweepPurpose.LEAVE, broker_id=0) in successor.controller.due(successor.now_ms)
+    assert ContinueSweep(purpose=BulkChangePurpose.LEAVE, broker_id=0) in successor.controller.due(successor.now_ms)
 
 
 def test_a_change_that_stands_still_is_taken_up_again():

@@ -1,7 +1,7 @@
 """A queue in one partition with a log, a store, and clocks that stand still until they are told."""
 
 from logcluster.core.queues.deliveries import Settlement
-from logcluster.core.queues.queue_partition import QueuePartition
+from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.queues import QueuePolicy, StoredQueue
 
 
@@ -24,7 +24,7 @@ class Bench:
 
     def load(self, *sessions, writes=True):
         """Another leader takes over."""
-        self.queue = QueuePartition(
+        self.queue = QueuePartitionState(
             self.stored,
             policy=self.policy,
             order=self.order,

@@ -2,7 +2,7 @@
 
 from queue_bench import Bench
 
-from logcluster.core.queues import pace
+from logcluster.core.queues import read_ahead
 
 
 def rejected(keys, **policy):
@@ -61,5 +61,5 @@ def test_a_record_that_retention_is_deleting_is_refused():
 
 def test_a_full_queue_takes_no_more(monkeypatch):
     bench = rejected([None])
-    monkeypatch.setattr(pace, "KEPT_COUNT_MAX", 0)
+    monkeypatch.setattr(read_ahead, "KEPT_COUNT_MAX", 0)
     assert "too many" in bench.queue.requeue(0, None)

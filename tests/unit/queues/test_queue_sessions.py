@@ -2,7 +2,7 @@
 
 from queue_bench import Bench
 
-from logcluster.core.queues.hands import Hands, Lock
+from logcluster.core.queues.acquisition_locks import AcquisitionLocks, Lock
 
 
 def test_a_new_leader_waits_for_as_many_sessions_as_there_were_or_for_a_second():
@@ -127,7 +127,7 @@ def test_an_unknown_session_gets_nothing():
 
 
 def test_settled_locks_do_not_pile_up():
-    hands = Hands()
+    hands = AcquisitionLocks()
     session = hands.open("s")
     for offset in range(5_000):
         hands.give(Lock(session, [offset], 1, 0, 0, 30_000))

@@ -5,7 +5,7 @@ from unittest.mock import patch
 import pytest
 from queue_bench import Bench
 
-from logcluster.core.queues import pace
+from logcluster.core.queues import read_ahead
 from logcluster.model.queues import QueuePolicy
 
 

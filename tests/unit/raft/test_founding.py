@@ -8,9 +8,9 @@ from dataclasses import replace
 
 import pytest
 
-from logcluster.core.raft.census import FoundingReport, Obstacle
+from logcluster.core.raft.bootstrap_check import BootstrapReport, Obstacle
 from logcluster.core.raft.config import RaftConfig
-from logcluster.core.raft.effects import Effect, FoundingChanged, Persist, Send, SendAfterDurable, StrangerNoticed
+from logcluster.core.raft.effects import BootstrapChanged, Effect, Persist, Send, SendAfterDurable, StrangerNoticed
 from logcluster.core.raft.inputs import (
     Input,
     Persisted,
@@ -180,7 +180,7 @@ def test_nobody_is_elected_while_a_voter_is_silent() -> None:
     assert sent(effects, CensusRequest, to=3)
     assert not sent(effects, VoteRequest)
     assert (bench.node.term, bench.voters) == (0, ())
-    assert bench.node.founding == FoundingReport(silent=(3,), obstacles=())
+    assert bench.node.founding == BootstrapReport(silent=(3,), obstacles=())
 
 
 def test_an_empty_disk_neither_votes_nor_takes_a_term() -> None:
@@ -223,7 +223,7 @@ def test_an_answer_to_an_earlier_process_does_not_count() -> None:
     bench.answer(disk(2))
     bench.answer(disk(3), boot_id=bench.questions[3].boot_id + 1)
     assert bench.voters == ()
-    assert bench.node.founding == FoundingReport(silent=(3,), obstacles=())
+    assert bench.node.founding == BootstrapReport(silent=(3,), obstacles=())
 
 
 def test_an_answer_of_another_node_does_not_count() -> None:
@@ -280,7 +280,7 @@ def test_a_new_disk_beside_a_history_reports_and_waits() -> None:
     bench = Bench(generation=1)
     bench.answer(disk(3, 1))
     effects = bench.answer(disk(2), DISKS, term=4)
-    assert FoundingChanged(report=FoundingReport(silent=(), obstacles=((2, Obstacle.NOT_A_VOTER),))) in effects
+    assert BootstrapChanged(report=BootstrapReport(silent=(), obstacles=((2, Obstacle.NOT_A_VOTER),))) in effects
     assert not sent(bench.advance(10_000), VoteRequest)
     assert (bench.node.term, bench.voters) == (0, ())
 
@@ -289,7 +289,7 @@ def test_a_lost_store_on_a_known_disk_is_not_begun_anew() -> None:
     bench = Bench()
     bench.answer(disk(3))
     bench.answer(disk(2), DISKS, term=4)
-    assert bench.node.founding == FoundingReport(silent=(), obstacles=((2, Obstacle.LOST_STORE),))
+    assert bench.node.founding == BootstrapReport(silent=(), obstacles=((2, Obstacle.LOST_STORE),))
     assert bench.voters == ()
 
 
@@ -298,14 +298,14 @@ def test_a_voter_that_knows_a_term_and_no_voters_is_not_empty() -> None:
     bench.answer(disk(3))
     bench.answer(disk(2), term=4)
     assert bench.voters == ()
-    assert bench.node.founding == FoundingReport(silent=(), obstacles=((2, Obstacle.NOT_A_VOTER),))
+    assert bench.node.founding == BootstrapReport(silent=(), obstacles=((2, Obstacle.NOT_A_VOTER),))
 
 
 def test_a_leader_that_adds_the_new_disk_ends_the_wait() -> None:
     bench = Bench(generation=1)
     bench.answer(disk(2), DISKS, term=4)
     effects = bench.step(RequestReceived(request=heartbeat(disk(1, 1)), causality_id=1))
-    assert FoundingChanged(report=None) in effects
+    assert BootstrapChanged(report=None) in effects
     assert (bench.node.term, bench.node.leader_id, bench.node.founding) == (5, 2, None)
     assert bench.voters == (), "it is no voter before the leader's log says so"
 
@@ -333,7 +333,7 @@ def test_a_voter_says_once_that_another_came_back_with_an_empty_disk() -> None:
 def test_all_acceptances_found_the_cluster_durably() -> None:
     bench = Bench(persisted=accepted_state())
     bench.answer(disk(2), DISKS)
-    assert (bench.node.term, bench.node.founding) == (0, FoundingReport(silent=(3,), obstacles=()))
+    assert (bench.node.term, bench.node.founding) == (0, BootstrapReport(silent=(3,), obstacles=()))
     bench.answer(disk(3), DISKS)
     assert (bench.node.term, bench.node.founding) == (1, None)
     assert bench.persisted.hard_state == HardState(term=1)
@@ -379,7 +379,7 @@ def test_a_disk_accepts_once() -> None:
     bench.ask(disk(3, 1), others)
     bench.answer(disk(2), others)
     assert bench.voters == DISKS
-    assert bench.node.founding == FoundingReport(
+    assert bench.node.founding == BootstrapReport(
         silent=(3,), obstacles=((2, Obstacle.OTHER_VOTERS), (3, Obstacle.OTHER_VOTERS))
     )
     bench.answer(disk(3, 1))
@@ -392,9 +392,9 @@ def test_who_does_not_accept_is_named() -> None:
     bench.answer(disk(2))
     bench.answer(disk(3))
     bench.answer(disk(2))
-    assert bench.node.founding == FoundingReport(silent=(), obstacles=((2, Obstacle.NOT_ACCEPTED),))
+    assert bench.node.founding == BootstrapReport(silent=(), obstacles=((2, Obstacle.NOT_ACCEPTED),))
     bench.answer(disk(2), DISKS)
-    assert bench.node.founding == FoundingReport(silent=(), obstacles=())
+    assert bench.node.founding == BootstrapReport(silent=(), obstacles=())
 
 
 def test_it_votes_for_a_voter_it_accepted_and_for_nobody_else() -> None:
@@ -424,9 +424,9 @@ def test_a_history_that_knows_its_disk_is_its_own() -> None:
 def test_a_history_without_its_disk_is_not() -> None:
     bench = Bench(persisted=accepted_state())
     bench.answer(disk(2), (disk(2), disk(3)), term=9)
-    assert bench.node.founding == FoundingReport(silent=(3,), obstacles=((2, Obstacle.NOT_ADDED),))
+    assert bench.node.founding == BootstrapReport(silent=(3,), obstacles=((2, Obstacle.NOT_ADDED),))
     bench.answer(disk(2), (disk(1, 1), disk(2), disk(3)), term=9)
-    assert bench.node.founding == FoundingReport(silent=(3,), obstacles=((2, Obstacle.NOT_A_VOTER),))
+    assert bench.node.founding == BootstrapReport(silent=(3,), obstacles=((2, Obstacle.NOT_A_VOTER),))
     assert bench.node.term == 0
 
 

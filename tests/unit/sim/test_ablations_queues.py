@@ -10,7 +10,7 @@ from ablations_support import proves
 from logcluster.broker.queues.state_writer import StateWriter
 from logcluster.core.coordinators.queues.coordinator import QueueCoordinator
 from logcluster.core.queues.deliveries import Settlement
-from logcluster.core.queues.queue_partition import QueuePartition
+from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.errors import FencedQueueState
 from logcluster.model.queues import QueuePolicy, QueueProgress, QueueStateChange, StoredQueue
 
@@ -25,8 +25,8 @@ class Jobs:
         self.queue.add([0, 1], [7, 7], next_offset=2)
         assert self.take("a") == [0]
 
-    def load(self) -> QueuePartition:
-        queue = QueuePartition(
+    def load(self) -> QueuePartitionState:
+        queue = QueuePartitionState(
             self.stored,
             policy=QueuePolicy(retry_delays_ms=(1_000,)),
             order="key",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.core.compaction.pace import LOOK_INTERVAL_MS, SCARCE_MS_MIN, CompactionPace
+from logcluster.core.compaction.throttle import LOOK_INTERVAL_MS, SCARCE_MS_MIN, CompactionPace
 
 RATE = 10_000_000
 PROCESSOR_PERCENT = 5

@@ -6,8 +6,8 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from typing import Final
 
+from logcluster.core.queues.acquisition_locks import AcquisitionLocks
 from logcluster.core.queues.backlog import WINDOW_LENGTH_MAX, Backlog
-from logcluster.core.queues.hands import Hands
 
 SLOW_MS: Final = 250
 """What takes longer holds up nobody: it is kept one by one when that gives others room."""
@@ -29,7 +29,7 @@ PAUSE_MS_MAX: Final = 60_000
 """Between two attempts to find something for workers that wait, when the ones before found nothing."""
 
 
-class Pace:
+class ReadAhead:
     """See above.
 
     Attributes:
@@ -49,7 +49,7 @@ class Pace:
         "open_count_max",
     )
 
-    def __init__(self, backlog: Backlog, hands: Hands, in_flight_count_max: int) -> None:
+    def __init__(self, backlog: Backlog, hands: AcquisitionLocks, in_flight_count_max: int) -> None:
         self._backlog = backlog
         self._hands = hands
         self.set_in_flight_count_max(in_flight_count_max)

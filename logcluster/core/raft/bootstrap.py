@@ -15,7 +15,7 @@ accepted; a disk counts as empty only by an answer to a question of this process
 
 from __future__ import annotations
 
-from logcluster.core.raft.census import Census, Neighbour, Obstacle, first_voters
+from logcluster.core.raft.bootstrap_check import BootstrapCheck, Neighbour, Obstacle, first_voters
 from logcluster.core.raft.effects import StrangerNoticed
 from logcluster.core.raft.messages import ANY_DIRECTORY, CensusRequest, CensusResponse, VoterId
 from logcluster.core.raft.roles import Follower
@@ -118,7 +118,7 @@ def _accepted(state: ReplicaState) -> tuple[VoterId, ...]:
     return tuple(voter.voter_id for voter in state.voters.current)
 
 
-def _ask(state: ReplicaState, census: Census, node_id: int, neighbour: Neighbour) -> None:
+def _ask(state: ReplicaState, census: BootstrapCheck, node_id: int, neighbour: Neighbour) -> None:
     neighbour.asked_ms = state.now_ms
     request = CensusRequest(
         boot_id=census.boot_id,
@@ -149,7 +149,9 @@ def _hear_of_history(state: ReplicaState, neighbour: Neighbour, voters: tuple[Vo
         neighbour.obstacle = Obstacle.LOST_STORE
 
 
-def _hear_voters(state: ReplicaState, census: Census, neighbour: Neighbour, voters: tuple[VoterId, ...]) -> None:
+def _hear_voters(
+    state: ReplicaState, census: BootstrapCheck, neighbour: Neighbour, voters: tuple[VoterId, ...]
+) -> None:
     """Another disk has accepted first voters: so does this one if it can, and it can once."""
     if not state.voters.current and state.own_id in voters:
         _accept(state, census, voters)
@@ -173,7 +175,7 @@ def _hear_of_empty_disk(state: ReplicaState, neighbour: Neighbour, request: Cens
         neighbour.ask_at_ms = state.now_ms  # It was asked before this node had accepted them.
 
 
-def _accept(state: ReplicaState, census: Census, voters: tuple[VoterId, ...]) -> None:
+def _accept(state: ReplicaState, census: BootstrapCheck, voters: tuple[VoterId, ...]) -> None:
     """Accept these first voters for good, if they are the configured ones, and propose them to all others."""
     founders = first_voters(state.config, voters)
     if founders is None:
@@ -185,7 +187,7 @@ def _accept(state: ReplicaState, census: Census, voters: tuple[VoterId, ...]) ->
         neighbour.ask_at_ms = state.now_ms
 
 
-def _settle(state: ReplicaState, census: Census) -> None:
+def _settle(state: ReplicaState, census: BootstrapCheck) -> None:
     """Accept once all disks are known to be empty; be founded once all have accepted."""
     neighbours = census.neighbours
     if not state.voters.current:

@@ -21,7 +21,7 @@ REMEMBERED_MAX: Final = 200
 """Ended records of which a worker that asks again is told the truth; each write has them."""
 
 
-class Endings:
+class Archiver:
     """See above.
 
     Attributes:

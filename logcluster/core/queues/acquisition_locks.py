@@ -60,7 +60,7 @@ class Lock:
         self.deadline_ms = deadline_ms
 
 
-class Hands:
+class AcquisitionLocks:
     """See above.
 
     Attributes:

@@ -12,7 +12,7 @@ from logcluster.core.metadata.records import PartitionChangeRecord
 from logcluster.core.metadata.registrations import PartitionRegistration
 
 
-class Precedents:
+class DecisionCache:
     """Changes partitions as `decide` does, which must not care for their number and epochs, nor change its mind."""
 
     __slots__ = ("_decide", "_known")

@@ -14,7 +14,7 @@ from logcluster.model.queues import EndReason, QueueRecordState
 from logcluster.model.transactions import TransactionIdentity
 
 
-class History:
+class DeliveryHistory:
     """A `QueueRecordState` in the making; see there."""
 
     __slots__ = (
@@ -51,7 +51,7 @@ class History:
         self.transaction: TransactionIdentity | None = None
 
     @classmethod
-    def load(cls, state: QueueRecordState) -> History:
+    def load(cls, state: QueueRecordState) -> DeliveryHistory:
         history = cls(state.offset, state.key_hash, state.expires_at_ms)
         for name in cls.__slots__:
             setattr(history, name, getattr(state, name))
@@ -84,7 +84,7 @@ class History:
         return self.delivery_count + 1, self.failure_count, self.last_reason
 
 
-class Histories:
+class DeliveryStates:
     """All of one queue, and which of them the next write has to contain.
 
     Attributes:
@@ -95,7 +95,7 @@ class Histories:
     __slots__ = ("_changed", "_removed", "_stored", "_writing", "kept", "offsets")
 
     def __init__(self, states: Iterable[QueueRecordState]) -> None:
-        self.kept = {state.offset: History.load(state) for state in states}
+        self.kept = {state.offset: DeliveryHistory.load(state) for state in states}
         self.offsets = OffsetSet(self.kept)
         self._stored = set(self.kept)
         """What may be in the store."""
@@ -111,14 +111,14 @@ class Histories:
         """Those of records that are kept."""
         return [self.kept[offset].state() for offset in offsets]
 
-    def begin(self, offset: int, key_hash: int | None, expires_at_ms: int) -> History:
+    def begin(self, offset: int, key_hash: int | None, expires_at_ms: int) -> DeliveryHistory:
         """Keep a record from now on."""
-        history = self.kept[offset] = History(offset, key_hash, expires_at_ms)
+        history = self.kept[offset] = DeliveryHistory(offset, key_hash, expires_at_ms)
         self.offsets.add(offset)
         self._changed.add(offset)
         return history
 
-    def change(self, history: History) -> None:
+    def change(self, history: DeliveryHistory) -> None:
         """It is not as it was written."""
         self._changed.add(history.offset)
 
@@ -162,7 +162,9 @@ class Histories:
         self._removed |= removed
 
 
-def next_deliveries(kept: Mapping[int, History], offsets: list[int]) -> tuple[list[Delivery], dict[int, list[int]]]:
+def next_deliveries(
+    kept: Mapping[int, DeliveryHistory], offsets: list[int]
+) -> tuple[list[Delivery], dict[int, list[int]]]:
     """How records are delivered next, given the histories that there are; and their offsets by delivery count."""
     if not kept or kept.keys().isdisjoint(offsets):
         return [Delivery(offsets[0], offsets[-1], 1, 0, "")], {1: offsets}

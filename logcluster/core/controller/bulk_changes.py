@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 from typing import Final
 
+from logcluster.core.controller.decision_cache import DecisionCache
 from logcluster.core.controller.leaders import leader_with_room
 from logcluster.core.controller.partitions import (
     NO_WISH,
@@ -28,8 +29,7 @@ from logcluster.core.controller.partitions import (
     change_partition,
     without,
 )
-from logcluster.core.controller.precedents import Precedents
-from logcluster.core.controller.requests import ContinueSweep, SweepPurpose
+from logcluster.core.controller.requests import BulkChangePurpose, ContinueSweep
 from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState, PartitionKey
 from logcluster.core.metadata.feature_levels import UNFINISHED_CHANGES_LEVEL
@@ -52,7 +52,7 @@ ANY_BROKER: Final = -1
 Change = Callable[[PartitionRegistration], PartitionChangeRecord | None]
 
 
-class Sweep:
+class BulkChange:
     """One change under way.
 
     Attributes:
@@ -91,7 +91,7 @@ class Sweep:
         return list(records.values())
 
 
-class Sweeps:
+class BulkChanges:
     """The changes under way, by what for and for which broker; reads the state, and writes only to its own memory.
 
     Args:
@@ -111,7 +111,7 @@ class Sweeps:
         self._sessions = sessions
         self._changes_max = changes_max
         self._trust_synced_logs = trust_synced_logs
-        self._sweeps: dict[tuple[SweepPurpose, int], Sweep] = {}
+        self._sweeps: dict[tuple[BulkChangePurpose, int], BulkChange] = {}
         self._next_look_ms = now_ms + STALL_MS_MAX
         self._has_looked_for_vacancies = False
 
@@ -134,22 +134,22 @@ class Sweeps:
 
     # Steps.
 
-    def more(self, purpose: SweepPurpose, broker_id: int) -> ContinueSweep | None:
+    def more(self, purpose: BulkChangePurpose, broker_id: int) -> ContinueSweep | None:
         """The request that goes on with a change; None when it is complete, or its owner goes on with it."""
         sweep = self._sweeps.get((purpose, broker_id))
         if sweep is None or sweep.owner is not None:
             return None
         return ContinueSweep(purpose=purpose, broker_id=broker_id)
 
-    def get(self, purpose: SweepPurpose, broker_id: int) -> Sweep | None:
+    def get(self, purpose: BulkChangePurpose, broker_id: int) -> BulkChange | None:
         """The change under way, if there is one."""
         return self._sweeps.get((purpose, broker_id))
 
-    def drop(self, purpose: SweepPurpose, broker_id: int) -> None:
+    def drop(self, purpose: BulkChangePurpose, broker_id: int) -> None:
         """Leave a change as far as it is: it has lost its reason."""
         self._sweeps.pop((purpose, broker_id), None)
 
-    def take_step(self, purpose: SweepPurpose, broker_id: int) -> list[MetadataRecord]:
+    def take_step(self, purpose: BulkChangePurpose, broker_id: int) -> list[MetadataRecord]:
         """Go on with a change that is under way."""
         sweep = self._sweeps[purpose, broker_id]
         records = sweep.take_step(self._state, changes_max=self._changes_per_step())
@@ -163,25 +163,25 @@ class Sweeps:
             return PARTITIONS_PER_CLUSTER_MAX
         return self._changes_max
 
-    def _begin(self, purpose: SweepPurpose, broker_id: int, sweep: Sweep) -> list[MetadataRecord]:
+    def _begin(self, purpose: BulkChangePurpose, broker_id: int, sweep: BulkChange) -> list[MetadataRecord]:
         self._sweeps[purpose, broker_id] = sweep
         return self.take_step(purpose, broker_id)
 
     def due(self, now_ms: int) -> list[ContinueSweep]:
         """What an earlier controller left unfinished, and what stands still here."""
         found = [
-            ContinueSweep(purpose=SweepPurpose.LEAVE, broker_id=broker_id)
+            ContinueSweep(purpose=BulkChangePurpose.LEAVE, broker_id=broker_id)
             for broker_id, broker in self._state.image.brokers.items()
             if not broker.is_active
             and self._state.in_sync_count(broker_id)
-            and (SweepPurpose.LEAVE, broker_id) not in self._sweeps
+            and (BulkChangePurpose.LEAVE, broker_id) not in self._sweeps
             and self._sessions.is_known(broker_id, now_ms=now_ms)
         ]
         if now_ms < self._next_look_ms:
             return found
         self._next_look_ms = now_ms + STALL_MS_MAX
         if not self._has_looked_for_vacancies and self._state.leaderless_count:
-            found.append(ContinueSweep(purpose=SweepPurpose.FILL_VACANCIES, broker_id=ANY_BROKER))
+            found.append(ContinueSweep(purpose=BulkChangePurpose.FILL_VACANCIES, broker_id=ANY_BROKER))
         self._has_looked_for_vacancies = True
         for (purpose, broker_id), sweep in list(self._sweeps.items()):
             if sweep.is_moving:
@@ -208,10 +208,10 @@ class Sweeps:
                 return self._without(broker_id, partition, live, rules, copy=copy, reason=reason)
 
             # Damage is a matter of single partitions.
-            return change if self._sessions.damaged else Precedents(change).change
+            return change if self._sessions.damaged else DecisionCache(change).change
 
-        sweep = Sweep(self._led_first(broker_id), begin_step, owner=owner)
-        return self._begin(SweepPurpose.LEAVE, broker_id, sweep)
+        sweep = BulkChange(self._led_first(broker_id), begin_step, owner=owner)
+        return self._begin(BulkChangePurpose.LEAVE, broker_id, sweep)
 
     def _led_first(self, broker_id: int) -> Iterator[PartitionKey | None]:
         """All that a broker hosts; where that takes several entries, what waits for a leader comes first."""
@@ -265,15 +265,17 @@ class Sweeps:
             activated = None  # From the second step on the state says so, if it is still true.
             return lambda partition: self._fill(partition, live, broker_id, reason)
 
-        sweep = Sweep(self._state.leaderless_keys(), begin_step)
-        return self._begin(SweepPurpose.FILL_VACANCIES, broker_id, sweep)
+        sweep = BulkChange(self._state.leaderless_keys(), begin_step)
+        return self._begin(BulkChangePurpose.FILL_VACANCIES, broker_id, sweep)
 
     def _fill_all_vacancies(self) -> list[MetadataRecord]:
         def begin_step() -> Change:
             live = self.live()
             return lambda partition: self._fill(partition, live, None, "a leader can be elected")
 
-        return self._begin(SweepPurpose.FILL_VACANCIES, ANY_BROKER, Sweep(self._state.leaderless_keys(), begin_step))
+        return self._begin(
+            BulkChangePurpose.FILL_VACANCIES, ANY_BROKER, BulkChange(self._state.leaderless_keys(), begin_step)
+        )
 
     def _fill(
         self, partition: PartitionRegistration, live: LiveBrokers, broker_id: int | None, reason: str
@@ -296,7 +298,7 @@ class Sweeps:
             wish = Wish(avoid=broker_id)
             return lambda partition: self._elect(partition, live, wish, f"broker {broker_id} drains")
 
-        return self._begin(SweepPurpose.DRAIN, broker_id, Sweep(self._led_by(broker_id), begin_step))
+        return self._begin(BulkChangePurpose.DRAIN, broker_id, BulkChange(self._led_by(broker_id), begin_step))
 
     def lead_where_there_is_room(self, broker_id: int) -> list[MetadataRecord]:
         """A broker's disk is full, or is no longer: users' topics are led where they can be written, if anywhere."""
@@ -305,7 +307,9 @@ class Sweeps:
             live = self.live()
             return lambda partition: self._move_off_full_disk(partition, live)
 
-        return self._begin(SweepPurpose.MAKE_ROOM, broker_id, Sweep(self._state.hosted_keys(broker_id), begin_step))
+        return self._begin(
+            BulkChangePurpose.MAKE_ROOM, broker_id, BulkChange(self._state.hosted_keys(broker_id), begin_step)
+        )
 
     def _move_off_full_disk(self, partition: PartitionRegistration, live: LiveBrokers) -> PartitionChangeRecord | None:
         successor = leader_with_room(partition, live, name=self._state.topic_name(partition.topic_id))
@@ -329,10 +333,10 @@ class Sweeps:
         sweep = self.get(purpose, broker_id)
         if sweep is not None:
             return self.take_step(purpose, broker_id) if sweep.owner is None else []
-        if purpose is SweepPurpose.FILL_VACANCIES and broker_id == ANY_BROKER:
+        if purpose is BulkChangePurpose.FILL_VACANCIES and broker_id == ANY_BROKER:
             return self._fill_all_vacancies()
         broker = self._state.broker(broker_id)
-        if purpose is not SweepPurpose.LEAVE or broker is None or broker.is_active:
+        if purpose is not BulkChangePurpose.LEAVE or broker is None or broker.is_active:
             return []
         probe("controller.sweep.inherited")
         session = self._sessions.get(broker_id)

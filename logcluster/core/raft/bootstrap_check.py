@@ -25,7 +25,7 @@ class Obstacle(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FoundingReport:
+class BootstrapReport:
     """What still keeps a voter from the first election.
 
     Args:
@@ -62,7 +62,7 @@ class Neighbour:
 
 
 @dataclass(slots=True, kw_only=True)
-class Census:
+class BootstrapCheck:
     """The other bootstrap voters by node id, ascending; empty for a quorum of one.
 
     Args:
@@ -78,9 +78,9 @@ class Census:
             (neighbour.ask_at_ms for neighbour in self.neighbours.values() if neighbour.asked_ms is None), default=None
         )
 
-    def report(self) -> FoundingReport:
+    def report(self) -> BootstrapReport:
         """What still keeps this voter from the first election."""
-        return FoundingReport(
+        return BootstrapReport(
             silent=tuple(node_id for node_id, neighbour in self.neighbours.items() if not neighbour.has_answered),
             obstacles=tuple(
                 (node_id, neighbour.obstacle)
@@ -90,7 +90,7 @@ class Census:
         )
 
 
-def census_of(config: RaftConfig, persisted: PersistedState, rng: random.Random) -> Census | None:
+def census_of(config: RaftConfig, persisted: PersistedState, rng: random.Random) -> BootstrapCheck | None:
     """The census that a process on this store has to hold; None if it took part already, or is no bootstrap voter."""
     if persisted.hard_state.term > 0:
         return None
@@ -100,7 +100,9 @@ def census_of(config: RaftConfig, persisted: PersistedState, rng: random.Random)
     if not any(voter.node_id == own.node_id and voter.accepts_directory(own.directory_id) for voter in voters):
         return None
     others = sorted(voter.node_id for voter in voters if voter.node_id != own.node_id)
-    return Census(boot_id=rng.getrandbits(63), neighbours={node_id: Neighbour(ask_at_ms=0) for node_id in others})
+    return BootstrapCheck(
+        boot_id=rng.getrandbits(63), neighbours={node_id: Neighbour(ask_at_ms=0) for node_id in others}
+    )
 
 
 def needs_founding(config: RaftConfig) -> bool:
