@@ -13,12 +13,12 @@ from typing import Any, Final
 from logcluster.model.errors import LogClusterError
 from logcluster.model.probes import probe
 from logcluster.runtime.failpoints import failpoint
+from logcluster.storage.batched_fsync import FileSyncer
 from logcluster.storage.checkpoints import write_checked
 from logcluster.storage.disk_space import is_disk_full
 from logcluster.storage.filesystem import File, Filesystem
 from logcluster.storage.posix_filesystem import PosixFile
 from logcluster.storage.segment import Segment
-from logcluster.storage.together import FileSyncer
 
 SYNCER: Final = FileSyncer()
 SYNCED_TOGETHER_MIN: Final = 8

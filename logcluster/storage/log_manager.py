@@ -45,8 +45,8 @@ from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.log_directory import identify_directory, lock_directory, make_log_directory
 from logcluster.storage.log_health import storage_failure
+from logcluster.storage.recheck import Recheck
 from logcluster.storage.recovery import RecoveryContext
-from logcluster.storage.second_look import SecondLook
 from logcluster.storage.tail_cache import TailCache
 
 PROGRESS_TOLD_EVERY = 1_000
@@ -301,7 +301,7 @@ class LogManager:
         probe("storage.quarantine.replaced")
         return self._set_aside(topic_id_partition, _QUARANTINED_MARK)
 
-    def prepare_second_look(self, topic_id_partition: TopicIdPartition) -> SecondLook | None:
+    def prepare_second_look(self, topic_id_partition: TopicIdPartition) -> Recheck | None:
         """What finds out, on a thread, whether a quarantined log is sound after all; `readmit` takes what it returns.
 
         None when the log is not quarantined, or was found damaged when it was opened: only a log that was in use
@@ -331,9 +331,9 @@ class LogManager:
         )
         open_for_use = partial(self._new_log, metadata, context, config)
         directory = join(self.directory, name)
-        return SecondLook(self._filesystem, directory, error, end_offset_min, open_for_trial, open_for_use, self.fail)
+        return Recheck(self._filesystem, directory, error, end_offset_min, open_for_trial, open_for_use, self.fail)
 
-    def readmit(self, look: SecondLook, log: PartitionLog) -> bool:
+    def readmit(self, look: Recheck, log: PartitionLog) -> bool:
         """Use a log again that a second look found sound; false, and the log is closed, when that is overtaken."""
         key = log.topic_id_partition
         if self.quarantined.get(key) is not look.error or self.failure is not None or self._is_closed:

@@ -14,11 +14,11 @@ import pytest
 from logcluster.model.errors import StorageFailure
 from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.storage import log_flush
+from logcluster.storage.batched_fsync import FILES_MAX, FileSyncer
 from logcluster.storage.log import LogConfig, PartitionLog
 from logcluster.storage.log_flush import run_together
 from logcluster.storage.log_manager import LogManager
 from logcluster.storage.posix_filesystem import PosixFile, PosixFilesystem
-from logcluster.storage.together import FILES_MAX, FileSyncer
 
 CONFIG = LogConfig(segment_bytes=4000)
 

@@ -23,7 +23,7 @@ READ_SIZE_BYTES: Final = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class SecondLook:
+class Recheck:
     """One attempt, to be `run` on a thread; made by `LogManager.prepare_second_look`.
 
     Args:
