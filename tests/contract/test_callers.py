@@ -30,8 +30,8 @@ from logcluster.rpc.grpc_carrier import build_grpc_server
 from logcluster.rpc.interceptors import answered_directly_by
 from logcluster.rpc.lane import frames
 from logcluster.rpc.lane.channel import LaneChannel
+from logcluster.rpc.lane.connection_slots import NODES_ONLY
 from logcluster.rpc.lane.network import LaneOptions
-from logcluster.rpc.lane.places import NODES_ONLY
 from logcluster.rpc.lane.server import LaneServer
 from logcluster.runtime.clock import SystemClock
 from logcluster.wire.status import error_from_rpc

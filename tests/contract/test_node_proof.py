@@ -18,8 +18,8 @@ from logcluster.model.caller import Caller
 from logcluster.model.ids import Endpoint
 from logcluster.rpc.callers import caller_of
 from logcluster.rpc.credentials import NodeCredentials
+from logcluster.rpc.lane.connection_slots import NODES_ONLY
 from logcluster.rpc.lane.network import LaneOptions
-from logcluster.rpc.lane.places import NODES_ONLY
 from logcluster.wire.gen.logcluster.v1.authentication_pb2_grpc import add_AuthenticationServiceServicer_to_server
 from logcluster.wire.status import error_from_rpc
 

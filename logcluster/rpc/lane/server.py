@@ -30,9 +30,9 @@ from logcluster.rpc.interceptors import (
 )
 from logcluster.rpc.lane import frames
 from logcluster.rpc.lane.call_details import CallDetails
+from logcluster.rpc.lane.connection_slots import ConnectionSlots, no_place
 from logcluster.rpc.lane.context import BoundMethod
 from logcluster.rpc.lane.network import LaneNetwork, LaneOptions, Listener, TcpNetwork
-from logcluster.rpc.lane.places import Places, no_place
 from logcluster.rpc.lane.rounds import Rounds
 from logcluster.rpc.lane.server_connection import ServerConnection, error_status
 from logcluster.rpc.request_budget import RequestBudget
@@ -82,7 +82,7 @@ class LaneServer:
         self.budget = budget or RequestBudget()
         self.options = options = (options or LaneOptions()).of_server(calls_max)
         self.name = name
-        self.places: Places[ServerConnection] = Places(
+        self.places: ConnectionSlots[ServerConnection] = ConnectionSlots(
             clients_max=options.connections_max, nodes_max=options.node_connections_max
         )
         self.boundary = boundary or Boundary()

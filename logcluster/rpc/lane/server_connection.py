@@ -15,9 +15,9 @@ from logcluster.rpc.admission import EXEMPT, Admission
 from logcluster.rpc.callers import client_id_in, host_of
 from logcluster.rpc.lane import frames
 from logcluster.rpc.lane.connection import LaneConnection
+from logcluster.rpc.lane.connection_slots import NODES_ONLY
 from logcluster.rpc.lane.context import CODEC_ERRORS, BoundMethod, DirectCall, ServerCall
 from logcluster.rpc.lane.network import WRITE_BUFFER_SIZE_BYTES
-from logcluster.rpc.lane.places import NODES_ONLY
 from logcluster.rpc.large_requests import UNPARSED
 from logcluster.rpc.request_budget import EVICTED, STALLED, Lease
 from logcluster.wire.status import status_from_error

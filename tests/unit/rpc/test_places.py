@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from logcluster.rpc.lane.places import NEWCOMERS_MAX, PROOF, Places
+from logcluster.rpc.lane.connection_slots import NEWCOMERS_MAX, PROOF, ConnectionSlots
 
 PUBLIC, INTERNAL = "/logcluster.v1.DataService/Produce", "/logcluster.internal.v1.RaftService/Vote"
 
 
-def full(clients: int = 2, *, nodes_max: int = 2) -> Places[str]:
+def full(clients: int = 2, *, nodes_max: int = 2) -> ConnectionSlots[str]:
     """All places of clients are taken, by `c0`, `c1`, …"""
-    places: Places[str] = Places(clients_max=clients, nodes_max=nodes_max)
+    places: ConnectionSlots[str] = ConnectionSlots(clients_max=clients, nodes_max=nodes_max)
     for number in range(clients):
         assert places.arrived(f"c{number}") is None
         assert places.admits(f"c{number}", PUBLIC)
@@ -57,7 +57,7 @@ def test_who_says_who_it_is_is_judged_by_what_comes_behind() -> None:
 
 
 def test_a_node_leaves_its_clients_place_to_clients() -> None:
-    places: Places[str] = Places(clients_max=1, nodes_max=1)
+    places: ConnectionSlots[str] = ConnectionSlots(clients_max=1, nodes_max=1)
     places.arrived("node")
     places.is_node("node")
     places.arrived("client")

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from ablations_support import proves
 
-from logcluster.rpc.lane.places import Places
+from logcluster.rpc.lane.connection_slots import ConnectionSlots
 
 
 def test_places_of_nodes() -> None:
     def is_kept() -> bool:
-        places: Places[str] = Places(clients_max=0, nodes_max=1)
+        places: ConnectionSlots[str] = ConnectionSlots(clients_max=0, nodes_max=1)
         places.arrived("node")
         return places.admits("node", "/logcluster.internal.v1.RaftService/RequestVote")
 

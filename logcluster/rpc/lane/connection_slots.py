@@ -22,7 +22,7 @@ PROOF: Final = "/logcluster.v1.AuthenticationService/"
 Guest = TypeVar("Guest", bound=Hashable)
 
 
-class Places(Generic[Guest]):
+class ConnectionSlots(Generic[Guest]):
     """The places of one server.
 
     Args:
