@@ -24,10 +24,10 @@ from logcluster.api.operations import guard
 from logcluster.api.replica_directory import HostedReplicas
 from logcluster.broker.controller.driver import ControllerDriver
 from logcluster.broker.controller.probing import LaneProber
-from logcluster.broker.metadata.acquaintances import Acquaintances
 from logcluster.broker.metadata.controller_client import ControllerClient
 from logcluster.broker.metadata.known_rights import KnownRights, is_registered
 from logcluster.broker.metadata.loader import MetadataLoader
+from logcluster.broker.metadata.peer_connections import PeerConnections
 from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.metadata.session import BrokerIdentity, BrokerLifecycle
 from logcluster.broker.metadata.shared_images import SharedImages
@@ -385,7 +385,7 @@ class Node:
         self.lifecycle.storage_use, self.lifecycle.on_exhausted = self.storage_quotas.measure, self.storage_quotas.close
         self.loader.taken_image = lambda: self.replicas.taken_image
         if self.security.identity is not None:
-            acquaintances = Acquaintances(self.channels)
+            acquaintances = PeerConnections(self.channels)
             self._stack.push_async_callback(acquaintances.close)
             self.loader.subscribe(acquaintances)
         self.producer_ids = ProducerIds(self.client)

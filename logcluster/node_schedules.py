@@ -7,8 +7,8 @@ from typing import Any
 from logcluster.api.schedule_service import ScheduleServicer
 from logcluster.broker.coordinators.internal_topic import InternalTopic, InternalTopicSettings
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
+from logcluster.broker.coordinators.schedules.dispatcher import ScheduleDispatcher
 from logcluster.broker.coordinators.schedules.host import LocalScheduleHost
-from logcluster.broker.coordinators.schedules.keeper import ScheduleKeeper
 from logcluster.broker.coordinators.schedules.stored import StoredTimelines
 from logcluster.broker.coordinators.store import StateStore
 from logcluster.broker.forwarding import Forwarder
@@ -79,7 +79,9 @@ class NodeSchedules:
         self._scope = TaskScope("schedules", on_fault=on_fault)
         shared: Any = {"stored": StoredTimelines(store, codec), "image": lambda: loader.image, "clock": clock}
         self.host = LocalScheduleHost(coordinator, self.runtime, topic=topic, **shared)
-        self.keeper = ScheduleKeeper(coordinator, self.runtime, sender=forwarder, ids=ids, scope=self._scope, **shared)
+        self.keeper = ScheduleDispatcher(
+            coordinator, self.runtime, sender=forwarder, ids=ids, scope=self._scope, **shared
+        )
 
     def start(self) -> None:
         """Begin with the shards that are hosted here."""

@@ -9,8 +9,8 @@ from logcluster.api.transaction_service import TransactionCoordinatorServicer, T
 from logcluster.broker.coordinators.internal_topic import InternalTopic, InternalTopicSettings, coordinator_of
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.store import StateStore
+from logcluster.broker.coordinators.transactions.add_batcher import AddBatcher
 from logcluster.broker.coordinators.transactions.coordinator_client import CoordinatorClient
-from logcluster.broker.coordinators.transactions.gathering import GatheredAdditions
 from logcluster.broker.coordinators.transactions.host import LocalTransactionHost
 from logcluster.broker.coordinators.transactions.participants import ClusterParticipants
 from logcluster.broker.coordinators.transactions.prepared import LocalPreparedHost
@@ -115,7 +115,7 @@ class NodeTransactions:
         )
         self.prepared = LocalPreparedHost(coordinator, self.runtime, codec=codec, clock=clock, scope=self._scope)
         client = CoordinatorClient(topic, local=self.host.add, broker_id=config.node.id, channels=channels, clock=clock)
-        self.add = GatheredAdditions(client, scope=self._scope)
+        self.add = AddBatcher(client, scope=self._scope)
 
     def start(self) -> None:
         """Begin with the shards that are hosted here."""

@@ -13,13 +13,13 @@ from typing import Any, Final
 import grpc
 
 from logcluster.api.typed_records import TypedRecords, add_records
+from logcluster.broker.requests.append_batcher import Produced
 from logcluster.broker.requests.fetch import FetchedPartition, FetchHandler, FetchPartition, Part, Write
 from logcluster.broker.requests.offsets import OffsetRequests, Position
 from logcluster.broker.requests.partitions import check_partition_count, in_turns
 from logcluster.broker.requests.produce import ProduceCall, ProduceHandler
 from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.broker.requests.quotas import Quotas
-from logcluster.broker.requests.turn_appends import Produced
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest, InvalidRequiredAcks, LogClusterError
 from logcluster.model.internal_topics import is_internal

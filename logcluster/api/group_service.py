@@ -10,7 +10,7 @@ from contextlib import aclosing
 from typing import Any, Final, TypeVar, get_args
 
 from logcluster.api.deadlines import remaining_ms
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.requests.groups import GroupRequests, check_count
 from logcluster.core.coordinators.groups.requests import GroupState
 from logcluster.model.errors import FencedError, InvalidRequest, LogClusterError
@@ -185,7 +185,7 @@ def _check_partitions(topics: Iterable[pb.TopicPartitions]) -> None:
     check_count(sum(len(topic.partitions) for topic in topics), OFFSETS_PER_REQUEST_MAX, "partitions")
 
 
-def _place(group: str, place: CoordinatorPlace | LogClusterError) -> pb.Coordinator:
+def _place(group: str, place: CoordinatorAddress | LogClusterError) -> pb.Coordinator:
     if isinstance(place, LogClusterError):
         return pb.Coordinator(group=group, error=error_detail(place))
     return pb.Coordinator(

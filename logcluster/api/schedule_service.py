@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from logcluster.api.deadlines import remaining_ms
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.requests.schedules import NamedPartition, ScheduleRequests
 from logcluster.core.coordinators.schedules.records import (
     id_of,
@@ -87,7 +87,7 @@ def _partition(message: pb.SchedulePartition) -> NamedPartition:
     return NamedPartition(message.topic, message.partition, message.topic_id)
 
 
-def _place(place: CoordinatorPlace | LogClusterError) -> pb.ScheduleCoordinator:
+def _place(place: CoordinatorAddress | LogClusterError) -> pb.ScheduleCoordinator:
     if isinstance(place, LogClusterError):
         return pb.ScheduleCoordinator(error=error_detail(place))
     return pb.ScheduleCoordinator(

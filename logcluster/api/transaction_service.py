@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from logcluster.api.deadlines import remaining_ms
 from logcluster.api.prepared_transactions import PreparedTransactionMethods
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.requests.transactions import (
     PreparedRequests,
     TransactionHost,
@@ -221,7 +221,7 @@ def _identity(message: pb.TransactionIdentity) -> TransactionIdentity:
     return TransactionIdentity(message.transactional_id, message.producer_id, message.producer_epoch)
 
 
-def _place(transactional_id: str, place: CoordinatorPlace | LogClusterError) -> pb.TransactionCoordinator:
+def _place(transactional_id: str, place: CoordinatorAddress | LogClusterError) -> pb.TransactionCoordinator:
     if isinstance(place, LogClusterError):
         return pb.TransactionCoordinator(transactional_id=transactional_id, error=error_detail(place))
     return pb.TransactionCoordinator(

@@ -12,8 +12,8 @@ from typing import Final
 import grpc
 
 from logcluster.broker.metadata.controller_client import Channels
+from logcluster.broker.requests.append_batcher import Produced
 from logcluster.broker.requests.produce import ProduceHandler
-from logcluster.broker.requests.turn_appends import Produced
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.caller import THIS_NODE
 from logcluster.model.errors import LeaderNotAvailable, LogClusterError, RequestTimedOut, UnknownTopicId

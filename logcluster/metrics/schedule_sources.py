@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from logcluster.broker.coordinators.schedules.keeper import ScheduleKeeper
+from logcluster.broker.coordinators.schedules.dispatcher import ScheduleDispatcher
 from logcluster.metrics.exposition import Sink
 
 
 class ScheduleSource:
     """See the top of the file."""
 
-    def __init__(self, keeper: ScheduleKeeper) -> None:
+    def __init__(self, keeper: ScheduleDispatcher) -> None:
         self._keeper = keeper
 
     def collect(self, sink: Sink) -> None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from logcluster.broker.coordinators.shard import Shard
+from logcluster.broker.coordinators.transactions.check_back import CheckBacks
 from logcluster.broker.coordinators.transactions.host import LocalTransactionHost
-from logcluster.broker.coordinators.transactions.questions import Questions
 from logcluster.core.coordinators.transactions.records import OPEN_STATES
 from logcluster.metrics.exposition import Sink
 from logcluster.runtime.clock import Clock
@@ -20,7 +20,7 @@ class TransactionSource:
         shards: Callable[[], Iterable[Shard]],
         *,
         host: LocalTransactionHost,
-        questions: Questions,
+        questions: CheckBacks,
         clock: Clock,
     ) -> None:
         self._shards = shards

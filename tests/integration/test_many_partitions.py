@@ -13,7 +13,7 @@ from data_plane_world import Broker, World, eventually, raise_for, stored
 
 from logcluster.broker.replication.new_logs import GROUP_MAX, THREADS_MAX
 from logcluster.broker.replication.stream import NEW_LOGS_PER_MESSAGE
-from logcluster.broker.requests.turn_appends import NEW_LOG_COST
+from logcluster.broker.requests.append_batcher import NEW_LOG_COST
 from logcluster.record.batch import validate_batch
 from logcluster.record.builder import build_batch
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, TURN_COST_MAX

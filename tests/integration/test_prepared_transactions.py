@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from group_scene import Scene, play
 
-from logcluster.broker.coordinators.transactions.questions import Questions
+from logcluster.broker.coordinators.transactions.check_back import CheckBacks
 from logcluster.client.client import Client
 from logcluster.client.transactions.instance import Instance
 from logcluster.client.transactions.transaction import Transaction
@@ -513,11 +513,11 @@ def test_the_next_coordinator_asks_where_the_last_one_stopped() -> None:
     play(work, **SETTINGS)
 
 
-async def questions_of(scene: Scene) -> Questions:
+async def questions_of(scene: Scene) -> CheckBacks:
     """Those of the broker that coordinates `billing`."""
     (place,) = await coordinators(scene.client, "billing#")
     questions = scene.world.nodes[place].node.transactions.prepared.questions  # type: ignore[union-attr]
-    assert isinstance(questions, Questions)
+    assert isinstance(questions, CheckBacks)
     return questions
 
 

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from group_scene import Scene, play
 
-from logcluster.broker.coordinators.transactions.endings import Marker
 from logcluster.broker.coordinators.transactions.host import LocalTransactionHost
+from logcluster.broker.coordinators.transactions.marker_sender import Marker
 from logcluster.core.coordinators.transactions.requests import InitTransactions
 from logcluster.model.errors import (
     BrokerNotAvailable,

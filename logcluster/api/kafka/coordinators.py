@@ -11,7 +11,7 @@ from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.codec.primitives import UUID_SIZE_BYTES
 from logcluster.api.kafka.errors import coordinator_error_code
 from logcluster.api.kafka.requests import Served
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.requests.groups import GroupRequests, check_count
 from logcluster.broker.requests.queues import QueueRequests
 from logcluster.broker.requests.transactions import TransactionRequests
@@ -26,7 +26,7 @@ MANY_KEYS_FROM: Final = 4
 GROUP, TRANSACTION, SHARE = range(3)
 """What a key is."""
 
-Place = CoordinatorPlace | LogClusterError
+Place = CoordinatorAddress | LogClusterError
 
 
 class CoordinatorRequests:

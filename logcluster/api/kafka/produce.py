@@ -21,8 +21,8 @@ from logcluster.api.kafka.codec.steps import STEP_COST, Steps, begin, do_all, fi
 from logcluster.api.kafka.errors import leader_of, produce_error_code
 from logcluster.api.kafka.record_errors import record_errors
 from logcluster.api.kafka.requests import Answer, Handler, HangUp, Request, Served
+from logcluster.broker.requests.append_batcher import Produced
 from logcluster.broker.requests.produce import ProduceCall, ProduceHandler
-from logcluster.broker.requests.turn_appends import Produced
 from logcluster.model.errors import (
     InvalidRecord,
     InvalidRequiredAcks,

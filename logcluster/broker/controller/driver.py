@@ -1,6 +1,6 @@
 """Runs the controller state machine over the metadata quorum, on every voter.
 
-Every voter applies committed entries to `committed`. On the active controller a `Reign` holds the working state:
+Every voter applies committed entries to `committed`. On the active controller a `ActiveTerm` holds the working state:
 requests are handled one at a time on the event loop, their records replayed into the working state before they are
 proposed, so that requests in flight together see each other, and their responses are released when the entry is
 committed. A request that changes nothing waits for what it saw to be committed. When leadership ends the reign is
@@ -21,11 +21,11 @@ from dataclasses import replace
 from random import Random
 from typing import Final
 
+from logcluster.broker.controller.active_term import ActiveTerm, Pending
 from logcluster.broker.controller.committed import CommittedMetadata
 from logcluster.broker.controller.creation import PreparedEntry, prepare_entry
 from logcluster.broker.controller.events import Commit, reason_of, tell
 from logcluster.broker.controller.ports import BrokerProber, MetadataQuorum
-from logcluster.broker.controller.reign import Pending, Reign
 from logcluster.broker.controller.sessions import SessionFeed
 from logcluster.broker.controller.snapshot_parts import WrittenSnapshot
 from logcluster.broker.controller.snapshots import Snapshots
@@ -100,7 +100,7 @@ class ControllerDriver:
         self._clock = clock
         self._prober = prober
         self._random = random
-        self._reign: Reign | None = None
+        self._reign: ActiveTerm | None = None
         self._metadata = CommittedMetadata(feature_level_max=config.feature_level_max, shared=shared)
         self._voters = Voters(heartbeat_interval_ms=config.voter_heartbeat_interval_ms)
         self._scope = TaskScope("controller", on_fault=on_fault)
@@ -187,7 +187,7 @@ class ControllerDriver:
                 feed.wake()
         self._maybe_snapshot()
 
-    def _confirm(self, reign: Reign, entry: CommittedEntry, pending: Pending) -> None:
+    def _confirm(self, reign: ActiveTerm, entry: CommittedEntry, pending: Pending) -> None:
         before = self.committed
         self._metadata.confirm(entry, pending.image, pending.delta)
         if self.on_change is not None:
@@ -227,7 +227,7 @@ class ControllerDriver:
         controller = Controller(
             self.committed, config=self._config, random=self._random, now_ms=now_ms, state=self._metadata.state
         )
-        self._reign = Reign(controller, term=term, first_index=self.committed.offset)
+        self._reign = ActiveTerm(controller, term=term, first_index=self.committed.offset)
         image = controller.image
         log.info(
             "controller_elected",
@@ -291,7 +291,7 @@ class ControllerDriver:
         result, committed = self._take_step(reign, request)
         return self._finish(reign, result, committed)
 
-    def _admit(self, request: Request) -> Reign:
+    def _admit(self, request: Request) -> ActiveTerm:
         reign = self._reign
         if reign is None:
             raise self._not_controller()
@@ -304,7 +304,9 @@ class ControllerDriver:
                 raise self._not_controller()
         return reign
 
-    def _finish(self, reign: Reign, result: Result, committed: asyncio.Future[Response]) -> asyncio.Future[Response]:
+    def _finish(
+        self, reign: ActiveTerm, result: Result, committed: asyncio.Future[Response]
+    ) -> asyncio.Future[Response]:
         """See to what is left after a first step; returns what ends with the last one."""
         if result.more is None:
             return committed
@@ -313,7 +315,7 @@ class ControllerDriver:
         self._scope.spawn(self._go_on(reign, result.more, committed, answer), name="large-change")
         return answer
 
-    def _take_step(self, reign: Reign, request: Request) -> tuple[Result, asyncio.Future[Response]]:
+    def _take_step(self, reign: ActiveTerm, request: Request) -> tuple[Result, asyncio.Future[Response]]:
         index = self._quorum.last_log_index + 1
         result = reign.controller.handle(request, now_ms=self._clock.monotonic_ms(), index=index)
         committed = self._commit(reign, result, index, reason=reason_of(request))
@@ -322,7 +324,7 @@ class ControllerDriver:
         return result, committed
 
     async def _go_on(
-        self, reign: Reign, request: Request, committed: asyncio.Future[Response], answer: asyncio.Future[Response]
+        self, reign: ActiveTerm, request: Request, committed: asyncio.Future[Response], answer: asyncio.Future[Response]
     ) -> None:
         """Take the further steps of a large change, each in a turn of its own; few of them wait for their commit."""
         uncommitted = deque([committed])
@@ -349,7 +351,7 @@ class ControllerDriver:
             if not answer.done():
                 answer.set_exception(Disconnected("the controller stopped amid a large change"))
 
-    async def _create(self, reign: Reign, request: CreateTopics) -> Response:
+    async def _create(self, reign: ActiveTerm, request: CreateTopics) -> Response:
         entry = await prepare_entry(
             reign.controller,
             request,
@@ -364,7 +366,7 @@ class ControllerDriver:
 
     def _commit(
         self,
-        reign: Reign,
+        reign: ActiveTerm,
         result: Result,
         index: int,
         *,
@@ -441,7 +443,7 @@ class ControllerDriver:
         assert isinstance(response, UpgradeClusterResult)
         return response
 
-    def _upgrade_if_due(self, reign: Reign) -> None:
+    def _upgrade_if_due(self, reign: ActiveTerm) -> None:
         request = reign.controller.upgrade_due(self._voter_levels())
         if request is not None and not self._quorum.is_transferring:
             self._submit_own(request)
@@ -498,7 +500,7 @@ class ControllerDriver:
             if other.wants_shutdown:
                 other.wake()
 
-    def _heard(self, reign: Reign, heartbeat: Heartbeat) -> None:
+    def _heard(self, reign: ActiveTerm, heartbeat: Heartbeat) -> None:
         index = self._quorum.last_log_index + 1
         result = reign.controller.handle(heartbeat, now_ms=self._clock.monotonic_ms(), index=index)
         if result.records or result.more is not None:
@@ -520,14 +522,14 @@ class ControllerDriver:
         if broker is not None and broker.broker_epoch == feed.broker_epoch and not self._scope.is_closed:
             self._scope.spawn(self._probe(reign, broker), name=f"probe-{broker.broker_id}")
 
-    def _drop_older_feed(self, reign: Reign, broker_id: int) -> None:
+    def _drop_older_feed(self, reign: ActiveTerm, broker_id: int) -> None:
         feed = reign.feeds.get(broker_id)
         broker = reign.controller.image.brokers.get(broker_id)
         if feed is not None and broker is not None and feed.broker_epoch != broker.broker_epoch:
             del reign.feeds[broker_id]
             feed.close(Disconnected("the broker registered again"))
 
-    async def _probe(self, reign: Reign, broker: BrokerRegistration) -> None:
+    async def _probe(self, reign: ActiveTerm, broker: BrokerRegistration) -> None:
         """Look once whether a broker without a session runs; when it surely does not, fence it at once."""
         if broker.broker_id in reign.feeds:
             return
@@ -556,7 +558,7 @@ class ControllerDriver:
         quorum = self._quorum
         return quorum.is_leader and not quorum.is_transferring and quorum.applied_index == quorum.last_log_index
 
-    def _run_due(self, reign: Reign) -> None:
+    def _run_due(self, reign: ActiveTerm) -> None:
         for request in reign.controller.due(self._clock.monotonic_ms()):
             if self._reign is not reign:
                 return

@@ -57,7 +57,7 @@ class InternalTopicSettings:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CoordinatorPlace:
+class CoordinatorAddress:
     """Who coordinates something, and the shard that it belongs to."""
 
     broker_id: int
@@ -127,7 +127,7 @@ class InternalTopic:
 
     async def locate(
         self, named: Iterable[Named], key_of: Callable[[Named], str]
-    ) -> list[CoordinatorPlace | LogClusterError]:
+    ) -> list[CoordinatorAddress | LogClusterError]:
         """Who coordinates these, in their order; makes the topic when it is first asked for.
 
         Args:
@@ -139,7 +139,7 @@ class InternalTopic:
         """
         await self.ensure()
 
-        def find(name: Named) -> CoordinatorPlace | LogClusterError:
+        def find(name: Named) -> CoordinatorAddress | LogClusterError:
             try:
                 return self.coordinator_of(key_of(name))
             except LogClusterError as error:
@@ -147,7 +147,7 @@ class InternalTopic:
 
         return [find(name) for name in named]
 
-    def coordinator_of(self, key: str) -> CoordinatorPlace:
+    def coordinator_of(self, key: str) -> CoordinatorAddress:
         """Who coordinates the entity `key`, as far as known here.
 
         Raises:
@@ -159,7 +159,7 @@ class InternalTopic:
         return image.topic_by_name(self.name) is not None
 
 
-def coordinator_of(image: MetadataImage, topic_name: str, key: str) -> CoordinatorPlace:
+def coordinator_of(image: MetadataImage, topic_name: str, key: str) -> CoordinatorAddress:
     """Who coordinates the entity `key` of the kind that keeps its state in `topic_name`.
 
     Raises:
@@ -173,7 +173,7 @@ def coordinator_of(image: MetadataImage, topic_name: str, key: str) -> Coordinat
     broker = None if registration.leader_id is None else image.brokers.get(registration.leader_id)
     if broker is None or broker.is_fenced:
         raise CoordinatorNotAvailable(f"{topic_name}-{index} has no leader", topic=topic_name, partition=index)
-    return CoordinatorPlace(
+    return CoordinatorAddress(
         broker_id=broker.broker_id,
         host=broker.host,
         grpc_port=broker.grpc_port,

@@ -15,9 +15,9 @@ from typing import Any, Final
 
 from logcluster.broker.coordinators.environment import Environment
 from logcluster.broker.coordinators.listeners import ShardState
+from logcluster.broker.coordinators.request_batch import RequestBatch, Times
 from logcluster.broker.coordinators.requests import Handler, Held, Request
 from logcluster.broker.coordinators.standby import Standby
-from logcluster.broker.coordinators.turn import Times, Turn
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.coordinators.machine import Result
 from logcluster.model.errors import LogClusterError, NotCoordinator, Overloaded
@@ -195,7 +195,7 @@ class ShardLeader:
         if self.state != "active":
             return
         clock = self._clock
-        turn = Turn(self, self._codec, Times(now_ms=clock.monotonic_ms(), wall_ms=clock.now_ms()))
+        turn = RequestBatch(self, self._codec, Times(now_ms=clock.monotonic_ms(), wall_ms=clock.now_ms()))
         touched: dict[str, Held[Any]] = {}
         for _ in range(REQUESTS_PER_TURN_MAX):
             if not self._ready:

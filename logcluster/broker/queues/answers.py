@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from logcluster.broker.queues.group_queues import Taken
-from logcluster.broker.queues.partition_queue import PartitionQueue
+from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.window import Portion
 from logcluster.broker.requests.typed_records import NoRoomLeft, Room, Unpacker
 from logcluster.core.queues.deliveries import Acquired, Delivery
@@ -22,7 +22,7 @@ from logcluster.record.steps import DecodedRecord
 class AcquiredPart(NamedTuple):
     """What a worker is given of one partition; either batches or records."""
 
-    queue: PartitionQueue
+    queue: QueuePartitionDriver
     acquired: Acquired
     batches: bytes
     records: Sequence[DecodedRecord]
@@ -94,7 +94,7 @@ class AnswerMaker:
         return parts
 
     async def _part(
-        self, session_id: str, queue: PartitionQueue, acquired: Acquired, limits: Limits, *, is_first: bool
+        self, session_id: str, queue: QueuePartitionDriver, acquired: Acquired, limits: Limits, *, is_first: bool
     ) -> AcquiredPart | None:
         """As much as there is room for; None: retention has deleted all of it.
 

@@ -22,7 +22,7 @@ TOPIC_CONFIG: Final = {"retention.ms": "-1", "max.message.bytes": str(BATCH_SIZE
 """Letters wait for a person, and are a little larger than the records that they are made of."""
 
 
-class LetterPlace(NamedTuple):
+class DeadLetterTarget(NamedTuple):
     """A partition for dead letters."""
 
     topic: str
@@ -59,7 +59,7 @@ class DeadLetterTopics:
         self._controller = controller
         self._metadata = metadata
 
-    async def find(self, topic: str, origin_partition: int) -> LetterPlace:
+    async def find(self, topic: str, origin_partition: int) -> DeadLetterTarget:
         """Where letters go that come from this partition of another topic: always to the same one, so in order.
 
         Raises:
@@ -76,7 +76,7 @@ class DeadLetterTopics:
             )
         return _place(found, origin_partition)
 
-    def known_place(self, topic: str, origin_partition: int) -> LetterPlace | None:
+    def known_place(self, topic: str, origin_partition: int) -> DeadLetterTarget | None:
         """What `find` returns for a topic that exists; None for any other."""
         found = self._metadata.image.topic_by_name(topic)
         return None if found is None else _place(found, origin_partition)
@@ -107,6 +107,6 @@ class DeadLetterTopics:
         return topic
 
 
-def _place(topic: TopicImage, origin_partition: int) -> LetterPlace:
+def _place(topic: TopicImage, origin_partition: int) -> DeadLetterTarget:
     size_bytes_max = TopicConfig.from_overrides(topic.config).max_message_bytes
-    return LetterPlace(topic.name, topic.topic_id, origin_partition % len(topic.partitions), size_bytes_max)
+    return DeadLetterTarget(topic.name, topic.topic_id, origin_partition % len(topic.partitions), size_bytes_max)

@@ -13,7 +13,7 @@ from functools import partial
 from itertools import accumulate
 from typing import Final
 
-from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics, LetterPlace
+from logcluster.broker.queues.dead_letter_topics import DeadLetterTarget, DeadLetterTopics
 from logcluster.broker.queues.log_reader import LogReader
 from logcluster.broker.queues.window import Portion
 from logcluster.core.metadata.group_config import dead_letter_topic
@@ -89,7 +89,7 @@ class DeadLetterCopier:
         self._keep = keep
         self._on_change = on_change
         self._is_over = False
-        self._too_small: LetterPlace | None = None
+        self._too_small: DeadLetterTarget | None = None
         """The place that the postponed records are too large for."""
         self._postponed_at_offset = reader.log_start_offset
 
@@ -217,7 +217,7 @@ class DeadLetterCopier:
         self._on_change()
 
     async def _fitting(
-        self, portions: Sequence[Portion], states: Mapping[int, QueueRecordState], place: LetterPlace
+        self, portions: Sequence[Portion], states: Mapping[int, QueueRecordState], place: DeadLetterTarget
     ) -> list[int]:
         """As many records as fit into one batch; a large one is tried alone."""
         sizes = [
@@ -252,7 +252,7 @@ class DeadLetterCopier:
             return []
         return [offset]
 
-    async def _begin(self, place: LetterPlace, offsets: Sequence[int]) -> None:
+    async def _begin(self, place: DeadLetterTarget, offsets: Sequence[int]) -> None:
         """Write down how these records are copied, as far as nothing else has become of them meanwhile."""
         last = self._core.dead_letters
         if last is None or (last.topic_id, last.partition) != (place.topic_id, place.partition):
@@ -340,7 +340,7 @@ class DeadLetterCopier:
         return wall_ms, key, value, letter_headers(headers, history)
 
 
-def _batch(place: LetterPlace, producer_id: int) -> DeadLetterBatch:
+def _batch(place: DeadLetterTarget, producer_id: int) -> DeadLetterBatch:
     """Without records; a new producer begins with it."""
     return DeadLetterBatch(
         producer_id=producer_id,

@@ -11,7 +11,7 @@ from collections.abc import Callable, Container, Iterable
 from typing import Final, NamedTuple
 
 from logcluster.broker.queues.environment import Environment
-from logcluster.broker.queues.partition_queue import PartitionQueue
+from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.sessions import Connection, GroupSessions, OpenSession, QueueSession, SessionState
 from logcluster.broker.queues.stalls import StallWatch
 from logcluster.broker.replication.leadership import Leadership
@@ -38,7 +38,7 @@ LEADING_PAUSE_MS_MAX: Final = 500
 class Taken(NamedTuple):
     """What a worker got of one partition."""
 
-    queue: PartitionQueue
+    queue: QueuePartitionDriver
     acquired: Acquired
 
 
@@ -76,7 +76,7 @@ class GroupQueues:
     ) -> None:
         self.group = group
         self.policy = policy
-        self.queues: dict[TopicIdPartition, PartitionQueue] = {}
+        self.queues: dict[TopicIdPartition, QueuePartitionDriver] = {}
         self.sessions = GroupSessions(on_end=self._on_session_end)
         self.sessions.set_state(SessionState(policy.lock_duration_ms, policy.is_paused))
         self._environment = environment
@@ -84,7 +84,7 @@ class GroupQueues:
         self._on_idle = on_idle
         self._polls: dict[str, _Poll] = {}
         """By session, those that wait longest first."""
-        self._ready: dict[PartitionQueue, None] = {}
+        self._ready: dict[QueuePartitionDriver, None] = {}
         """Queues that may have something to hand out, in the order in which they are asked next."""
         self._is_serving = False
         self._idle_timer: asyncio.TimerHandle | None = None
@@ -179,7 +179,7 @@ class GroupQueues:
         self._refresh_timer = None
         self.refresh()
 
-    def reset(self, leadership: Leadership, start_offset: int) -> PartitionQueue:
+    def reset(self, leadership: Leadership, start_offset: int) -> QueuePartitionDriver:
         """Replace the queue in a partition with one that begins at this offset.
 
         Raises:
@@ -192,14 +192,14 @@ class GroupQueues:
             old.close()
         return self.open(leadership, reset_offset=start_offset)
 
-    def open(self, leadership: Leadership, *, reset_offset: int | None = None) -> PartitionQueue:
+    def open(self, leadership: Leadership, *, reset_offset: int | None = None) -> QueuePartitionDriver:
         """The queue in a partition that is led here; made if nobody has asked for it lately."""
         replica = leadership.replica
         key = replica.topic_id_partition
         queue = self.queues.get(key)
         if queue is not None:
             return queue
-        queue = self.queues[key] = PartitionQueue(
+        queue = self.queues[key] = QueuePartitionDriver(
             self.group,
             leadership,
             self._environment,
@@ -218,7 +218,7 @@ class GroupQueues:
     def _sessions_of(self, topic: str) -> list[str]:
         return [session.session_id for session in self.sessions.by_id.values() if topic in session.topics]
 
-    def _on_queue_over(self, queue: PartitionQueue) -> None:
+    def _on_queue_over(self, queue: QueuePartitionDriver) -> None:
         key = TopicIdPartition(queue.name.topic_id, queue.name.partition)
         if self.queues.get(key) is queue:
             del self.queues[key]
@@ -322,7 +322,7 @@ class GroupQueues:
         for poll in self._polls.values():
             _end_wait(poll.future)
 
-    def _on_available(self, queue: PartitionQueue) -> None:
+    def _on_available(self, queue: QueuePartitionDriver) -> None:
         if not queue.is_over:
             self._ready[queue] = None
             self._wake()

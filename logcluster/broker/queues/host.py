@@ -8,7 +8,7 @@ from dataclasses import replace
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.group_queues import GroupQueues, Taken
-from logcluster.broker.queues.partition_queue import Notify, PartitionQueue
+from logcluster.broker.queues.partition_driver import Notify, QueuePartitionDriver
 from logcluster.broker.queues.sessions import Connection, OpenSession
 from logcluster.broker.queues.stalls import find_stall
 from logcluster.broker.queues.state_writer import STATE_TIMEOUT_MS, QueueStates
@@ -153,7 +153,7 @@ class LocalQueues:
         """Those of every group."""
         return list(self._groups.values())
 
-    def stall_of(self, queue: PartitionQueue) -> QueueStall | None:
+    def stall_of(self, queue: QueuePartitionDriver) -> QueueStall | None:
         """What holds a queue up at this moment."""
         return find_stall(queue, self._clock.monotonic_ms())
 
@@ -210,7 +210,7 @@ class LocalQueues:
         """Raises UnknownTopicOrPartition, UnknownTopicId, NotLeaderOrFollower: the partition is not led here."""
         return find_partition(self._partitions, item).require_leader()
 
-    async def existing(self, group: str, leadership: Leadership, *, timeout_ms: int) -> PartitionQueue | None:
+    async def existing(self, group: str, leadership: Leadership, *, timeout_ms: int) -> QueuePartitionDriver | None:
         """A group's queue in a partition, if it has ever worked there: who only looks must not make one.
 
         Raises:
@@ -228,7 +228,7 @@ class LocalQueues:
 
         Raises:
             InvalidRequest: the offset is negative.
-            LogClusterError: as `leadership`, `GroupQueues.reset` and `PartitionQueue.keep`.
+            LogClusterError: as `leadership`, `GroupQueues.reset` and `QueuePartitionDriver.keep`.
         Cancellation: it may be reset.
         """
         if start_offset < 0:
@@ -312,13 +312,13 @@ class LocalQueues:
         """Say how deliveries of one partition ended; returns the epoch of the leader that is told.
 
         Args:
-            notify: as with `PartitionQueue.settle`.
+            notify: as with `QueuePartitionDriver.settle`.
             transaction: accept the records when it is committed.
 
         Raises:
             InvalidGroupId: no group can be called so.
             UnknownTopicOrPartition, UnknownTopicId, NotLeaderOrFollower: it is not here.
-            LogClusterError: as `PartitionQueue.settle`.
+            LogClusterError: as `QueuePartitionDriver.settle`.
         """
         leadership = self.leadership(item)
         found = self.group(group)

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from logcluster.broker.queues.group_queues import GroupQueues
 from logcluster.broker.queues.host import LocalQueues
-from logcluster.broker.queues.partition_queue import PartitionQueue
+from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.requeueing import requeue
 from logcluster.broker.queues.window import Portion
 from logcluster.broker.replication.leadership import Leadership
@@ -124,7 +124,8 @@ class QueueInspector:
 
         Raises:
             QueueNotFound: the group has never worked on the partition.
-            LogClusterError: as `LocalQueues.leadership` and `PartitionQueue.require_core`; or the log cannot be read.
+            LogClusterError: as `LocalQueues.leadership` and `QueuePartitionDriver.require_core`; or the log cannot be
+            read.
         Cancellation: atomic.
         """
         queue = await self._find(group, item, timeout_ms=timeout_ms)
@@ -181,7 +182,7 @@ class QueueInspector:
         except TimeoutError:
             raise RequestTimedOut("the requeued records are not stored yet") from None
 
-    async def _find(self, group: str, item: NamesPartition, *, timeout_ms: int) -> PartitionQueue:
+    async def _find(self, group: str, item: NamesPartition, *, timeout_ms: int) -> QueuePartitionDriver:
         queue = await self._queues.existing(group, self._queues.leadership(item), timeout_ms=timeout_ms)
         if queue is None:
             raise QueueNotFound(group=group, topic=item.topic, partition=item.partition)

@@ -6,7 +6,7 @@ from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from logcluster.broker.queues.partition_queue import PartitionQueue
+from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.window import Portion
 from logcluster.core.queues.deliveries import Refusal
 from logcluster.core.queues.queue_partition import QueuePartitionState as QueueCore
@@ -17,7 +17,7 @@ from logcluster.runtime.disk import DiskExecutor
 
 
 async def requeue(
-    queue: PartitionQueue, core: QueueCore, checksums: Mapping[int, int], disk: DiskExecutor
+    queue: QueuePartitionDriver, core: QueueCore, checksums: Mapping[int, int], disk: DiskExecutor
 ) -> list[Refusal]:
     """Deliver the records at these offsets again, and return when that is stored.
 

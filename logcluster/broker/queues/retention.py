@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from logcluster.broker.queues.host import LocalQueues
-from logcluster.broker.queues.partition_queue import PartitionQueue
+from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.state_writer import QueueStates
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
@@ -129,7 +129,7 @@ class RetentionGuard:
         return expire_below(queue, end_offset, self._clock.now_ms())
 
 
-def expire_below(queue: PartitionQueue, end_offset: int, wall_ms: int) -> bool:
+def expire_below(queue: QueuePartitionDriver, end_offset: int, wall_ms: int) -> bool:
     """End unfinished records below an offset that nobody has; returns whether none is left."""
     core = queue.core
     assert core is not None

@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterable
 from typing import Final
 
-from logcluster.broker.queues.partition_queue import PartitionQueue
+from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.core.queues.read_ahead import KEPT_COUNT_MAX
 from logcluster.model.queues import QueueStall
 from logcluster.runtime.event_log import get_logger
@@ -18,13 +18,13 @@ CHECKS_MIN: Final = 3
 _CLUSTER_HINT: Final = "`logcluster partition ls --unhealthy` shows partitions that lack replicas"
 
 
-def find_stall(queue: PartitionQueue, now_ms: int) -> QueueStall | None:
+def find_stall(queue: QueuePartitionDriver, now_ms: int) -> QueueStall | None:
     """What holds the queue up at this moment. Of several reasons, the one that may cause the others."""
     found = _find_fault(queue) or _find_limit(queue, now_ms)
     return None if found is None else QueueStall(queue.name.group, queue.topic, queue.name.partition, *found)
 
 
-def _find_fault(queue: PartitionQueue) -> tuple[str, str, str] | None:
+def _find_fault(queue: QueuePartitionDriver) -> tuple[str, str, str] | None:
     if (error := queue.state_failure) is not None:
         return "state-unavailable", f"the queue's state cannot be read or written: {error.message}", _CLUSTER_HINT
     if (error := queue.reader.failure or queue.reader.redelivery_failure) is not None:
@@ -35,7 +35,7 @@ def _find_fault(queue: PartitionQueue) -> tuple[str, str, str] | None:
     return None
 
 
-def _find_limit(queue: PartitionQueue, now_ms: int) -> tuple[str, str, str] | None:
+def _find_limit(queue: QueuePartitionDriver, now_ms: int) -> tuple[str, str, str] | None:
     core = queue.core
     if core is None:
         return None
@@ -56,7 +56,7 @@ def _find_limit(queue: PartitionQueue, now_ms: int) -> tuple[str, str, str] | No
     return None
 
 
-def _decide_hint(queue: PartitionQueue) -> str:
+def _decide_hint(queue: QueuePartitionDriver) -> str:
     peek = f"logcluster queue peek {shlex.quote(queue.name.group)} {queue.topic} -p {queue.name.partition}"
     return f"`{peek}` shows why; `logcluster queue retry`, `drop` or `dead-letter` decides"
 
@@ -65,13 +65,13 @@ class StallWatch:
     """The lasting stalls of one group's queues on this broker."""
 
     def __init__(self) -> None:
-        self._counts: dict[PartitionQueue, int] = {}
-        self._reported: dict[PartitionQueue, QueueStall] = {}
+        self._counts: dict[QueuePartitionDriver, int] = {}
+        self._reported: dict[QueuePartitionDriver, QueueStall] = {}
 
-    def check(self, queues: Iterable[PartitionQueue], now_ms: int) -> tuple[QueueStall, ...]:
+    def check(self, queues: Iterable[QueuePartitionDriver], now_ms: int) -> tuple[QueueStall, ...]:
         """Look at every queue once; returns the stalls that have lasted."""
-        counts: dict[PartitionQueue, int] = {}
-        reported: dict[PartitionQueue, QueueStall] = {}
+        counts: dict[QueuePartitionDriver, int] = {}
+        reported: dict[QueuePartitionDriver, QueueStall] = {}
         for queue in queues:
             stall, before = find_stall(queue, now_ms), self._reported.get(queue)
             if stall is None:

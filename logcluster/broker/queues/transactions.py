@@ -2,7 +2,7 @@
 
 The first record makes the queue, in its partition, part of the transaction: its coordinator is asked, and only then is
 the record held back. So it knows whom to tell of the end. While the question is on its way the transaction may end, or
-the partition get another leader. An `Enrolment` notices the one; the other ends the `PartitionQueue`.
+the partition get another leader. An `Enrolment` notices the one; the other ends the `QueuePartitionDriver`.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from logcluster.broker.queues.partition_queue import Notify, PartitionQueue
+from logcluster.broker.queues.partition_driver import Notify, QueuePartitionDriver
 from logcluster.core.queues.deliveries import Refusal, Settlement
 from logcluster.model.errors import (
     InvalidProducerEpoch,
@@ -48,11 +48,11 @@ class QueueTransactions:
     def __init__(self, add_to_transaction: AddToTransaction | None, *, clock: Clock) -> None:
         self._add_to_transaction = add_to_transaction
         self._clock = clock
-        self._enrolments: dict[PartitionQueue, dict[Enrolment, None]] = {}
+        self._enrolments: dict[QueuePartitionDriver, dict[Enrolment, None]] = {}
 
     async def accept(
         self,
-        queue: PartitionQueue,
+        queue: QueuePartitionDriver,
         session_id: str,
         settlements: Sequence[Settlement],
         transaction: TransactionIdentity,
@@ -76,7 +76,7 @@ class QueueTransactions:
 
     async def _accept(
         self,
-        queue: PartitionQueue,
+        queue: QueuePartitionDriver,
         session_id: str,
         settlements: Sequence[Settlement],
         transaction: TransactionIdentity,
@@ -90,7 +90,7 @@ class QueueTransactions:
             await self._enrol(queue, transaction, timeout_ms=max(1, deadline_ms - self._clock.monotonic_ms()))
         return queue.accept_in(transaction, session_id, settlements)
 
-    async def _enrol(self, queue: PartitionQueue, transaction: TransactionIdentity, *, timeout_ms: int) -> None:
+    async def _enrol(self, queue: QueuePartitionDriver, transaction: TransactionIdentity, *, timeout_ms: int) -> None:
         """Return when the coordinator knows the queue, and has not ended the transaction since."""
         if self._add_to_transaction is None:
             raise UnsupportedVersion("this broker accepts no records in transactions")
@@ -107,7 +107,7 @@ class QueueTransactions:
             raise enrolment.refusal
 
     async def end(
-        self, queue: PartitionQueue, transaction: TransactionIdentity, outcome: Outcome, *, timeout_ms: int
+        self, queue: QueuePartitionDriver, transaction: TransactionIdentity, outcome: Outcome, *, timeout_ms: int
     ) -> None:
         """Finish what was accepted in a transaction, or let it be delivered again; returns when that is kept.
 

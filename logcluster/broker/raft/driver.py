@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import Self, assert_never
 
+from logcluster.broker.raft.commit_dispatcher import CommitDispatcher
 from logcluster.broker.raft.ports import (
     Leadership,
     RaftListener,
@@ -24,7 +25,6 @@ from logcluster.broker.raft.ports import (
     refusal_error,
     tell_operator,
 )
-from logcluster.broker.raft.teller import Teller
 from logcluster.broker.raft.writer import RaftWriter
 from logcluster.core.raft.config import RaftConfig
 from logcluster.core.raft.effects import (
@@ -125,7 +125,9 @@ class RaftDriver:
         self._failure: BaseException | None = None
         self._effects: deque[Effect] = deque()
         self._is_draining = False
-        self._teller = Teller(listener, self._scope, on_applied=self._answer_proposers, announce=self._announce)
+        self._teller = CommitDispatcher(
+            listener, self._scope, on_applied=self._answer_proposers, announce=self._announce
+        )
         self._writer = RaftWriter(
             store,
             disk,

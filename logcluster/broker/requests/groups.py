@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Protocol, TypeVar
 
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
 from logcluster.broker.requests.visibility import (
@@ -58,7 +58,7 @@ Answer = TypeVar("Answer")
 class GroupHost(Protocol):
     """Groups on this broker; see `broker.coordinators.groups.host`."""
 
-    async def locate(self, groups: Sequence[str]) -> list[CoordinatorPlace | LogClusterError]:
+    async def locate(self, groups: Sequence[str]) -> list[CoordinatorAddress | LogClusterError]:
         """Who coordinates these groups, in their order."""
         ...
 
@@ -152,7 +152,7 @@ class GroupRequests:
         self._access = access
         self._forwarder = forwarder
 
-    async def locate(self, caller: Caller, groups: Sequence[str]) -> list[CoordinatorPlace | LogClusterError]:
+    async def locate(self, caller: Caller, groups: Sequence[str]) -> list[CoordinatorAddress | LogClusterError]:
         """Who coordinates these groups, or why it is not said, in their order.
 
         Cancellation: the internal topic may be made.

@@ -19,6 +19,7 @@ from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.requests.access import Access, Operation
+from logcluster.broker.requests.append_batcher import NEW_LOG_COST, AppendBatcher, Place, Produced
 from logcluster.broker.requests.batch_checks import BatchChecks, CheckedBatch, Prepare, producer_of
 from logcluster.broker.requests.batch_keys import watch_keys
 from logcluster.broker.requests.partitions import NamesPartition, PartitionFinder, find_partition
@@ -28,7 +29,6 @@ from logcluster.broker.requests.transactional_batches import (
     TransactionJoiner,
     check_transactional,
 )
-from logcluster.broker.requests.turn_appends import NEW_LOG_COST, Place, Produced, TurnAppends
 from logcluster.broker.requests.typed_records import NewRecords, fill_in_steps
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
@@ -156,7 +156,7 @@ class ProduceHandler:
         deep_check: walk every record of each batch, not only its header and checksum.
         add_to_transaction: asked before the first batch of a transaction is written to a partition.
         new_logs: makes the files of many logs; None: each first batch does it.
-        end_turn: see `TurnAppends`.
+        end_turn: see `AppendBatcher`.
     """
 
     def __init__(
@@ -182,7 +182,7 @@ class ProduceHandler:
         self._disk = disk
         turns = turns or LoopBudget()
         self._checks = BatchChecks(disk=disk, turns=turns, is_deep=deep_check)
-        self._appends = TurnAppends(clock=clock, turns=turns, end_turn=end_turn)
+        self._appends = AppendBatcher(clock=clock, turns=turns, end_turn=end_turn)
         self.errors: Counter[str] = Counter()
         """Partitions that were refused, by the error's name."""
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Container, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.coordinators.queues.host import LocalQueueStates, QueueListing
 from logcluster.broker.queues.answers import AcquiredPart, AnswerMaker, Limits
 from logcluster.broker.queues.group_queues import Taken
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.inspection import DescribedPartition, DescribedSession, PeekedRecord, QueueInspector
-from logcluster.broker.queues.partition_queue import Notify
+from logcluster.broker.queues.partition_driver import Notify
 from logcluster.broker.queues.sessions import Connection, HeldRange, OpenSession
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
@@ -45,7 +45,7 @@ PEEKED_DEFAULT: Final = 10
 PEEKED_MAX: Final = 1_000
 DECIDED_MAX: Final = 1_000
 
-LocateStates = Callable[[Sequence[QueuePartitionKey]], Awaitable[list[CoordinatorPlace | LogClusterError]]]
+LocateStates = Callable[[Sequence[QueuePartitionKey]], Awaitable[list[CoordinatorAddress | LogClusterError]]]
 
 
 class Acquisition(NamedTuple):
@@ -256,7 +256,7 @@ class QueueRequests:
 
     async def locate_states(
         self, caller: Caller, queues: Iterable[QueuePartitionKey]
-    ) -> list[CoordinatorPlace | LogClusterError]:
+    ) -> list[CoordinatorAddress | LogClusterError]:
         """The brokers that store these queues' state; for nodes only. Cancellation: the topic may be created."""
         self._access.check(caller, Operation.ACT_AS_NODE)
         return await self._locate_states(list(queues))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence, Sized
 from typing import Protocol
 
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.coordinators.schedules.host import NamedPartition, NewSchedule, ScheduleListing
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.quotas import Quotas
@@ -38,7 +38,7 @@ class RecordToSchedule(ScheduleName, Protocol):
 class ScheduleHost(Protocol):
     """Scheduled records on this broker; see `broker.coordinators.schedules.host`."""
 
-    async def locate(self, partitions: Sequence[NamedPartition]) -> list[CoordinatorPlace | LogClusterError]:
+    async def locate(self, partitions: Sequence[NamedPartition]) -> list[CoordinatorAddress | LogClusterError]:
         """The coordinators of these partitions' schedules, in the same order."""
         ...
 
@@ -70,7 +70,7 @@ class ScheduleRequests:
 
     async def locate(
         self, caller: Caller, partitions: Sequence[NamedPartition]
-    ) -> list[CoordinatorPlace | LogClusterError]:
+    ) -> list[CoordinatorAddress | LogClusterError]:
         """The coordinators of these partitions' schedules. Cancellation: the internal topic may be created."""
         _check_count(partitions)
         for partition in partitions:

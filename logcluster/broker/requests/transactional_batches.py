@@ -10,7 +10,7 @@ from typing import Final
 
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
-from logcluster.broker.requests.unasked_transactions import UnaskedTransactions
+from logcluster.broker.requests.unverified_transactions import UnverifiedTransactions
 from logcluster.model.errors import (
     CoordinatorNotAvailable,
     InvalidRequest,
@@ -63,7 +63,7 @@ class TransactionJoiner:
     def __init__(self, add: AddToTransaction | None, *, clock: Clock) -> None:
         self._add = add
         self._clock = clock
-        self._unasked = None if add is None else UnaskedTransactions(add)
+        self._unasked = None if add is None else UnverifiedTransactions(add)
 
     async def close(self) -> None:
         """Tell coordinators nothing more."""

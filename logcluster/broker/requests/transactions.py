@@ -10,7 +10,7 @@ from contextlib import aclosing
 from dataclasses import replace
 from typing import Final, NamedTuple, Protocol
 
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
 from logcluster.broker.requests.groups import may_see_group
@@ -46,7 +46,7 @@ STATES: Final = ("empty", "ongoing", "committing", "aborting")
 class TransactionHost(Protocol):
     """Transactional ids on this broker; see `broker.coordinators.transactions.host`."""
 
-    async def locate(self, transactional_ids: Sequence[str]) -> list[CoordinatorPlace | LogClusterError]:
+    async def locate(self, transactional_ids: Sequence[str]) -> list[CoordinatorAddress | LogClusterError]:
         """Who coordinates these ids, in their order."""
         ...
 
@@ -157,7 +157,7 @@ class TransactionRequests:
 
     # -- producers -------------------------------------------------------------------------------------------------
 
-    async def locate(self, caller: Caller, ids: Sequence[str]) -> list[CoordinatorPlace | LogClusterError]:
+    async def locate(self, caller: Caller, ids: Sequence[str]) -> list[CoordinatorAddress | LogClusterError]:
         """The coordinator of each id, or an error. Cancellation: the internal topic may be created."""
         check_id_count(ids)
         return await self._access.ask_for_allowed(caller, Operation.DESCRIBE_TRANSACTIONAL_ID, ids, self._host.locate)

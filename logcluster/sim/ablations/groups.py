@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from logcluster.broker.coordinators.request_batch import RequestBatch
 from logcluster.broker.coordinators.shard_leader import ShardLeader
-from logcluster.broker.coordinators.turn import Turn
 from logcluster.client.deliveries import Deliveries
 from logcluster.client.group.commits import Commits
 from logcluster.client.group.keeper import Keeper
@@ -64,7 +64,7 @@ ABLATIONS: Final = (
         profile="groups",
         patch=Patch(
             Edit(
-                Turn._when_committed,
+                RequestBatch._when_committed,
                 "elif not leadership.when_committed(next_offset, request.deadline_ms, notify):",
                 "else:",
             )
@@ -79,7 +79,7 @@ ABLATIONS: Final = (
         profile="groups",
         patch=Patch(
             Edit(
-                Turn.handle,
+                RequestBatch.handle,
                 "self._questions.append(_Question(request, partial(self._settle, request, result)))",
                 "self._answer_later(request, result, held.last_offset)",
             )

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from logcluster.broker.controller.reign import Reign
+from logcluster.broker.controller.active_term import ActiveTerm
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.role import Role as ReplicaRole
 from logcluster.core.metadata.image import EMPTY, MetadataImage
@@ -59,7 +59,7 @@ class Watch:
         self.role: Role | None = None
         self.image: MetadataImage = EMPTY
         self.committed: MetadataImage = EMPTY
-        self.reign: Reign | None = None
+        self.reign: ActiveTerm | None = None
         self.damaged_count = 0
         self.room = DiskSpaceLevel.PLENTY
         """What its disk had room for after its last event."""

@@ -6,7 +6,7 @@ what *earlier* epochs exposed; what its successors exposed meanwhile it need not
 
 from __future__ import annotations
 
-from logcluster.broker.controller.reign import Reign
+from logcluster.broker.controller.active_term import ActiveTerm
 from logcluster.broker.replication.partition import Partition
 from logcluster.core.replication.leader import LeaderState
 from logcluster.sim.invariants.context import Context, Seen, Watch
@@ -95,7 +95,7 @@ class Election:
         """The quorum's history is gone with all disks: terms count from the beginning. Topics of it have other ids."""
         self._reigns.clear()
 
-    def on_reign(self, watch: Watch, reign: Reign) -> None:
+    def on_reign(self, watch: Watch, reign: ActiveTerm) -> None:
         """split-brain: one process is the active controller of a term; it may stop and begin again within it."""
         known = self._reigns.setdefault(reign.term, watch)
         if known.process is not watch.process:

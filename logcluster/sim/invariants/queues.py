@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from logcluster.broker.queues.partition_queue import PartitionQueue
+from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.core.queues.queue_partition import QueuePartitionKey as QueueCore
 from logcluster.core.queues.window import Window
 from logcluster.model.invariants import InvariantViolation
@@ -104,7 +104,7 @@ class Queues:
             except InvariantViolation as violation:
                 self._context.report("core-check", queue.name, f"{_name(queue)} on {watch.name}: {violation}")
 
-    def _stored(self, watch: Watch, queue: PartitionQueue, seen: _Seen) -> None:
+    def _stored(self, watch: Watch, queue: QueuePartitionDriver, seen: _Seen) -> None:
         """A write is done: it takes back nothing."""
         picture, seen.picture = seen.picture, None
         if picture is None:
@@ -119,7 +119,7 @@ class Queues:
             self._compare(queue, before, picture)
         account.picture, account.epoch = picture, epoch
 
-    def _compare(self, queue: PartitionQueue, before: _Picture, after: _Picture) -> None:
+    def _compare(self, queue: QueuePartitionDriver, before: _Picture, after: _Picture) -> None:
         """What was finished is finished."""
         unread = range(after.end_offset, before.end_offset)
         again = [offset for offset in (*after.unfinished, *unread) if before.is_finished(offset)]
@@ -127,7 +127,7 @@ class Queues:
             detail = f"{_name(queue)}: {sorted(again)[:3]} were stored as finished, and later as unfinished"
             self._context.report("queue-went-back", queue.name, detail)
 
-    def _check_held(self, watch: Watch, queue: PartitionQueue, core: QueueCore) -> None:
+    def _check_held(self, watch: Watch, queue: QueuePartitionDriver, core: QueueCore) -> None:
         """Nobody is given what is finished, or two records with one key."""
         account = self._accounts.get(queue.name)
         held = core._hands.held
@@ -147,7 +147,7 @@ class Queues:
                 self._context.report("queue-key-order", queue.name, detail)
 
 
-def _queues(watch: Watch) -> Iterator[tuple[PartitionQueue, QueueCore]]:
+def _queues(watch: Watch) -> Iterator[tuple[QueuePartitionDriver, QueueCore]]:
     """Those that are loaded."""
     queues = watch.node.queues
     if queues is not None:
@@ -165,5 +165,5 @@ def _open_offsets(window: Window) -> Iterator[int]:
         index = window._passed.find(0, index + 1)
 
 
-def _name(queue: PartitionQueue) -> str:
+def _name(queue: QueuePartitionDriver) -> str:
     return f"queue {queue.name.group} of {queue.topic}-{queue.name.partition}"

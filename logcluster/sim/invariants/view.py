@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Protocol, cast
 
-from logcluster.broker.controller.reign import Reign
+from logcluster.broker.controller.active_term import ActiveTerm
 from logcluster.broker.replication.partition import Partition
 from logcluster.core.raft.state import ReplicaState
 from logcluster.core.replication.producer_state import ProducerEntry, ProducerStates
@@ -74,7 +74,7 @@ def raft_state(node: Node) -> ReplicaState | None:
     return None if raft is None or raft._node is None else raft._node._state
 
 
-def reign_of(node: Node) -> Reign | None:
+def reign_of(node: Node) -> ActiveTerm | None:
     """The reign of the node as active controller; None when it is not."""
     controller = node.controller
     return None if controller is None else controller._reign

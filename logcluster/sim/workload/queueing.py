@@ -28,7 +28,7 @@ from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
 from logcluster.wire.status import error_from_detail
 
 if TYPE_CHECKING:
-    from logcluster.broker.queues.partition_queue import PartitionQueue
+    from logcluster.broker.queues.partition_driver import QueuePartitionDriver
     from logcluster.client.dead_letters import DeadLetter
     from logcluster.core.queues.queue_partition import QueuePartitionState as QueueCore
     from logcluster.sim.invariants.queues import Queues
@@ -279,7 +279,7 @@ class QueueEnd:
         mark = voice.invoke("queue_state", {}, group=QUEUE_GROUP, failure_count_limit=self._options.failure_count_limit)
         voice.ok(mark, value)
 
-    def _leader_of(self, partition: int) -> PartitionQueue | None:
+    def _leader_of(self, partition: int) -> QueuePartitionDriver | None:
         """The queue at the newest leader."""
         nodes = [machine.node for machine in self._world.nodes.values() if machine.node is not None]
         groups = [node.queues.host.awake(QUEUE_GROUP) for node in nodes if node.queues is not None]

@@ -13,7 +13,7 @@ import pytest
 
 from logcluster.api import group_service
 from logcluster.api.group_service import GroupServicer
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.groups import GroupHost, GroupRequests
 from logcluster.core.coordinators.groups.records import EventValue
@@ -74,7 +74,7 @@ class Host:
             raise answer
         return answer
 
-    async def locate(self, groups: Sequence[str]) -> list[CoordinatorPlace | LogClusterError]:
+    async def locate(self, groups: Sequence[str]) -> list[CoordinatorAddress | LogClusterError]:
         self.asked.append(groups)
         return [self.answers[group] for group in groups]
 
@@ -145,7 +145,7 @@ async def test_coordinators_are_named_in_the_order_of_the_question_with_an_error
     host: Host, servicer: GroupServicer
 ) -> None:
     host.answers["b"] = CoordinatorNotAvailable("no leader")
-    host.answers["a"] = CoordinatorPlace(
+    host.answers["a"] = CoordinatorAddress(
         broker_id=2, host="h", grpc_port=3, lane_port=4, topic="t", partition=5, leader_epoch=6
     )
     answer = await servicer.FindCoordinators(pb.FindCoordinatorsRequest(groups=["b", "a"]), call())

@@ -15,9 +15,9 @@ from typing import Any, Self, cast
 from coordinator_bench import TOPIC_ID, GatedDisk, Roles, make_partition
 
 from logcluster.broker.queues.answers import AcquiredPart, AnswerMaker, Limits
-from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics, LetterPlace
+from logcluster.broker.queues.dead_letter_topics import DeadLetterTarget, DeadLetterTopics
 from logcluster.broker.queues.host import LocalQueues
-from logcluster.broker.queues.partition_queue import PartitionQueue
+from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.sessions import Connection, HeldRange, OpenSession
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.requests.typed_records import Unpacker
@@ -140,12 +140,12 @@ class Letters:
     def is_deleted(self, topic: str, topic_id: TopicId) -> bool:
         return topic_id != self.topic_id
 
-    async def find(self, topic: str, origin_partition: int) -> LetterPlace:
+    async def find(self, topic: str, origin_partition: int) -> DeadLetterTarget:
         self.names.append(topic)
-        return LetterPlace(topic, self.topic_id, 0, self.size_bytes_max)
+        return DeadLetterTarget(topic, self.topic_id, 0, self.size_bytes_max)
 
-    def known_place(self, topic: str, origin_partition: int) -> LetterPlace:
-        return LetterPlace(topic, self.topic_id, 0, self.size_bytes_max)
+    def known_place(self, topic: str, origin_partition: int) -> DeadLetterTarget:
+        return DeadLetterTarget(topic, self.topic_id, 0, self.size_bytes_max)
 
     async def send(self, topic: str, topic_id: TopicId, partition: int, batch: bytes, *, timeout_ms: int) -> int:
         await asyncio.sleep(0.001)
@@ -332,7 +332,7 @@ class QueueBroker:
     @property
     def queue_count(self) -> int:
         """Queues that live in the partition."""
-        return sum(isinstance(machine, PartitionQueue) for machine in self.partition.require_leader().machines)
+        return sum(isinstance(machine, QueuePartitionDriver) for machine in self.partition.require_leader().machines)
 
     # -- workers ---------------------------------------------------------------------------------------------------
 

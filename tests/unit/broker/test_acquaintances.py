@@ -6,7 +6,7 @@ import asyncio
 
 import grpc
 
-from logcluster.broker.metadata.acquaintances import Acquaintances
+from logcluster.broker.metadata.peer_connections import PeerConnections
 from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.records import BrokerChangeRecord, RegisterBrokerRecord
 
@@ -54,7 +54,7 @@ async def settled():
 
 async def test_every_broker_that_joins_is_met_and_those_that_are_away_hold_nobody_up():
     peers = Peers()
-    acquaintances = Acquaintances(peers)
+    acquaintances = PeerConnections(peers)
     image, delta = EMPTY.apply([registered(number, number) for number in (1, 2, 3)], offset=1, term=1)
     acquaintances.on_metadata(image, delta)
     await settled()

@@ -19,9 +19,9 @@ from coordinator_bench import (
     write,
 )
 
+from logcluster.broker.coordinators.request_batch import RequestBatch, Times
 from logcluster.broker.coordinators.requests import Held, Request
 from logcluster.broker.coordinators.standby import BARRIER_KEY
-from logcluster.broker.coordinators.turn import Times, Turn
 from logcluster.core.coordinators.machine import Result
 from logcluster.model.errors import (
     Disconnected,
@@ -51,11 +51,17 @@ class Desk:
         self.committed: list[tuple[str, tuple[str, ...]]] = []
         self.refused: list[str] = []
 
-    def turn(self) -> Turn:
-        return Turn(cast(Any, self), cast(Any, NoteCodec()), Times(now_ms=1_000, wall_ms=2_000))
+    def turn(self) -> RequestBatch:
+        return RequestBatch(cast(Any, self), cast(Any, NoteCodec()), Times(now_ms=1_000, wall_ms=2_000))
 
     def ask(
-        self, turn: Turn, key: str, handler: Callable[..., Any], *, deadline_ms: int = FOR_EVER_MS, fresh: bool = False
+        self,
+        turn: RequestBatch,
+        key: str,
+        handler: Callable[..., Any],
+        *,
+        deadline_ms: int = FOR_EVER_MS,
+        fresh: bool = False,
     ) -> asyncio.Future[Any]:
         future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         request = Request(key, handler, deadline_ms=deadline_ms, future=future, is_linearizable=fresh)

@@ -10,8 +10,8 @@ import pytest
 
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.append_batcher import Produced
 from logcluster.broker.requests.produce import ProduceHandler
-from logcluster.broker.requests.turn_appends import Produced
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.in_sync import LeaderSettings

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from transaction_broker import CONTEXT, OUTCOMES, TOPIC_ID, Broker
 
-from logcluster.broker.requests import produce, unasked_transactions
+from logcluster.broker.requests import produce, unverified_transactions
 from logcluster.model.errors import (
     CoordinatorNotAvailable,
     Disconnected,
@@ -402,7 +402,7 @@ async def test_a_transaction_that_continues_another_asks_nobody() -> None:
 async def test_a_coordinator_hears_of_a_transaction_that_began_without_it_and_lasts(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(unasked_transactions, "PAUSE_MS", 5)
+    monkeypatch.setattr(unverified_transactions, "PAUSE_MS", 5)
     broker = Broker()
     await broker.send(b"a", producer=(7, 0, 0))
     await broker.send(b"a", producer=(8, 0, 0))

@@ -11,8 +11,8 @@ import pytest
 from test_produce_times import NOW_MS, Broker, batch
 
 from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.append_batcher import TOGETHER_SIZE_BYTES_MAX
 from logcluster.broker.requests.produce import ProduceHandler
-from logcluster.broker.requests.turn_appends import TOGETHER_SIZE_BYTES_MAX
 from logcluster.model.caller import NOBODY
 from logcluster.model.errors import (
     LogClusterError,
@@ -166,5 +166,5 @@ async def test_a_bug_that_one_batch_meets_is_told_to_its_client_only(monkeypatch
         if len(seen) == 1:
             raise ZeroDivisionError
 
-    monkeypatch.setattr("logcluster.broker.requests.turn_appends.check_keys", fail_once)
+    monkeypatch.setattr("logcluster.broker.requests.append_batcher.check_keys", fail_once)
     assert await produce_together(broker, keyed, keyed) == [UnknownServerError, 0]

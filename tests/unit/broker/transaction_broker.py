@@ -14,12 +14,12 @@ from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.producer_recovery import load_producers
 from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.append_batcher import Produced
 from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.markers import MarkerHandler
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.producers import ProducerIdRequests
-from logcluster.broker.requests.turn_appends import Produced
 from logcluster.client.chunk import Chunk
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.metadata.topic_config import TopicConfig

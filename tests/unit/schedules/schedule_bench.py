@@ -9,8 +9,8 @@ from collections.abc import AsyncIterator, Sequence
 from coordinator_bench import GatedDisk, Roles, make_partition
 
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
+from logcluster.broker.coordinators.schedules.dispatcher import ScheduleDispatcher
 from logcluster.broker.coordinators.schedules.host import LocalScheduleHost, NamedPartition, NewSchedule
-from logcluster.broker.coordinators.schedules.keeper import ScheduleKeeper
 from logcluster.broker.coordinators.schedules.stored import StoredTimelines
 from logcluster.broker.coordinators.store import StateStore
 from logcluster.broker.replication.partition import Partition
@@ -181,7 +181,7 @@ class Broker:
         )
         self.scope = TaskScope("schedules")
         stored = StoredTimelines(self.store, codec)
-        self.keeper = ScheduleKeeper(
+        self.keeper = ScheduleDispatcher(
             coordinator,
             self.runtime,
             stored=stored,

@@ -8,7 +8,7 @@ import pytest
 from coordinator_bench import in_virtual_time
 from schedule_bench import playing
 
-from logcluster.broker.coordinators.schedules import keeper as keeper_module
+from logcluster.broker.coordinators.schedules import dispatcher as keeper_module
 from logcluster.core.coordinators.schedules.coordinator import END_REMEMBERED_MS
 from logcluster.model.errors import (
     DiskFull,

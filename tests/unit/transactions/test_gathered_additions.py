@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import pytest
 from transaction_bench import parts
 
-from logcluster.broker.coordinators.transactions.gathering import GatheredAdditions
+from logcluster.broker.coordinators.transactions.add_batcher import AddBatcher
 from logcluster.model.errors import LogClusterError, ProducerFenced
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.queues import QueuePartitionKey
@@ -45,7 +45,7 @@ class Coordinator:
 async def test_one_question_for_each_transaction_and_turn() -> None:
     coordinator = Coordinator()
     async with TaskScope("test") as scope:
-        add = GatheredAdditions(coordinator, scope=scope)
+        add = AddBatcher(coordinator, scope=scope)
         asking = [
             asyncio.ensure_future(add(FIRST, partitions=parts(0), timeout_ms=100)),
             asyncio.ensure_future(add(FIRST, partitions=parts(1, 0), timeout_ms=300)),
@@ -75,7 +75,7 @@ async def test_a_refusal_is_everybodys() -> None:
     coordinator.refusal = ProducerFenced()
     coordinator.gate.set()
     async with TaskScope("test") as scope:
-        add = GatheredAdditions(coordinator, scope=scope)
+        add = AddBatcher(coordinator, scope=scope)
         asking = [asyncio.ensure_future(add(FIRST, partitions=parts(index), timeout_ms=100)) for index in range(2)]
         for task in asking:
             with pytest.raises(ProducerFenced):

@@ -13,7 +13,7 @@ import pytest
 from coordinator_bench import in_virtual_time
 from transaction_bench import parts
 
-from logcluster.broker.coordinators.transactions.endings import LONG_MS, Ending, Endings, Marker
+from logcluster.broker.coordinators.transactions.marker_sender import LONG_MS, Marker, MarkerSender, PendingMarkers
 from logcluster.core.coordinators.transactions.records import OpenValue, ProducerKey
 from logcluster.model.errors import (
     BrokerNotAvailable,
@@ -47,7 +47,7 @@ class Scene:
         self.queues: list[QueuePartitionKey] = []
         self.queue_error: LogClusterError | None = None
         self.told: list[str] = []
-        self.endings = Endings(
+        self.endings = MarkerSender(
             self,
             image=lambda: self,
             clock=self.clock,
@@ -104,7 +104,7 @@ class Scene:
 
     # The coordinator.
 
-    def on_told(self, ending: Ending) -> None:
+    def on_told(self, ending: PendingMarkers) -> None:
         self.told.append(ending.transaction.transactional_id)
 
     def end(

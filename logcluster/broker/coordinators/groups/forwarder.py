@@ -15,7 +15,7 @@ from typing import Final, Protocol, TypeVar
 import grpc
 from google.protobuf.message import Message
 
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.core.coordinators.groups.classic_requests import LeaveGroup, LeaveResult
 from logcluster.core.coordinators.groups.requests import (
@@ -42,7 +42,7 @@ PAUSE_MS: Final = 50
 class Groups(Protocol):
     """What is used of the groups on this broker."""
 
-    async def locate(self, groups: Sequence[str]) -> list[CoordinatorPlace | LogClusterError]:
+    async def locate(self, groups: Sequence[str]) -> list[CoordinatorAddress | LogClusterError]:
         """Who coordinates these groups."""
         ...
 

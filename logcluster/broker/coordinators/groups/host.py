@@ -12,7 +12,7 @@ from logcluster.broker.coordinators.groups.end_offsets import EndOffsets
 from logcluster.broker.coordinators.groups.rebalance_log import RebalanceLog
 from logcluster.broker.coordinators.groups.transactions import GroupTransactions
 from logcluster.broker.coordinators.groups.watchers import Watchers
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace, InternalTopic
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, InternalTopic
 from logcluster.broker.coordinators.listeners import Listener, ShardState
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.shard import Shard
@@ -96,7 +96,7 @@ class LocalGroupHost(Listener):
 
     # -- where groups are -----------------------------------------------------------------------------------------
 
-    async def locate(self, groups: Sequence[str]) -> list[CoordinatorPlace | LogClusterError]:
+    async def locate(self, groups: Sequence[str]) -> list[CoordinatorAddress | LogClusterError]:
         """Who coordinates these groups, in their order; makes the internal topic when it is first asked for.
 
         Raises:

@@ -7,7 +7,7 @@ from typing import Final, TypeAlias, TypeVar
 
 import grpc
 
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace, InternalTopic
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, InternalTopic
 from logcluster.broker.coordinators.queues.host import LocalQueueStates
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.core.coordinators.queues.parts import Part, split_change
@@ -67,7 +67,7 @@ class QueueStates:
         self._channels = channels
         self._clock = clock
 
-    async def locate(self, queues: Sequence[QueuePartitionKey]) -> list[CoordinatorPlace | LogClusterError]:
+    async def locate(self, queues: Sequence[QueuePartitionKey]) -> list[CoordinatorAddress | LogClusterError]:
         """Who keeps these, in their order; makes the internal topic when it is first asked for.
 
         Raises:

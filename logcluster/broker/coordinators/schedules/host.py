@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace, InternalTopic
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, InternalTopic
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.schedules.contents import encode_content
 from logcluster.broker.coordinators.schedules.stored import StoredTimelines
@@ -78,7 +78,7 @@ class LocalScheduleHost:
         self._image = image
         self._clock = clock
 
-    async def locate(self, partitions: Sequence[NamedPartition]) -> list[CoordinatorPlace | LogClusterError]:
+    async def locate(self, partitions: Sequence[NamedPartition]) -> list[CoordinatorAddress | LogClusterError]:
         """Who keeps what is scheduled for these, in their order; makes the internal topic when it is first asked for.
 
         Raises:

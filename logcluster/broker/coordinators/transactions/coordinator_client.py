@@ -7,7 +7,7 @@ from typing import Final
 
 import grpc
 
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace, InternalTopic
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, InternalTopic
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint, TopicIdPartition
@@ -86,7 +86,7 @@ class CoordinatorClient:
                     raise
             await self._clock.sleep_ms(PAUSE_MS)
 
-    async def _send(self, place: CoordinatorPlace, request: pb.AddToTransactionRequest, *, timeout_ms: int) -> int:
+    async def _send(self, place: CoordinatorAddress, request: pb.AddToTransactionRequest, *, timeout_ms: int) -> int:
         channel = self._channels.channel(Endpoint(place.host, place.lane_port))
         stub: transactions_pb2_grpc.TransactionCoordinatorServiceAsyncStub
         stub = transactions_pb2_grpc.TransactionCoordinatorServiceStub(channel)

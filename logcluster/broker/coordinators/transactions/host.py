@@ -9,12 +9,12 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace, InternalTopic
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, InternalTopic
 from logcluster.broker.coordinators.listeners import Listener, ShardState
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.shard import Shard
-from logcluster.broker.coordinators.transactions.endings import Ending, Endings, Participants
-from logcluster.broker.coordinators.transactions.gathering import GatheredAdditions
+from logcluster.broker.coordinators.transactions.add_batcher import AddBatcher
+from logcluster.broker.coordinators.transactions.marker_sender import MarkerSender, Participants, PendingMarkers
 from logcluster.broker.coordinators.transactions.stored_ids import StoredIds
 from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.core.coordinators.machine import Result
@@ -90,15 +90,15 @@ class LocalTransactionHost(Listener):
         self._clock = clock
         self._stored = stored
         self._sweep_interval_ms = sweep_interval_ms
-        self.endings = Endings(participants, image=image, clock=clock, scope=scope, on_told=self._on_told)
+        self.endings = MarkerSender(participants, image=image, clock=clock, scope=scope, on_told=self._on_told)
         self.ended_counts: Counter[tuple[str, str]] = Counter()
         """Transactions with participants, by outcome and cause."""
-        self._gathered = GatheredAdditions(self._add, scope=scope)
+        self._gathered = AddBatcher(self._add, scope=scope)
         runtime.listen(self)
 
     # -- where ids are ---------------------------------------------------------------------------------------------
 
-    async def locate(self, transactional_ids: Sequence[str]) -> list[CoordinatorPlace | LogClusterError]:
+    async def locate(self, transactional_ids: Sequence[str]) -> list[CoordinatorAddress | LogClusterError]:
         """Who coordinates these ids, in their order; makes the internal topic when it is first asked for.
 
         Raises:
@@ -379,7 +379,7 @@ class LocalTransactionHost(Listener):
                         if held.entity.is_ending:
                             self._begin(shard, key, held.entity.open)
 
-    def _on_told(self, ending: Ending) -> None:
+    def _on_told(self, ending: PendingMarkers) -> None:
         producer, decide = ProducerKey(*ending.transaction[1:]), self._coordinator.told
         self._runtime.post(ending.transaction.transactional_id, lambda entity, *now: decide(entity, producer, *now))
 

@@ -10,8 +10,8 @@ from typing import Protocol
 
 import grpc
 
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
-from logcluster.broker.coordinators.transactions.endings import Ending, Marker
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
+from logcluster.broker.coordinators.transactions.marker_sender import Marker, PendingMarkers
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.broker.replication.transactions import TransactionEnd
 from logcluster.broker.requests.markers import MarkerHandler
@@ -66,7 +66,7 @@ class ClusterParticipants:
         broker_id: int,
         markers: MarkerHandler,
         image: Callable[[], MetadataImage],
-        coordinator_of: Callable[[str], CoordinatorPlace],
+        coordinator_of: Callable[[str], CoordinatorAddress],
     ) -> None:
         self.offsets: Offsets | None = None
         self.queues: Queues | None = None
@@ -90,7 +90,7 @@ class ClusterParticipants:
                 [(_end(ending), partition) for ending, partition in markers],
                 timeout_ms=timeout_ms,
             )
-        by_ending: dict[Ending, list[int]] = {}
+        by_ending: dict[PendingMarkers, list[int]] = {}
         for index, marker in enumerate(markers):
             by_ending.setdefault(marker.ending, []).append(index)
         request = pb.WriteMarkersRequest(
@@ -189,7 +189,7 @@ class ClusterParticipants:
         return stub
 
 
-def _end(ending: Ending) -> TransactionEnd:
+def _end(ending: PendingMarkers) -> TransactionEnd:
     _, producer_id, producer_epoch, number = ending.transaction
     return TransactionEnd(
         producer_id,

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from functools import partial
 
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
-from logcluster.broker.coordinators.transactions.questions import Questions
+from logcluster.broker.coordinators.transactions.check_back import CheckBacks
 from logcluster.core.coordinators.transactions.coordinator import TransactionCoordinator
 from logcluster.core.coordinators.transactions.prepared import (
     PreparedContent,
@@ -40,7 +40,7 @@ class LocalPreparedHost:
     ) -> None:
         self._prepared = PreparedTransactions(coordinator)
         self._runtime = runtime
-        self.questions = Questions(self._prepared, runtime, codec=codec, clock=clock, scope=scope)
+        self.questions = CheckBacks(self._prepared, runtime, codec=codec, clock=clock, scope=scope)
 
     async def prepare(
         self,
@@ -103,6 +103,6 @@ class LocalPreparedHost:
         return next_question_ms(value, self._prepared.settings)
 
     def watch(self, name: str) -> AsyncIterator[str]:
-        """Tokens to ask a client about; see `Questions.watch`."""
+        """Tokens to ask a client about; see `CheckBacks.watch`."""
         check_transactional_id(name)
         return self.questions.watch(name)

@@ -12,7 +12,7 @@ from kafka_messages import ask
 
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.coordinators import FIND_COORDINATOR, GROUP, SHARE, TRANSACTION, CoordinatorRequests
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.groups import GroupRequests
 from logcluster.broker.requests.queues import QueueRequests
@@ -63,16 +63,16 @@ class Coordinators:
         self.answers: dict[Any, int | LogClusterError] = {}
         self.error: LogClusterError | None = None
 
-    async def locate(self, names: Sequence[Any]) -> list[CoordinatorPlace | LogClusterError]:
+    async def locate(self, names: Sequence[Any]) -> list[CoordinatorAddress | LogClusterError]:
         self.asked.append(list(names))
         if self.error is not None:
             raise self.error
         return [self._place(self.answers.get(name, 1)) for name in names]
 
-    def _place(self, answer: int | LogClusterError) -> CoordinatorPlace | LogClusterError:
+    def _place(self, answer: int | LogClusterError) -> CoordinatorAddress | LogClusterError:
         if isinstance(answer, LogClusterError):
             return answer
-        return CoordinatorPlace(
+        return CoordinatorAddress(
             broker_id=answer, host="lane", grpc_port=1, lane_port=2, topic="t", partition=0, leader_epoch=1
         )
 

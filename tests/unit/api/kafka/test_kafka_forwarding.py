@@ -16,7 +16,7 @@ from logcluster.api.kafka.classic_groups import LEAVE_GROUP, ClassicGroupRequest
 from logcluster.api.kafka.consumer_groups import CONSUMER_GROUP_HEARTBEAT, ConsumerGroupRequests
 from logcluster.api.kafka.group_offsets import OFFSET_COMMIT, GroupOffsetRequests
 from logcluster.broker.coordinators.groups.forwarder import PATIENCE_MS, GroupForwarder
-from logcluster.broker.coordinators.internal_topic import CoordinatorPlace
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.groups import GroupRequests
 from logcluster.core.coordinators.groups.requests import Heartbeat, Subscription
@@ -32,7 +32,7 @@ from logcluster.model.errors import (
 from logcluster.model.ids import Endpoint
 from logcluster.wire.status import status_from_error
 
-PLACE = CoordinatorPlace(
+PLACE = CoordinatorAddress(
     broker_id=1, host="one", grpc_port=7070, lane_port=7071, topic="__consumer_offsets", partition=0, leader_epoch=3
 )
 

@@ -21,7 +21,7 @@ from logcluster.runtime.scope import TaskScope
 News = Apply | ApplySnapshot | LeadershipChanged
 
 
-class Teller:
+class CommitDispatcher:
     """See the top of the file.
 
     Args:

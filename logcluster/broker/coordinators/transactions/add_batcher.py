@@ -26,7 +26,7 @@ class _Gathered:
         """One for each caller."""
 
 
-class GatheredAdditions:
+class AddBatcher:
     """An `AddToTransaction` before another one. What was announced is asked about by itself: one refusal is no other's.
 
     Args:

@@ -9,7 +9,7 @@ from logcluster.runtime.clock import Clock
 LOOK_INTERVAL_MS: Final = 1_000
 
 
-class SteadyWall:
+class SmoothedClock:
     """A wall clock that is looked at once a second, and goes on with the monotonic one until then."""
 
     def __init__(self, clock: Clock) -> None:

@@ -48,7 +48,7 @@ class _Name:
     """Clients that can be asked about one name, and what to ask them.
 
     Attributes:
-        due: when, and about which token; what is not in step with `Questions` is left out.
+        due: when, and about which token; what is not in step with `CheckBacks` is left out.
         waiting: clients, the one that has waited longest first.
         stream_count: of clients, also those that are being asked.
     """
@@ -63,7 +63,7 @@ class _Name:
         self.timer: asyncio.TimerHandle | None = None
 
 
-class Questions(Listener):
+class CheckBacks(Listener):
     """See the top of the file; a listener of the runtime.
 
     Args:

@@ -24,7 +24,7 @@ class Pending:
     waiters: list[tuple[asyncio.Future[Response], Response]] = field(default_factory=list)
 
 
-class Reign:
+class ActiveTerm:
     """Working state of an active controller, from the first own commit to the loss of leadership."""
 
     def __init__(self, controller: Controller, *, term: int, first_index: int) -> None:

@@ -48,11 +48,11 @@ Told = Literal["told", "moved", "late"]
 class Marker(NamedTuple):
     """One partition has to be told of one transaction."""
 
-    ending: Ending
+    ending: PendingMarkers
     partition: TopicIdPartition
 
 
-class Ending:
+class PendingMarkers:
     """One ended transaction; what is in `partitions`, `groups` and `queues` has not been told yet."""
 
     __slots__ = ("began_ms", "continues", "coordinator_epoch", "groups", "is_long", "keeps_epoch", "outcome",
@@ -124,7 +124,7 @@ class _Broker:
         self.has_timer = False
 
 
-class Endings:
+class MarkerSender:
     """See the top of the file.
 
     Args:
@@ -138,14 +138,14 @@ class Endings:
         image: Callable[[], MetadataImage],
         clock: Clock,
         scope: TaskScope,
-        on_told: Callable[[Ending], None],
+        on_told: Callable[[PendingMarkers], None],
     ) -> None:
         self._participants = participants
         self._image = image
         self._clock = clock
         self._scope = scope
         self._on_told = on_told
-        self._endings: dict[str, Ending] = {}
+        self._endings: dict[str, PendingMarkers] = {}
         self._brokers: dict[_Address, _Broker] = {}
         self._slow: set[TopicIdPartition] = set()
 
@@ -154,7 +154,7 @@ class Endings:
         """Participants that have not been told yet."""
         return sum(ending.waiting_count for ending in self._endings.values())
 
-    def of(self, transactional_id: str) -> Ending | None:
+    def of(self, transactional_id: str) -> PendingMarkers | None:
         """The transaction of an id that is being ended."""
         return self._endings.get(transactional_id)
 
@@ -165,7 +165,7 @@ class Endings:
             if before.coordinator_epoch >= coordinator_epoch and before.transaction[1:] == value.producer:
                 return
             before.settle("moved")
-        ending = Ending(
+        ending = PendingMarkers(
             shard, transactional_id, value, coordinator_epoch=coordinator_epoch, now_ms=self._clock.monotonic_ms()
         )
         self._endings[transactional_id] = ending
@@ -197,7 +197,7 @@ class Endings:
 
     # -- partitions ------------------------------------------------------------------------------------------------
 
-    def _send(self, ending: Ending, partitions: Sequence[TopicIdPartition]) -> None:
+    def _send(self, ending: PendingMarkers, partitions: Sequence[TopicIdPartition]) -> None:
         """Queue a marker for each leader that there is now; where there is none, look again after a pause."""
         image = self._image()
         again: list[TopicIdPartition] = []
@@ -214,17 +214,17 @@ class Endings:
         if again:
             self._scope.spawn(self._send_again(ending, again), name="again")
 
-    async def _send_again(self, ending: Ending, partitions: Sequence[TopicIdPartition]) -> None:
+    async def _send_again(self, ending: PendingMarkers, partitions: Sequence[TopicIdPartition]) -> None:
         await self._pause(ending)
         if self._is_current(ending):
             self._send(ending, partitions)
 
-    async def _pause(self, ending: Ending) -> None:
+    async def _pause(self, ending: PendingMarkers) -> None:
         pause_ms = ending.pause_ms
         ending.pause_ms = min(2 * pause_ms, PAUSE_MS_MAX)
         await self._clock.sleep_ms(pause_ms)
 
-    def _is_current(self, ending: Ending) -> bool:
+    def _is_current(self, ending: PendingMarkers) -> bool:
         return self._endings.get(ending.transaction.transactional_id) is ending
 
     def _queue(self, broker_id: int, marker: Marker) -> None:
@@ -266,7 +266,7 @@ class Endings:
             results = await self._participants.write_markers(broker_id, markers, timeout_ms=TIMEOUT_MS)
         except LogClusterError as error:
             results = [error] * len(markers)
-        again: dict[Ending, list[TopicIdPartition]] = {}
+        again: dict[PendingMarkers, list[TopicIdPartition]] = {}
         for marker, refusal in zip(markers, results, strict=True):
             if refusal is None:
                 self._slow.discard(marker.partition)
@@ -286,7 +286,7 @@ class Endings:
 
     # -- groups ----------------------------------------------------------------------------------------------------
 
-    async def _tell_group(self, ending: Ending, group: str) -> None:
+    async def _tell_group(self, ending: PendingMarkers, group: str) -> None:
         """Ask a group's coordinator until it answers."""
         while self._is_current(ending):
             try:
@@ -303,7 +303,7 @@ class Endings:
 
     # -- queues ----------------------------------------------------------------------------------------------------
 
-    async def _tell_queue(self, ending: Ending, queue: QueuePartitionKey) -> None:
+    async def _tell_queue(self, ending: PendingMarkers, queue: QueuePartitionKey) -> None:
         """Ask the leader of a queue's partition until it answers, or the topic is deleted."""
         while self._is_current(ending):
             image = self._image()
@@ -324,7 +324,7 @@ class Endings:
 
     # -- ends ------------------------------------------------------------------------------------------------------
 
-    def _finish(self, ending: Ending) -> None:
+    def _finish(self, ending: PendingMarkers) -> None:
         """Let the next transaction begin, if everybody has been told."""
         transactional_id = ending.transaction.transactional_id
         if ending.waiting_count or not self._is_current(ending):
@@ -339,7 +339,7 @@ class Endings:
         self._on_told(ending)
         ending.settle("told")
 
-    def _complain(self, ending: Ending, participant: str, error: LogClusterError) -> None:
+    def _complain(self, ending: PendingMarkers, participant: str, error: LogClusterError) -> None:
         """Name whoever cannot be told for long, once for each transaction."""
         if ending.is_long or self._clock.monotonic_ms() - ending.began_ms < LONG_MS:
             return

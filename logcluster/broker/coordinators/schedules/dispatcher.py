@@ -17,8 +17,8 @@ from typing import Any, Final, NamedTuple, Protocol
 from logcluster.broker.coordinators.listeners import Listener, ShardState
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.schedules.contents import pack, room_of
+from logcluster.broker.coordinators.schedules.smoothed_clock import LOOK_INTERVAL_MS, SmoothedClock
 from logcluster.broker.coordinators.schedules.stored import StoredTimelines
-from logcluster.broker.coordinators.schedules.wall import LOOK_INTERVAL_MS, SteadyWall
 from logcluster.broker.coordinators.shard import Shard
 from logcluster.core.coordinators.machine import Result
 from logcluster.core.coordinators.schedules.coordinator import Look, ScheduleCoordinator, Terms
@@ -99,7 +99,7 @@ class ScheduleStatistics(NamedTuple):
     """Of the record that waits longest."""
 
 
-class ScheduleKeeper(Listener):
+class ScheduleDispatcher(Listener):
     """See the top of the file; `run` it in a task.
 
     Attributes:
@@ -126,7 +126,7 @@ class ScheduleKeeper(Listener):
         self._image = image
         self._clock = clock
         self._scope = scope
-        self._wall = SteadyWall(clock)
+        self._wall = SmoothedClock(clock)
         self._woken = asyncio.Event()
         self._busy: set[str] = set()
         self._failures: Counter[str] = Counter()

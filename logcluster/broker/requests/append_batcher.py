@@ -82,7 +82,7 @@ class Place:
         """Add what may be appended; each counts in its call."""
 
 
-class TurnAppends:
+class AppendBatcher:
     """See the top of the file.
 
     Args:

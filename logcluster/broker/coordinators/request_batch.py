@@ -48,7 +48,7 @@ class _Question(NamedTuple):
     settle: Callable[[LogClusterError | None], None]
 
 
-class TurnHost(Protocol):
+class RequestBatchHost(Protocol):
     """What a turn asks of the shard's leader."""
 
     leadership: Leadership
@@ -71,10 +71,10 @@ class Times:
     wall_ms: int
 
 
-class Turn:
+class RequestBatch:
     """Handles requests, each with its entity; `finish` it."""
 
-    def __init__(self, host: TurnHost, codec: RecordCodec[Any], times: Times) -> None:
+    def __init__(self, host: RequestBatchHost, codec: RecordCodec[Any], times: Times) -> None:
         self._host = host
         self._codec = codec
         self._times = times

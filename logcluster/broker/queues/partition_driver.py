@@ -49,7 +49,7 @@ EARLY_MAX: Final = 10_000
 Notify = Callable[[list[Refusal], LogClusterError | None], None]
 
 
-class PartitionQueue:
+class QueuePartitionDriver:
     """See the top of the file; a `StateMachine` of the leadership.
 
     Args:
@@ -73,8 +73,8 @@ class PartitionQueue:
         policy: QueuePolicy,
         order: QueueOrder,
         session_ids: Callable[[], Iterable[str]],
-        on_available: Callable[[PartitionQueue], None],
-        on_over: Callable[[PartitionQueue], None],
+        on_available: Callable[[QueuePartitionDriver], None],
+        on_over: Callable[[QueuePartitionDriver], None],
         reset_offset: int | None = None,
     ) -> None:
         self._reset_offset = reset_offset

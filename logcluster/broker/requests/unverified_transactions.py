@@ -20,7 +20,7 @@ PAUSE_MS: Final = 500
 TIMEOUT_MS: Final = 5_000
 
 
-class UnaskedTransactions:
+class UnverifiedTransactions:
     """See the top of the file; `close` it."""
 
     def __init__(self, add: AddToTransaction) -> None:

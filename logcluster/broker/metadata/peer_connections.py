@@ -23,7 +23,7 @@ class Channels(Protocol):
     def channel(self, endpoint: Endpoint) -> Any: ...
 
 
-class Acquaintances:
+class PeerConnections:
     """A metadata publisher that has this node meet every broker that registers, itself too; `close` it."""
 
     def __init__(self, channels: Channels) -> None:
