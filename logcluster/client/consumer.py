@@ -23,9 +23,9 @@ from logcluster.client.deliveries import Deliveries
 from logcluster.client.error_text import add_note
 from logcluster.client.fetcher import Fetcher, FetchOptions
 from logcluster.client.handler_threads import call_and_wait, is_handler_thread
+from logcluster.client.loop_yield import LoopYield
 from logcluster.client.misuse import misuse
 from logcluster.client.option_checks import check_batch_bound
-from logcluster.client.pace import Pace
 from logcluster.client.partition_source import MakeSource
 from logcluster.client.record_columns import RecordColumns
 from logcluster.client.records import ConsumerRecord, PartitionKey, Points, normalize_point, place_of
@@ -72,7 +72,7 @@ class Consumer:
         self._deliveries = Deliveries(self._max_records)
         self._source = self._make_source(self._subscription, self._deliveries, self._scope)
         self._fetcher: Fetcher | None = None
-        self._pace = Pace(self._clock)
+        self._pace = LoopYield(self._clock)
         self._is_stopping = False
         self._chunk: Chunk | None = None
 

@@ -18,9 +18,9 @@ from logcluster.client.context import Context
 from logcluster.client.deliveries import Deliveries
 from logcluster.client.fetcher import OUT_OF_RANGE_HINT, Fetcher
 from logcluster.client.group.application import Application
+from logcluster.client.group.background_heartbeat import BackgroundHeartbeat
 from logcluster.client.group.commits import Commits, Position
 from logcluster.client.group.coordinator import CoordinatorCalls
-from logcluster.client.group.keeper import Keeper
 from logcluster.client.group.member import Member
 from logcluster.client.group.membership import AssignedPartition, Membership
 from logcluster.client.group.options import GroupOptions, Hook
@@ -109,7 +109,7 @@ class Assignment(PartitionSource):
         )
         if self._context.standby is not None:
             self._second_loop = self._context.standby.loop()
-            keeper = Keeper(
+            keeper = BackgroundHeartbeat(
                 self.application,
                 clock=self._clock,
                 connect=self._context.standby.connect,

@@ -229,9 +229,11 @@ class GroupConsumer(Consumer):
                 "this consumer's offsets are committed with transactions, which handlers cannot share",
                 hint="iterate over the consumer instead",
             )
-        from logcluster.client.group.letters import LetterSender  # which needs admin calls, and these consumers
+        from logcluster.client.group.dead_letters import (
+            DeadLetterProducer,  # which needs admin calls, and these consumers
+        )
 
-        letters = LetterSender(self._group_options.member.group, context=self._context)
+        letters = DeadLetterProducer(self._group_options.member.group, context=self._context)
         failed = FailedRecords(
             on_error,
             clock=self._clock,

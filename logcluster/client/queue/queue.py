@@ -9,8 +9,8 @@ from typing import Any, Final, Self
 
 from logcluster.client.context import Context
 from logcluster.client.handlers import HandlerRunner, call_on_loop
+from logcluster.client.loop_yield import LOOP_HELD_MS_MAX, LoopYield
 from logcluster.client.misuse import misuse
-from logcluster.client.pace import LOOP_HELD_MS_MAX, Pace
 from logcluster.client.queue.delivery import (
     ACCEPT,
     RENEW,
@@ -57,7 +57,7 @@ class Queue:
         self._clock = context.clock
         self._scope = TaskScope("client/queue")
         self._worker: Worker | None = None
-        self._pace = Pace(context.clock)
+        self._pace = LoopYield(context.clock)
         self._processing: Processing | None = None
         self._closing = asyncio.Lock()
         self._is_stopping = False

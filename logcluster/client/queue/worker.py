@@ -14,9 +14,9 @@ from typing import Final
 
 from logcluster.client.connections import call
 from logcluster.client.context import Context
+from logcluster.client.queue.background_renewal import BackgroundRenewal
 from logcluster.client.queue.delivery import RENEW, RETURN, Outcome, Owner, failure
 from logcluster.client.queue.inbox import Inbox
-from logcluster.client.queue.keeper import Keeper
 from logcluster.client.queue.leases import OLD_MS, Lease, Leases, Place, ranges_of
 from logcluster.client.queue.options import QueueOptions
 from logcluster.client.queue.session import Session
@@ -79,7 +79,7 @@ class Worker:
         self._sessions: dict[int, tuple[Session, asyncio.Task[None]]] = {}
         self._news = asyncio.Event()
         self._renewing: set[Place] = set()
-        self._keeper: Keeper | None = None
+        self._keeper: BackgroundRenewal | None = None
         self._second_loop: BackgroundLoop | None = None
         self.settler = Settler(
             context,
@@ -149,7 +149,7 @@ class Worker:
         standby = self._context.standby
         if standby is not None:
             self._second_loop = standby.loop()
-            self._keeper = Keeper(
+            self._keeper = BackgroundRenewal(
                 self.leases,
                 clock=self._clock,
                 connect=standby.connect,

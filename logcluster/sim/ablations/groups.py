@@ -7,8 +7,8 @@ from typing import Final
 from logcluster.broker.coordinators.request_batch import RequestBatch
 from logcluster.broker.coordinators.shard_leader import ShardLeader
 from logcluster.client.deliveries import Deliveries
+from logcluster.client.group.background_heartbeat import BackgroundHeartbeat
 from logcluster.client.group.commits import Commits
-from logcluster.client.group.keeper import Keeper
 from logcluster.core.coordinators.groups import assignment, offsets
 from logcluster.sim.ablations.ablation import Ablation
 from logcluster.sim.ablations.editing import Edit, Patch
@@ -209,6 +209,8 @@ ABLATIONS: Final = (
         source="kafka-python issue 2070, aiokafka issue 700",
         expected=frozenset({"evicted-within-limits", "handled-again"}),
         dormant="faults of a run evict members, too, and excuse what comes again; a scenario shows it without faults",
-        patch=Patch(Edit(Keeper._is_due, "return said.again.member_id != self._over and", "return False and")),
+        patch=Patch(
+            Edit(BackgroundHeartbeat._is_due, "return said.again.member_id != self._over and", "return False and")
+        ),
     ),
 )

@@ -11,7 +11,7 @@ import pytest
 from fake_cluster import FakeCluster
 
 from logcluster.client.consumer import Consumer
-from logcluster.client.pace import LOOP_HELD_MS_MAX, RUN_RECORDS_MAX, Pace
+from logcluster.client.loop_yield import LOOP_HELD_MS_MAX, RUN_RECORDS_MAX, LoopYield
 from logcluster.model import errors
 from logcluster.record.builder import build_batch
 
@@ -97,7 +97,7 @@ class SetClock:
 
 def test_a_quick_application_is_looked_at_seldom_and_a_slow_one_each_time() -> None:
     clock = SetClock()
-    pace = Pace(clock)
+    pace = LoopYield(clock)
     for _ in range(10):
         assert not pace.is_turn_due()
     assert pace.run == RUN_RECORDS_MAX

@@ -15,8 +15,8 @@ from group_bench import Bench
 from made_columns import some_columns
 
 from logcluster.client.deliveries import Deliveries
+from logcluster.client.group.background_heartbeat import BackgroundHeartbeat, Said
 from logcluster.client.group.commits import Commits, Position
-from logcluster.client.group.keeper import Keeper, Said
 from logcluster.client.group.membership import AssignedPartition, MemberOptions, Membership
 from logcluster.client.subscription import PartitionState
 from logcluster.model.errors import LogClusterError
@@ -169,7 +169,7 @@ def test_what_a_read_gathers_is_not_done() -> None:
 def test_a_loop_that_stands_still_is_noticed_beside_it() -> None:
     clock = cast(Any, SimpleNamespace(monotonic_ms=lambda: 60_000))
     application = cast(Any, SimpleNamespace(loop_silent_ms=50_000))
-    keeper = Keeper(application, clock=clock, connect=cast(Any, None), where=str)
+    keeper = BackgroundHeartbeat(application, clock=clock, connect=cast(Any, None), where=str)
     said = Said(groups_pb2.HeartbeatRequest(member_id="a"), groups_pb2.HeartbeatRequest(), interval_ms=3_000)
     proves("heartbeats-beside-the-loop", lambda: keeper._is_due(said))
 

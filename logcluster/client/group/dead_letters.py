@@ -31,7 +31,7 @@ _OPTIONS: Final = AccumulatorOptions(
 )
 
 
-class LetterSender:
+class DeadLetterProducer:
     """Sends letters of one group; `close` it once."""
 
     def __init__(self, group: str, *, context: Context) -> None:

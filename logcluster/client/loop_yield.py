@@ -17,7 +17,7 @@ RUN_RECORDS_MAX: Final = 32
 """Also how many slow records may come in a row until it is noticed that they are slow."""
 
 
-class Pace:
+class LoopYield:
     """One application's; every look costs one reading of the clock.
 
     Attributes:

@@ -31,7 +31,7 @@ RENEWAL_MS_MAX: Final = 10_000
 CALL_MS_MAX: Final = 5_000
 
 
-class Keeper:
+class BackgroundRenewal:
     """One worker's. The first loop writes `ran_ms`, `sessions` and `renewal_ms`, each as a whole.
 
     Args:

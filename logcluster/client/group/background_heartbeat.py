@@ -45,7 +45,7 @@ class Said(NamedTuple):
     interval_ms: int
 
 
-class Keeper:
+class BackgroundHeartbeat:
     """One consumer's. The member's side writes `said`, whole; the rest belongs to the second loop.
 
     Args:
