@@ -21,12 +21,12 @@ from typing import Final
 
 from logcluster.sim.ablations import (
     commit,
+    connection_slots,
     elections,
     groups,
     history,
     jobs,
     kafka,
-    places,
     producers,
     queues,
     quorum,
@@ -60,7 +60,7 @@ _AREAS: Final = (
     kafka,
     upgrades,
     turns,
-    places,
+    connection_slots,
 )
 
 _ALL: Final[dict[str, Ablation]] = {ablation.name: ablation for area in _AREAS for ablation in area.ABLATIONS}
