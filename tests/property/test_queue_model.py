@@ -65,11 +65,11 @@ class QueueMachine(RuleBasedStateMachine):
         self.order = order
         if is_tight:
             self.patches = [
-                patch.object(pace, "OPEN_COUNT_MIN", 8),
-                patch.object(pace, "KEPT_COUNT_MAX", 12),
-                patch.object(pace, "LENGTH_FACTOR", 2),
+                patch.object(read_ahead, "OPEN_COUNT_MIN", 8),
+                patch.object(read_ahead, "KEPT_COUNT_MAX", 12),
+                patch.object(read_ahead, "LENGTH_FACTOR", 2),
                 patch.object(backlog, "WINDOW_LENGTH_MAX", 60),
-                patch.object(pace, "WINDOW_LENGTH_MAX", 60),
+                patch.object(read_ahead, "WINDOW_LENGTH_MAX", 60),
             ]
         for each in self.patches:
             each.start()

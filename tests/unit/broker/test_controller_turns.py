@@ -32,8 +32,8 @@ class Work:
             (MetadataDraft, "apply"),
             (records, "record_to_pb"),
             (records, "record_from_pb"),
-            (sweeps, "change_partition"),
-            (precedents, "follow"),
+            (bulk_changes, "change_partition"),
+            (decision_cache, "follow"),
             (placement._Placement, "choose"),
         ):
             monkeypatch.setattr(owner, name, self._counted(getattr(owner, name), lambda _subject: 1))

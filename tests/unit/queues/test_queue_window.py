@@ -11,7 +11,7 @@ from logcluster.model.queues import QueuePolicy
 
 @pytest.fixture(autouse=True)
 def small_limits():
-    with patch.object(pace, "OPEN_COUNT_MIN", 10), patch.object(pace, "KEPT_COUNT_MAX", 18):
+    with patch.object(read_ahead, "OPEN_COUNT_MIN", 10), patch.object(read_ahead, "KEPT_COUNT_MAX", 18):
         yield
 
 
