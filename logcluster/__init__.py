@@ -20,18 +20,25 @@ if os.environ.get("LOGCLUSTER_PURE", "0") not in ("", "0"):
 
 if TYPE_CHECKING:
     from logcluster import sync as sync, testing as testing, tracing as tracing
-    from logcluster.client.admin import Admin as Admin
+    from logcluster.client.admin.cluster import Admin as Admin
+    from logcluster.client.admin.groups import GroupAdmin as GroupAdmin
+    from logcluster.client.admin.queues import QueueAdmin as QueueAdmin
+    from logcluster.client.admin.rights import (
+        AclDecision as AclDecision,
+        CallerFacts as CallerFacts,
+        UserFacts as UserFacts,
+    )
+    from logcluster.client.admin.schedules import ScheduleAdmin as ScheduleAdmin
+    from logcluster.client.admin.transactions import TransactionAdmin as TransactionAdmin
     from logcluster.client.client import Client as Client, connect as connect
     from logcluster.client.consumer import Consumer as Consumer
     from logcluster.client.dead_letters import DeadLetters as DeadLetters
     from logcluster.client.futures import RecordFuture as RecordFuture
     from logcluster.client.group.consumer import GroupConsumer as GroupConsumer
     from logcluster.client.group.failures import FailedRecord as FailedRecord
-    from logcluster.client.group_admin import GroupAdmin as GroupAdmin
     from logcluster.client.producer import Producer as Producer
     from logcluster.client.queue.delivery import Delivery as Delivery
     from logcluster.client.queue.queue import Queue as Queue
-    from logcluster.client.queue_admin import QueueAdmin as QueueAdmin
     from logcluster.client.record_columns import RecordColumns as RecordColumns
     from logcluster.client.records import (
         ConsumerRecord as ConsumerRecord,
@@ -40,13 +47,6 @@ if TYPE_CHECKING:
         ScheduleAck as ScheduleAck,
         Timestamp as Timestamp,
     )
-    from logcluster.client.rights_admin import (
-        AclDecision as AclDecision,
-        CallerFacts as CallerFacts,
-        UserFacts as UserFacts,
-    )
-    from logcluster.client.schedule_admin import ScheduleAdmin as ScheduleAdmin
-    from logcluster.client.transaction_admin import TransactionAdmin as TransactionAdmin
     from logcluster.client.transactions.check_back import CheckBack as CheckBack
     from logcluster.client.transactions.prepared import PreparedTransaction as PreparedTransaction
     from logcluster.client.transactions.transaction import Transaction as Transaction
@@ -66,10 +66,10 @@ __version__ = "0.3.0"
 
 _NAMES = {
     "Acl": "logcluster.model.rights",
-    "AclDecision": "logcluster.client.rights_admin",
+    "AclDecision": "logcluster.client.admin.rights",
     "AclOperation": "logcluster.model.rights",
-    "Admin": "logcluster.client.admin",
-    "CallerFacts": "logcluster.client.rights_admin",
+    "Admin": "logcluster.client.admin.cluster",
+    "CallerFacts": "logcluster.client.admin.rights",
     "CheckBack": "logcluster.client.transactions.check_back",
     "Client": "logcluster.client.client",
     "Consumer": "logcluster.client.consumer",
@@ -77,14 +77,14 @@ _NAMES = {
     "DeadLetters": "logcluster.client.dead_letters",
     "Delivery": "logcluster.client.queue.delivery",
     "FailedRecord": "logcluster.client.group.failures",
-    "GroupAdmin": "logcluster.client.group_admin",
+    "GroupAdmin": "logcluster.client.admin.groups",
     "GroupConsumer": "logcluster.client.group.consumer",
     "PatternType": "logcluster.model.rights",
     "Permission": "logcluster.model.rights",
     "PreparedTransaction": "logcluster.client.transactions.prepared",
     "Producer": "logcluster.client.producer",
     "Queue": "logcluster.client.queue.queue",
-    "QueueAdmin": "logcluster.client.queue_admin",
+    "QueueAdmin": "logcluster.client.admin.queues",
     "QuotaKey": "logcluster.model.rights",
     "RecordAck": "logcluster.client.records",
     "RecordColumns": "logcluster.client.record_columns",
@@ -92,13 +92,13 @@ _NAMES = {
     "RecordsLost": "logcluster.client.records",
     "ResourceType": "logcluster.model.rights",
     "ScheduleAck": "logcluster.client.records",
-    "ScheduleAdmin": "logcluster.client.schedule_admin",
+    "ScheduleAdmin": "logcluster.client.admin.schedules",
     "Timestamp": "logcluster.client.records",
     "Tls": "logcluster.model.tls",
     "TopicPartition": "logcluster.model.ids",
     "Transaction": "logcluster.client.transactions.transaction",
-    "TransactionAdmin": "logcluster.client.transaction_admin",
-    "UserFacts": "logcluster.client.rights_admin",
+    "TransactionAdmin": "logcluster.client.admin.transactions",
+    "UserFacts": "logcluster.client.admin.rights",
     "connect": "logcluster.client.client",
 }
 _SUBMODULES = ("sync", "testing", "tracing")

@@ -77,12 +77,12 @@ TARGETS = (
         beside="Queue",
     ),
     Target("logcluster.client.dead_letters", "DeadLetters", base="logcluster.sync.blocking.Blocking"),
-    Target("logcluster.client.rights_admin", "RightsAdmin", base="logcluster.sync.blocking.Blocking"),
-    Target("logcluster.client.admin", "Admin", base="logcluster.sync.rights_admin.BlockingRightsAdmin"),
-    Target("logcluster.client.group_admin", "GroupAdmin", base="logcluster.sync.blocking.Blocking"),
-    Target("logcluster.client.queue_admin", "QueueAdmin", base="logcluster.sync.blocking.Blocking"),
-    Target("logcluster.client.schedule_admin", "ScheduleAdmin", base="logcluster.sync.blocking.Blocking"),
-    Target("logcluster.client.transaction_admin", "TransactionAdmin", base="logcluster.sync.blocking.Blocking"),
+    Target("logcluster.client.admin.rights", "RightsAdmin", base="logcluster.sync.blocking.Blocking"),
+    Target("logcluster.client.admin.cluster", "Admin", base="logcluster.sync.rights_admin.BlockingRightsAdmin"),
+    Target("logcluster.client.admin.groups", "GroupAdmin", base="logcluster.sync.blocking.Blocking"),
+    Target("logcluster.client.admin.queues", "QueueAdmin", base="logcluster.sync.blocking.Blocking"),
+    Target("logcluster.client.admin.schedules", "ScheduleAdmin", base="logcluster.sync.blocking.Blocking"),
+    Target("logcluster.client.admin.transactions", "TransactionAdmin", base="logcluster.sync.blocking.Blocking"),
 )
 BLOCKING = {target.name: f"logcluster.sync.{target.file}.Blocking{target.name}" for target in TARGETS} | {
     "RecordFuture": "logcluster.sync.blocking.BlockingFuture"

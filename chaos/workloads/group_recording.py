@@ -15,10 +15,10 @@ from typing import Any
 from chaos.workloads.doubts import DoubtfulCalls
 from chaos.workloads.recording import Operation, Voice
 from chaos.workloads.records import key_of
+from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.group.commits import COMMIT_TIMEOUT_MS, Commits, Position
 from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.group.membership import LEAVE_EPOCH, AssignedPartition
-from logcluster.client.subscription import PartitionState
 from logcluster.model.errors import LogClusterError, OffsetOutOfRange
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb
 

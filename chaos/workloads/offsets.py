@@ -14,8 +14,8 @@ import msgspec
 from chaos.workloads.doubts import DoubtfulCalls
 from chaos.workloads.records import key_of
 from chaos.workloads.worker import Count, Options, Positive, Worker
+from logcluster.client.admin.groups import GroupAdmin
 from logcluster.client.client import Client
-from logcluster.client.group_admin import GroupAdmin
 from logcluster.model.errors import LogClusterError
 
 OFFSET_MAX: Final = 1 << 40

@@ -9,8 +9,8 @@ from typing import Any, ClassVar
 
 from chaos.workloads.records import key_of
 from chaos.workloads.worker import Options, Positive, Worker
+from logcluster.client.admin.queue_descriptions import QueueFacts
 from logcluster.client.client import Client
-from logcluster.client.queue_descriptions import QueueFacts
 
 LOOK_MS = 200
 LEFT_SHOWN = 10

@@ -14,8 +14,8 @@ import typer
 
 if TYPE_CHECKING:
     from logcluster.cli.command import Settings
+    from logcluster.client.admin.rights import UserFacts
     from logcluster.client.client import Client
-    from logcluster.client.rights_admin import UserFacts
     from logcluster.core.metadata.config_keys import ConfigKey
 
 TIMEOUT_MS: Final = 2_000

@@ -11,8 +11,8 @@ from logcluster.cli.command import Settings
 from logcluster.cli.passwords import login_options
 
 if TYPE_CHECKING:
+    from logcluster.client.admin.descriptions import ConfigValue
     from logcluster.client.client import Client
-    from logcluster.client.descriptions import ConfigValue
     from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
 
 CONNECT_TIMEOUT_MS: Final = 5_000

@@ -159,7 +159,7 @@ async def _of_each_broker(client: Client, ask: Callable[[int], Awaitable[object]
 
 async def _transactions(client: Client) -> object:
     from logcluster.cli.txn import listing_json, prepared_json
-    from logcluster.client.transaction_admin import STATES
+    from logcluster.client.admin.transactions import STATES
 
     states = [state for state in STATES if state != "empty"]
     return {

@@ -22,8 +22,8 @@ from logcluster.model.rights import EVERYBODY, Acl, AclOperation, Permission, Re
 
 if TYPE_CHECKING:
     from logcluster.cli.command import Settings
+    from logcluster.client.admin.rights import AclDecision, CallerFacts
     from logcluster.client.client import Client
-    from logcluster.client.rights_admin import AclDecision, CallerFacts
 
 LOGIN: Final = "login"
 ANONYMOUS_ACCESS: Final = "anonymous-access"

@@ -12,9 +12,9 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from logcluster.client.descriptions import QuorumFacts
+    from logcluster.client.admin.descriptions import QuorumFacts
+    from logcluster.client.admin.transactions import TransactionFacts
     from logcluster.client.metadata_cache import BrokerFacts, TopicFacts
-    from logcluster.client.transaction_admin import TransactionFacts
 
 NAMES_SHOWN_MAX: Final = 5
 VOTER_SILENCE_MS_MAX: Final = 2_000

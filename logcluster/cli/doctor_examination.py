@@ -51,9 +51,9 @@ from logcluster.model.ids import Endpoint
 from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
-    from logcluster.client.descriptions import QuorumFacts
+    from logcluster.client.admin.descriptions import QuorumFacts
+    from logcluster.client.admin.transactions import TransactionFacts
     from logcluster.client.metadata_cache import Answer, BrokerFacts, TopicFacts
-    from logcluster.client.transaction_admin import TransactionFacts
     from logcluster.runtime.clock import Clock
 
 Result = TypeVar("Result")

@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
 from logcluster.model.errors import BrokerNotAvailable, Disconnected, LogClusterError, TlsHandshakeFailed
 
 if TYPE_CHECKING:
+    from logcluster.client.admin.descriptions import QuorumFacts
+    from logcluster.client.admin.transactions import TransactionFacts
     from logcluster.client.client import Client
     from logcluster.client.connections import Stubs
-    from logcluster.client.descriptions import QuorumFacts
     from logcluster.client.metadata_cache import Answer
-    from logcluster.client.transaction_admin import TransactionFacts
     from logcluster.model.ids import Endpoint
     from logcluster.model.tls import Tls
 
@@ -115,8 +115,8 @@ class RealNetwork:
         return status.node_id, status.cluster_id
 
     async def quorum(self, endpoint: Endpoint) -> QuorumFacts:
+        from logcluster.client.admin.descriptions import quorum_facts
         from logcluster.client.connections import call
-        from logcluster.client.descriptions import quorum_facts
         from logcluster.wire.gen.logcluster.v1 import metadata_pb2
 
         stub = self._stubs(endpoint).metadata
@@ -134,8 +134,8 @@ class RealNetwork:
         return next((int(entry.value) for entry in response.entries if entry.key == MIN_IN_SYNC), 1)
 
     async def open_transactions(self, endpoint: Endpoint) -> list[TransactionFacts]:
+        from logcluster.client.admin.transactions import STATES, transaction_facts
         from logcluster.client.connections import call
-        from logcluster.client.transaction_admin import STATES, transaction_facts
         from logcluster.model.limits import TRANSACTIONS_PER_REQUEST_MAX
         from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as pb
 

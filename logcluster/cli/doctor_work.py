@@ -13,9 +13,9 @@ from logcluster.cli.group_text import span_text
 from logcluster.cli.queue_text import stall_name
 
 if TYPE_CHECKING:
+    from logcluster.client.admin.queue_descriptions import QueueFacts
     from logcluster.client.client import Client
     from logcluster.client.dead_letters import DeadLetterListing
-    from logcluster.client.queue_descriptions import QueueFacts
     from logcluster.client.transactions.prepared import PreparedFacts
 
 UNDECIDED_MS_MAX: Final = 60 * 60 * 1000

@@ -45,11 +45,11 @@ from logcluster.cli.output import ask, confirm, done, note, print_json, print_ro
 from logcluster.cli.places import say_local_day
 from logcluster.cli.terminal import echo
 from logcluster.cli.values import duration_ms
-from logcluster.client.lag import total_lag
+from logcluster.client.admin.lag import total_lag
 from logcluster.runtime.clock import SystemClock
 
 if TYPE_CHECKING:
-    from logcluster.client.group_descriptions import OffsetChange
+    from logcluster.client.admin.group_descriptions import OffsetChange
 
 groups = new_group("Consumer groups: list, describe, lag, reset, watch, delete.")
 

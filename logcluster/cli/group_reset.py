@@ -16,7 +16,7 @@ from logcluster.cli.places import Place, PlaceKind, place
 from logcluster.model.errors import OffsetOutOfRange
 
 if TYPE_CHECKING:
-    from logcluster.client.group_descriptions import OffsetChange, ResetPoint
+    from logcluster.client.admin.group_descriptions import OffsetChange, ResetPoint
 
 _SHIFT: Final = re.compile(r"[+-]\d+")
 _TOPIC: Final = re.compile(r"([^:\s]+)(?::(\d+(?:,\d+)*))?")
@@ -28,7 +28,7 @@ def reset_point(text: str, *, now_ms: int) -> ResetPoint:
     Raises:
         typer.BadParameter: it is none of these.
     """
-    from logcluster.client.group_descriptions import LastRecords, Shift
+    from logcluster.client.admin.group_descriptions import LastRecords, Shift
     from logcluster.client.records import Timestamp
 
     if _SHIFT.fullmatch(text.strip()):

@@ -11,10 +11,16 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Final
 
-from logcluster.client.lag import LagReport, LagTotal, LagTrend, PartitionLag
+from logcluster.client.admin.lag import LagReport, LagTotal, LagTrend, PartitionLag
 
 if TYPE_CHECKING:
-    from logcluster.client.group_descriptions import GroupEvent, GroupFacts, GroupListing, MemberFacts, OffsetChange
+    from logcluster.client.admin.group_descriptions import (
+        GroupEvent,
+        GroupFacts,
+        GroupListing,
+        MemberFacts,
+        OffsetChange,
+    )
 
 GROUP_COLUMNS: Final = ["group", "state", "members", "group_epoch", "coordinator_id", "kind"]
 MEMBER_COLUMNS: Final = ["member", "host", "state", "epoch", "partitions", "to_come", "silent", "processing"]

@@ -29,11 +29,11 @@ from logcluster.cli.group_text import (
 )
 from logcluster.cli.output import print_table
 from logcluster.cli.terminal import clear_screen, echo, echo_json
-from logcluster.client.lag import LagReport, LagSample, compare
+from logcluster.client.admin.lag import LagReport, LagSample, compare
 
 if TYPE_CHECKING:
+    from logcluster.client.admin.group_descriptions import GroupEvent, GroupFacts
     from logcluster.client.client import Client
-    from logcluster.client.group_descriptions import GroupEvent, GroupFacts
     from logcluster.runtime.clock import Clock
 
 EVENTS_SHOWN: Final = 12

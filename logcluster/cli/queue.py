@@ -41,7 +41,7 @@ from logcluster.cli.values import settings_map
 from logcluster.runtime.clock import SystemClock
 
 if TYPE_CHECKING:
-    from logcluster.client.queue_descriptions import Decision, QueueFacts
+    from logcluster.client.admin.queue_descriptions import Decision, QueueFacts
 
 queues = new_group("Queues: list, describe, lag, peek, pause, resume, policy, and records that cannot be processed.")
 policies = new_group("How a group delivers, and what becomes of records that fail: show, set, unset.")

@@ -13,8 +13,13 @@ from logcluster.cli.group_text import count_text, span_text, time_text
 from logcluster.model.printable import printable
 
 if TYPE_CHECKING:
-    from logcluster.client.descriptions import ConfigValue
-    from logcluster.client.queue_descriptions import QueuedRecord, QueueFacts, QueuePartitionFacts, QueueSessionFacts
+    from logcluster.client.admin.descriptions import ConfigValue
+    from logcluster.client.admin.queue_descriptions import (
+        QueuedRecord,
+        QueueFacts,
+        QueuePartitionFacts,
+        QueueSessionFacts,
+    )
     from logcluster.model.queues import QueueStall
 
 LISTING_COLUMNS: Final = ["group", "topic", "partitions"]

@@ -12,8 +12,8 @@ from logcluster.cli.doctor_checks import VOTER_SILENCE_MS_MAX
 from logcluster.cli.output import done, print_json, print_table
 
 if TYPE_CHECKING:
+    from logcluster.client.admin.descriptions import QuorumFacts, VoterFacts
     from logcluster.client.client import Client
-    from logcluster.client.descriptions import QuorumFacts, VoterFacts
 
 app = new_group("The voters of the metadata quorum: describe, replace, add, remove.")
 

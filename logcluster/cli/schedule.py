@@ -12,7 +12,7 @@ from logcluster.cli.group_text import count_text, time_text
 from logcluster.cli.output import done, note, print_rows
 
 if TYPE_CHECKING:
-    from logcluster.client.schedule_admin import ScheduleListing
+    from logcluster.client.admin.schedules import ScheduleListing
 
 schedules = new_group("Records that come later: list, cancel.")
 

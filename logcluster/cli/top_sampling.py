@@ -18,8 +18,8 @@ from logcluster.model.ids import TopicPartition
 from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
+    from logcluster.client.admin.group_descriptions import GroupListing
     from logcluster.client.client import Client
-    from logcluster.client.group_descriptions import GroupListing
     from logcluster.client.metadata_cache import BrokerFacts, TopicFacts
     from logcluster.runtime.clock import Clock
 

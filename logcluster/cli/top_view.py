@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from logcluster.cli import top_metrics as names
 from logcluster.cli.connection import partition_state
 from logcluster.cli.top_metrics import Metrics, event_loop_lag, increase, is_restart
-from logcluster.client.lag import LagSample, LagTotal, LagTrend, PartitionLag, compare, total_lag
+from logcluster.client.admin.lag import LagSample, LagTotal, LagTrend, PartitionLag, compare, total_lag
 from logcluster.model.ids import TopicPartition
 
 if TYPE_CHECKING:

@@ -18,9 +18,9 @@ from logcluster.model.transactions import is_token
 from logcluster.runtime.clock import SystemClock
 
 if TYPE_CHECKING:
+    from logcluster.client.admin.transactions import TransactionFacts, TransactionListing
     from logcluster.client.client import Client
     from logcluster.client.records import ConsumerRecord
-    from logcluster.client.transaction_admin import TransactionFacts, TransactionListing
     from logcluster.client.transactions.prepared import PreparedFacts, PreparedTransaction
 
 transactions = new_group("Transactions: list, describe, commit, abort.")

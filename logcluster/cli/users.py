@@ -23,8 +23,8 @@ from logcluster.model.errors import LogClusterError, UserNotFound
 from logcluster.model.rights import EVERYBODY, ROLE, USER, Acl
 
 if TYPE_CHECKING:
+    from logcluster.client.admin.rights import UserFacts
     from logcluster.client.client import Client
-    from logcluster.client.rights_admin import UserFacts
 
 users = new_group("Users: create, list, describe, alter, change passwords, delete.")
 

@@ -13,14 +13,15 @@ from pathlib import Path
 from types import TracebackType
 from typing import Literal, NoReturn, Self, Unpack, overload
 
-from logcluster.client.accumulator import AccumulatorOptions
-from logcluster.client.admin import Admin
+from logcluster.client.admin.cluster import Admin
 from logcluster.client.carriers import check_grpc_usable, real_sources
 from logcluster.client.connections import Carrier, ChannelSource, Connections
 from logcluster.client.consumer import Consumer
 from logcluster.client.context import ClientOptions, Context, Standby
 from logcluster.client.dead_letters import DeadLetters
-from logcluster.client.fetcher import FetchOptions
+from logcluster.client.fetching.fetcher import FetchOptions
+from logcluster.client.fetching.selection import ReadRange, Selection
+from logcluster.client.fetching.subscription import Subscription
 from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.group.options import ConsumerGroupOptions, group_options as read_group_options
 from logcluster.client.metadata import Metadata, answer_from_wire
@@ -35,8 +36,7 @@ from logcluster.client.queue.options import Ordered, queue_options
 from logcluster.client.queue.queue import Queue
 from logcluster.client.records import PartitionKey, Point, Points
 from logcluster.client.retry import RetryPolicy
-from logcluster.client.selection import ReadRange, Selection
-from logcluster.client.subscription import Subscription
+from logcluster.client.sending.accumulator import AccumulatorOptions
 from logcluster.client.transactions.check_back import CheckBack, Decide
 from logcluster.client.transactions.prepared import PreparedTransaction
 from logcluster.client.transactions.producer import TransactionalProducer

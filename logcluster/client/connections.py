@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeVar
 
 from grpc.aio import AioRpcError
 
-from logcluster.client import produce_requests
 from logcluster.client.metadata_cache import BrokerFacts, MetadataCache
 from logcluster.client.origin import Origin
 from logcluster.client.retry import RetryPolicy, retry
+from logcluster.client.sending import produce_requests
 from logcluster.model.errors import (
     BrokerNotAvailable,
     LogClusterError,

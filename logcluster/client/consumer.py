@@ -17,21 +17,21 @@ from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequenc
 from types import TracebackType
 from typing import Self, TypeVar
 
-from logcluster.client.chunk import Chunk
 from logcluster.client.context import Context
-from logcluster.client.deliveries import Deliveries
 from logcluster.client.error_text import add_note
-from logcluster.client.fetcher import Fetcher, FetchOptions
+from logcluster.client.fetching.chunk import Chunk
+from logcluster.client.fetching.deliveries import Deliveries
+from logcluster.client.fetching.fetcher import Fetcher, FetchOptions
+from logcluster.client.fetching.partition_source import MakeSource
+from logcluster.client.fetching.selection import find_positions
+from logcluster.client.fetching.subscription import PartitionState, Subscription
 from logcluster.client.handler_threads import call_and_wait, is_handler_thread
 from logcluster.client.loop_yield import LoopYield
 from logcluster.client.misuse import misuse
 from logcluster.client.option_checks import check_batch_bound
-from logcluster.client.partition_source import MakeSource
 from logcluster.client.record_columns import RecordColumns
 from logcluster.client.records import ConsumerRecord, PartitionKey, Points, normalize_point, place_of
 from logcluster.client.resumable import Renew, Resumable
-from logcluster.client.selection import find_positions
-from logcluster.client.subscription import PartitionState, Subscription
 from logcluster.model.errors import InvalidRequest, LogClusterError, ShuttingDown
 from logcluster.model.ids import TopicPartition
 from logcluster.runtime.scope import TaskScope

@@ -13,10 +13,10 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, Literal
 
+from logcluster.client.admin.topic_readers import groups_reading
 from logcluster.client.context import Context
 from logcluster.client.records import ConsumerRecord, RecordsLost
 from logcluster.client.redrive_targets import RedriveTargets
-from logcluster.client.topic_readers import groups_reading
 from logcluster.model.error_families import RequestError
 from logcluster.model.errors import InvalidRequest, QueueNotFound, TransactionAborted, UnknownTopicOrPartition
 from logcluster.model.names import DEAD_LETTER_TOPICS

@@ -12,10 +12,10 @@ from collections.abc import Callable, Generator, Iterable, Sequence
 from functools import partial
 from typing import Any, Final, overload
 
-from logcluster.client.batch import Batch, error_of
 from logcluster.client.handler_threads import call_and_wait, is_handler_thread
 from logcluster.client.misuse import misuse
 from logcluster.client.records import RecordAck, RecordsLost
+from logcluster.client.sending.batch import Batch, error_of
 from logcluster.model.errors import LogClusterError
 
 _new_tuple: Final = tuple.__new__

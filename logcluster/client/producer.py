@@ -18,20 +18,20 @@ from itertools import islice
 from types import TracebackType
 from typing import TYPE_CHECKING, Literal, Self, cast
 
-from logcluster.client.accumulator import Accumulator, AccumulatorOptions, PartitionQueue
-from logcluster.client.batch import Batch
-from logcluster.client.chunks import RECORD_OVERHEAD_BYTES, Chunk, append_each, extend
 from logcluster.client.context import Context
 from logcluster.client.futures import Outcomes, RecordFuture, SentRecords, has_failed, lost_records, wait_for
 from logcluster.client.handler_threads import call_and_wait, is_handler_thread, running_calls
 from logcluster.client.misuse import misuse
 from logcluster.client.records import Headers, RecordAck, header_pairs
-from logcluster.client.routes import Routes
 from logcluster.client.schedules.calls import cancel
 from logcluster.client.schedules.scheduler import Scheduler
 from logcluster.client.schedules.timing import Timing
-from logcluster.client.sender import Sender
-from logcluster.client.unrouted import Fields, UnroutedRecords
+from logcluster.client.sending.accumulator import Accumulator, AccumulatorOptions, PartitionQueue
+from logcluster.client.sending.batch import Batch
+from logcluster.client.sending.chunks import RECORD_OVERHEAD_BYTES, Chunk, append_each, extend
+from logcluster.client.sending.routes import Routes
+from logcluster.client.sending.sender import Sender
+from logcluster.client.sending.unrouted import Fields, UnroutedRecords
 from logcluster.model.errors import (
     BufferFull,
     InvalidRecord,

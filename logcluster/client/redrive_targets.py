@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.client.admin import Admin
-from logcluster.client.topic_readers import committed_topics, queued_topics
+from logcluster.client.admin.cluster import Admin
+from logcluster.client.admin.topic_readers import committed_topics, queued_topics
 from logcluster.model.error_families import RequestError
 from logcluster.model.errors import TopicAuthorizationFailed
 from logcluster.record.dead_letters import LetterHistory

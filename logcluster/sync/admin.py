@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from logcluster.client.admin import Admin as _Admin
-from logcluster.client.descriptions import (
+from logcluster.client.admin.cluster import Admin as _Admin
+from logcluster.client.admin.descriptions import (
     ClusterFacts,
     ConfigValue,
     ElectionResult,

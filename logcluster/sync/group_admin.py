@@ -5,8 +5,7 @@ from __future__ import annotations
 import builtins
 from collections.abc import Iterable, Mapping, Sequence
 
-from logcluster.client.group_admin import GroupAdmin as _GroupAdmin
-from logcluster.client.group_descriptions import (
+from logcluster.client.admin.group_descriptions import (
     CommittedOffset,
     GroupEvent,
     GroupFacts,
@@ -14,8 +13,9 @@ from logcluster.client.group_descriptions import (
     OffsetChange,
     ResetPoint,
 )
-from logcluster.client.group_reset import ResetTopics
-from logcluster.client.lag import PartitionLag
+from logcluster.client.admin.group_reset import ResetTopics
+from logcluster.client.admin.groups import GroupAdmin as _GroupAdmin
+from logcluster.client.admin.lag import PartitionLag
 from logcluster.model.ids import TopicPartition
 from logcluster.sync.blocking import Blocking
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import builtins
 from collections.abc import Mapping
 
-from logcluster.client.queue_admin import QueueAdmin as _QueueAdmin
-from logcluster.client.queue_descriptions import Decision, QueuedRecord, QueueFacts, QueueListing
+from logcluster.client.admin.queue_descriptions import Decision, QueuedRecord, QueueFacts, QueueListing
+from logcluster.client.admin.queues import QueueAdmin as _QueueAdmin
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.queues import QueueStall
 from logcluster.sync.blocking import Blocking

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from logcluster.client.rights_admin import AclDecision, CallerFacts, RightsAdmin as _RightsAdmin, UserFacts
+from logcluster.client.admin.rights import AclDecision, CallerFacts, RightsAdmin as _RightsAdmin, UserFacts
 from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, QuotaKey, ResourceType
 from logcluster.sync.blocking import Blocking
 

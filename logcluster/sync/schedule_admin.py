@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from logcluster.client.schedule_admin import ScheduleAdmin as _ScheduleAdmin, ScheduleListing
+from logcluster.client.admin.schedules import ScheduleAdmin as _ScheduleAdmin, ScheduleListing
 from logcluster.sync.blocking import Blocking
 
 

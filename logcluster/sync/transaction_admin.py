@@ -5,7 +5,7 @@ from __future__ import annotations
 import builtins
 from collections.abc import Sequence
 
-from logcluster.client.transaction_admin import (
+from logcluster.client.admin.transactions import (
     TransactionAdmin as _TransactionAdmin,
     TransactionFacts,
     TransactionListing,

@@ -8,8 +8,8 @@ from collections.abc import AsyncIterator
 import pytest
 import pytest_asyncio
 
+from logcluster.client.admin.queue_descriptions import QueueFacts
 from logcluster.client.client import Client
-from logcluster.client.queue_descriptions import QueueFacts
 from logcluster.model.errors import InvalidRecordState, NonEmptyGroup, QueueNotFound, QueueStalled
 from logcluster.testing import Cluster
 

@@ -9,8 +9,8 @@ import contextlib
 
 from hypothesis import given, settings, strategies as st
 
-from logcluster.client.accumulator import Accumulator, AccumulatorOptions
-from logcluster.client.batch import Batch
+from logcluster.client.sending.accumulator import Accumulator, AccumulatorOptions
+from logcluster.client.sending.batch import Batch
 from logcluster.model import errors
 from logcluster.record.batch import decode_records, read_header
 from logcluster.record.compression import Compression

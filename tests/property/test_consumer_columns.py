@@ -6,10 +6,10 @@ from typing import NamedTuple
 
 from hypothesis import given, strategies as st
 
-from logcluster.client.chunk import Chunk
-from logcluster.client.ready_batch import ReadyBatch
+from logcluster.client.fetching.chunk import Chunk
+from logcluster.client.fetching.ready_batch import ReadyBatch
+from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.records import ConsumerRecord
-from logcluster.client.subscription import PartitionState
 from logcluster.record.batch import decode_records, read_header, stamp
 from logcluster.record.builder import Record, build_batch
 from logcluster.record.compression import Compression

@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 import pytest
 from judged_broker import JudgedBroker, user
 
+from logcluster.client.admin.lag import total_lag
 from logcluster.client.client import Client
-from logcluster.client.lag import total_lag
 from logcluster.core.metadata.records import AclRecord, UserRecord
 from logcluster.model.errors import (
     GroupAuthorizationFailed,

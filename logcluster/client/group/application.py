@@ -10,7 +10,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from logcluster.client.deliveries import Deliveries
+from logcluster.client.fetching.deliveries import Deliveries
 from logcluster.runtime.clock import Clock
 
 logger = logging.getLogger("logcluster.client")

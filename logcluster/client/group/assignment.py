@@ -15,8 +15,11 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final
 
 from logcluster.client.context import Context
-from logcluster.client.deliveries import Deliveries
-from logcluster.client.fetcher import OUT_OF_RANGE_HINT, Fetcher
+from logcluster.client.fetching.deliveries import Deliveries
+from logcluster.client.fetching.fetcher import OUT_OF_RANGE_HINT, Fetcher
+from logcluster.client.fetching.partition_source import PartitionSource
+from logcluster.client.fetching.stalls import ACCESS_ERRORS, Stalls
+from logcluster.client.fetching.subscription import PartitionState, Subscription
 from logcluster.client.group.application import Application
 from logcluster.client.group.background_heartbeat import BackgroundHeartbeat
 from logcluster.client.group.commits import Commits, Position
@@ -25,9 +28,6 @@ from logcluster.client.group.member import Member
 from logcluster.client.group.membership import AssignedPartition, Membership
 from logcluster.client.group.options import GroupOptions, Hook
 from logcluster.client.group.revocations import read_refusal
-from logcluster.client.partition_source import PartitionSource
-from logcluster.client.stalls import ACCESS_ERRORS, Stalls
-from logcluster.client.subscription import PartitionState, Subscription
 from logcluster.model.errors import (
     FencedMemberEpoch,
     LogClusterError,

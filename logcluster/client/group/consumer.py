@@ -16,8 +16,9 @@ from types import TracebackType
 
 from logcluster.client.consumer import Consumer
 from logcluster.client.context import Context
-from logcluster.client.deliveries import Deliveries, Item
-from logcluster.client.fetcher import FetchOptions
+from logcluster.client.fetching.deliveries import Deliveries, Item
+from logcluster.client.fetching.fetcher import FetchOptions
+from logcluster.client.fetching.subscription import Subscription
 from logcluster.client.group.assignment import Assignment
 from logcluster.client.group.failures import FailedRecords, OnError
 from logcluster.client.group.options import GroupOptions
@@ -27,7 +28,6 @@ from logcluster.client.handler_threads import call_and_wait, is_handler_thread
 from logcluster.client.handlers import HandlerRunner, call_on_loop
 from logcluster.client.misuse import misuse
 from logcluster.client.records import ConsumerRecord, Handler, PartitionKey
-from logcluster.client.subscription import Subscription
 from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.ids import TopicPartition
 from logcluster.runtime.scope import TaskScope

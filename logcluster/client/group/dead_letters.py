@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from logcluster.client.accumulator import AccumulatorOptions
-from logcluster.client.admin import Admin
+from logcluster.client.admin.cluster import Admin
 from logcluster.client.context import Context
 from logcluster.client.error_text import describe_error
 from logcluster.client.producer import Producer
 from logcluster.client.records import ConsumerRecord
+from logcluster.client.sending.accumulator import AccumulatorOptions
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, KIB, MIB
 from logcluster.record.compression import Compression

@@ -17,9 +17,9 @@ from grpc.aio import AioRpcError
 from logcluster.client.connections import call
 from logcluster.client.context import Context
 from logcluster.client.coordinators import ATTEMPT_MS
+from logcluster.client.fetching.stalls import ACCESS_ERRORS, RETRY_MS, Stalls
 from logcluster.client.group.coordinator import CoordinatorCalls
 from logcluster.client.group.membership import AssignedPartition, Membership
-from logcluster.client.stalls import ACCESS_ERRORS, RETRY_MS, Stalls
 from logcluster.model.errors import FencedError, GroupMaxSizeReached, LogClusterError, UnreleasedInstanceId
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb

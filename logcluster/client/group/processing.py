@@ -11,11 +11,11 @@ import zlib
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final, TypeVar
 
-from logcluster.client.deliveries import Item, SingleDeliveries
+from logcluster.client.fetching.deliveries import Item, SingleDeliveries
+from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.group.failures import FailedRecords
 from logcluster.client.handlers import HandlerRunner
 from logcluster.client.records import ConsumerRecord
-from logcluster.client.subscription import PartitionState
 from logcluster.model.errors import ShuttingDown
 from logcluster.runtime.scope import TaskScope
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from logcluster.client.deliveries import Deliveries
+from logcluster.client.fetching.deliveries import Deliveries
+from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.group.assignment import Assignment
 from logcluster.client.records import PartitionKey
-from logcluster.client.subscription import PartitionState
 from logcluster.model.errors import InvalidTransactionState, PartitionNotAssigned
 from logcluster.model.transactions import Outcome, TransactionIdentity
 

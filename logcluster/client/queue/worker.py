@@ -14,6 +14,7 @@ from typing import Final
 
 from logcluster.client.connections import call
 from logcluster.client.context import Context
+from logcluster.client.fetching.stalls import Stalls
 from logcluster.client.queue.background_renewal import BackgroundRenewal
 from logcluster.client.queue.delivery import RENEW, RETURN, Outcome, Owner, failure
 from logcluster.client.queue.inbox import Inbox
@@ -21,7 +22,6 @@ from logcluster.client.queue.leases import OLD_MS, Lease, Leases, Place, ranges_
 from logcluster.client.queue.options import QueueOptions
 from logcluster.client.queue.session import Session
 from logcluster.client.queue.settling import Settler
-from logcluster.client.stalls import Stalls
 from logcluster.model.errors import (
     BrokerNotAvailable,
     CorruptionError,

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from logcluster.client.accumulator import Accumulator
-from logcluster.client.batch import Batch
 from logcluster.client.context import Context
 from logcluster.client.futures import RecordFuture, wait_for_end
-from logcluster.client.partitioner import key_hash
 from logcluster.client.records import Headers, ScheduleAck
 from logcluster.client.schedules.calls import ID_SIZE_BYTES, ScheduleCoordinators, ScheduleId
+from logcluster.client.sending.accumulator import Accumulator
+from logcluster.client.sending.batch import Batch
+from logcluster.client.sending.partitioner import key_hash
 from logcluster.model.errors import LogClusterError, RequestError, StorageQuotaExceeded, UnknownTopicOrPartition
 from logcluster.model.limits import SCHEDULED_SIZE_BYTES_MAX, SCHEDULES_PER_REQUEST_MAX
 from logcluster.record.compression import Compression

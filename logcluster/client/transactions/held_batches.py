@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logcluster.client.accumulator import Accumulator, PartitionQueue
+from logcluster.client.sending.accumulator import Accumulator, PartitionQueue
 from logcluster.model.errors import InvalidTransactionState
 from logcluster.record.builder import BatchBuilder
 

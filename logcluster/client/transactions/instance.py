@@ -10,10 +10,10 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Final
 
-from logcluster.client.batch import error_of
 from logcluster.client.context import Context
 from logcluster.client.misuse import is_misuse, misuse
 from logcluster.client.retry import Doubt
+from logcluster.client.sending.batch import error_of
 from logcluster.client.transactions.continuity import Continuity, Place
 from logcluster.client.transactions.coordinator import TransactionCoordinators
 from logcluster.model.errors import InvalidTransactionState, LogClusterError, ProducerFenced, TransactionAborted

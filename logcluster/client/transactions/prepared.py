@@ -11,10 +11,10 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import Final, Literal
 
-from logcluster.client.accumulator import AccumulatorOptions
 from logcluster.client.context import Context
 from logcluster.client.records import ConsumerRecord
 from logcluster.client.retry import Doubt
+from logcluster.client.sending.accumulator import AccumulatorOptions
 from logcluster.client.transactions.coordinator import TransactionCoordinators
 from logcluster.client.transactions.instance import Instance
 from logcluster.client.transactions.transaction import Transaction

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from logcluster.client.accumulator import WrittenBatch
 from logcluster.client.context import Context
 from logcluster.client.retry import Doubt
+from logcluster.client.sending.accumulator import WrittenBatch
 from logcluster.client.transactions.coordinator import TransactionCoordinators
 from logcluster.model.errors import InvalidTransactionState
 from logcluster.model.limits import PREPARED_SIZE_BYTES_MAX

@@ -5,11 +5,11 @@ from __future__ import annotations
 from types import TracebackType
 from typing import Self
 
-from logcluster.client.accumulator import AccumulatorOptions
 from logcluster.client.context import Context
 from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.misuse import misuse
 from logcluster.client.producer import Producer
+from logcluster.client.sending.accumulator import AccumulatorOptions
 from logcluster.client.transactions.instance import Instance
 from logcluster.client.transactions.offsets import beginning
 from logcluster.client.transactions.transaction import Transaction

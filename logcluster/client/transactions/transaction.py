@@ -14,7 +14,6 @@ from contextlib import contextmanager, suppress
 from types import FrameType, TracebackType
 from typing import Final, Literal, Self
 
-from logcluster.client.accumulator import AccumulatorOptions
 from logcluster.client.context import Context
 from logcluster.client.futures import SentRecords, lost_records
 from logcluster.client.group.consumer import GroupConsumer
@@ -25,6 +24,7 @@ from logcluster.client.queue.delivery import ACCEPT, Delivery
 from logcluster.client.queue.queue import Queue
 from logcluster.client.records import Headers, PartitionKey, RecordsLost
 from logcluster.client.retry import Doubt
+from logcluster.client.sending.accumulator import AccumulatorOptions
 from logcluster.client.transactions.acknowledging import by_queue, fail_before_abort
 from logcluster.client.transactions.held_batches import HeldBatches
 from logcluster.client.transactions.instance import Instance

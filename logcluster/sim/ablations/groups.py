@@ -6,7 +6,7 @@ from typing import Final
 
 from logcluster.broker.coordinators.request_batch import RequestBatch
 from logcluster.broker.coordinators.shard_leader import ShardLeader
-from logcluster.client.deliveries import Deliveries
+from logcluster.client.fetching.deliveries import Deliveries
 from logcluster.client.group.background_heartbeat import BackgroundHeartbeat
 from logcluster.client.group.commits import Commits
 from logcluster.core.coordinators.groups import assignment, offsets

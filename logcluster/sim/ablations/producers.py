@@ -7,8 +7,8 @@ from typing import Final
 from logcluster.broker.replication import producer_recovery
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.replica import Replica
-from logcluster.client.accumulator import PartitionQueue
-from logcluster.client.batch import Batch
+from logcluster.client.sending.accumulator import PartitionQueue
+from logcluster.client.sending.batch import Batch
 from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.errors import NotEnoughReplicas
 from logcluster.sim.ablations.ablation import Ablation

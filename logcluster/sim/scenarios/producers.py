@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.client.accumulator import PartitionQueue
+from logcluster.client.sending.accumulator import PartitionQueue
 from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.scenarios.scenario import Scenario

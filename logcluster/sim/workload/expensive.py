@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import cache
 from typing import Final
 
-from logcluster.client.admin import Admin
+from logcluster.client.admin.cluster import Admin
 from logcluster.client.connections import Stubs, call
 from logcluster.model.errors import LogClusterError, UnknownServerError
 from logcluster.model.limits import MIB

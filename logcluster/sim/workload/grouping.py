@@ -11,10 +11,10 @@ from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Any, Final
 
 from logcluster.client.client import Client
+from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.group.membership import AssignedPartition
 from logcluster.client.records import ConsumerRecord
-from logcluster.client.subscription import PartitionState
 from logcluster.core.coordinators.groups.group import Group
 from logcluster.model.errors import LogClusterError
 from logcluster.sim.workload.actor import Actor

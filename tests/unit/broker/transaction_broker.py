@@ -20,7 +20,7 @@ from logcluster.broker.requests.markers import MarkerHandler
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.producers import ProducerIdRequests
-from logcluster.client.chunk import Chunk
+from logcluster.client.fetching.chunk import Chunk
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.in_sync import LeaderSettings

@@ -16,10 +16,10 @@ from typer.testing import CliRunner, Result
 from logcluster.cli import debug, debug_bundle
 from logcluster.cli.app import app
 from logcluster.cli.debug_redact import REDACTED, redact, redact_log, redact_text
-from logcluster.client.descriptions import ClusterFacts, QuorumFacts, ReplicaFacts
-from logcluster.client.group_descriptions import CommittedOffset, GroupFacts, GroupListing
+from logcluster.client.admin.descriptions import ClusterFacts, QuorumFacts, ReplicaFacts
+from logcluster.client.admin.group_descriptions import CommittedOffset, GroupFacts, GroupListing
+from logcluster.client.admin.queue_descriptions import QueueFacts, QueueListing
 from logcluster.client.metadata_cache import BrokerFacts, PartitionFacts, TopicFacts
-from logcluster.client.queue_descriptions import QueueFacts, QueueListing
 from logcluster.model.errors import BrokerNotAvailable
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2
 

@@ -22,11 +22,11 @@ from logcluster.cli import doctor, doctor_examination, doctor_node
 from logcluster.cli.app import app
 from logcluster.cli.doctor_checks import Check, Status
 from logcluster.cli.doctor_network import reason_of
+from logcluster.client.admin.descriptions import QuorumFacts, VoterFacts
+from logcluster.client.admin.queue_descriptions import QueueFacts, QueueListing, QueuePartitionFacts, QueueSessionFacts
+from logcluster.client.admin.transactions import TransactionFacts
 from logcluster.client.dead_letters import DeadLetterListing
-from logcluster.client.descriptions import QuorumFacts, VoterFacts
 from logcluster.client.metadata_cache import Answer, BrokerFacts, PartitionFacts, TopicFacts
-from logcluster.client.queue_descriptions import QueueFacts, QueueListing, QueuePartitionFacts, QueueSessionFacts
-from logcluster.client.transaction_admin import TransactionFacts
 from logcluster.client.transactions.prepared import PreparedFacts
 from logcluster.model.errors import (
     AuthenticationFailed,

@@ -7,7 +7,7 @@ from typing import Any
 
 from logcluster.cli.brokers import _broker_row, _health, _what_is_wrong
 from logcluster.cli.doctor_checks import Status, broker_states
-from logcluster.client.descriptions import ClusterFacts, QuorumFacts
+from logcluster.client.admin.descriptions import ClusterFacts, QuorumFacts
 from logcluster.client.metadata_cache import BrokerFacts
 
 BROKERS = tuple(

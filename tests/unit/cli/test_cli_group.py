@@ -21,7 +21,7 @@ from logcluster.cli.command import Settings
 from logcluster.cli.group_reset import reset_point, reset_topics
 from logcluster.cli.group_text import event_line, member_name, partitions_text, span_text
 from logcluster.cli.group_watch import Screen
-from logcluster.client.group_descriptions import (
+from logcluster.client.admin.group_descriptions import (
     CommittedOffset,
     GroupEvent,
     GroupFacts,
@@ -31,7 +31,7 @@ from logcluster.client.group_descriptions import (
     OffsetChange,
     Shift,
 )
-from logcluster.client.lag import PartitionLag
+from logcluster.client.admin.lag import PartitionLag
 from logcluster.client.records import Timestamp
 from logcluster.model import errors
 from logcluster.model.ids import TopicPartition

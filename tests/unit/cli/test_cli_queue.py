@@ -11,8 +11,8 @@ from typer.testing import CliRunner, Result
 
 from logcluster.cli import connection, queue
 from logcluster.cli.app import app
-from logcluster.client.descriptions import ConfigValue
-from logcluster.client.queue_descriptions import (
+from logcluster.client.admin.descriptions import ConfigValue
+from logcluster.client.admin.queue_descriptions import (
     QueuedRecord,
     QueueFacts,
     QueueListing,

@@ -12,7 +12,7 @@ from typer.testing import CliRunner, Result
 
 from logcluster.cli import brokers, quorum
 from logcluster.cli.app import app
-from logcluster.client.descriptions import ClusterFacts, QuorumFacts, VoterFacts
+from logcluster.client.admin.descriptions import ClusterFacts, QuorumFacts, VoterFacts
 from logcluster.model.errors import ClusterAuthorizationFailed, Disconnected, InvalidRequest, NotFound, RequestTimedOut
 from logcluster.model.queues import QueueStall
 

@@ -13,7 +13,7 @@ from typer.testing import CliRunner, Result
 from logcluster.cli import connection
 from logcluster.cli.app import app
 from logcluster.cli.stream import _timing
-from logcluster.client.schedule_admin import ScheduleListing
+from logcluster.client.admin.schedules import ScheduleListing
 from logcluster.model.errors import ScheduleNotFound
 
 WAITING = [

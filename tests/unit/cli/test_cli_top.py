@@ -24,8 +24,8 @@ from logcluster.cli.top_metrics import Metrics, parse_metrics
 from logcluster.cli.top_sampling import Sampler, end_offsets_of
 from logcluster.cli.top_text import bytes_text, print_view, problems_of, view_json
 from logcluster.cli.top_view import BrokerSnapshot, EndOffset, GroupSnapshot, Snapshot, View, compare_snapshots
-from logcluster.client.group_descriptions import GroupListing
-from logcluster.client.lag import PartitionLag
+from logcluster.client.admin.group_descriptions import GroupListing
+from logcluster.client.admin.lag import PartitionLag
 from logcluster.client.metadata_cache import BrokerFacts, PartitionFacts, TopicFacts
 from logcluster.model.errors import BrokerNotAvailable, ClusterAuthorizationFailed
 from logcluster.model.ids import TopicPartition

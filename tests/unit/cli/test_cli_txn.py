@@ -13,8 +13,8 @@ from typer.testing import CliRunner, Result
 
 from logcluster.cli import connection, txn
 from logcluster.cli.app import app
+from logcluster.client.admin.transactions import TransactionFacts, TransactionListing, TransactionQueue
 from logcluster.client.records import ConsumerRecord
-from logcluster.client.transaction_admin import TransactionFacts, TransactionListing, TransactionQueue
 from logcluster.client.transactions.prepared import PreparedFacts
 from logcluster.model.errors import InvalidTransactionState, TransactionalIdNotFound
 from logcluster.model.ids import TopicPartition

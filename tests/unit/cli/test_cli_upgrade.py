@@ -11,7 +11,7 @@ from typer.testing import CliRunner, Result
 
 from logcluster.cli import upgrade
 from logcluster.cli.app import app
-from logcluster.client.descriptions import NodeFeatureLevel, UpgradeFacts
+from logcluster.client.admin.descriptions import NodeFeatureLevel, UpgradeFacts
 from logcluster.model.errors import InvalidRequest
 
 OLD_NODE = "the cluster stays at feature level 1: an older version runs on node 1"

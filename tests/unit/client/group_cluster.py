@@ -8,7 +8,7 @@ from typing import Any
 
 from fake_cluster import FakeCluster
 
-from logcluster.client.group_descriptions import OffsetChange
+from logcluster.client.admin.group_descriptions import OffsetChange
 from logcluster.model import errors
 from logcluster.record.builder import build_batch
 from logcluster.wire.gen.logcluster.v1 import groups_pb2

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.client.accumulator import Accumulator, AccumulatorOptions, PartitionQueue
-from logcluster.client.batch import Batch
+from logcluster.client.sending.accumulator import Accumulator, AccumulatorOptions, PartitionQueue
+from logcluster.client.sending.batch import Batch
 from logcluster.model import errors
 from logcluster.record.batch import read_header
 from logcluster.record.compression import Compression

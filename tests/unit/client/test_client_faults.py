@@ -10,8 +10,8 @@ from fake_cluster import FakeCluster, ModelPartition
 
 from logcluster.client.metadata import Metadata
 from logcluster.client.metadata_cache import MetadataCache
-from logcluster.client.routes import Route
-from logcluster.client.sender import Sender
+from logcluster.client.sending.routes import Route
+from logcluster.client.sending.sender import Sender
 from logcluster.model import errors
 from logcluster.record.builder import build_batch
 from logcluster.runtime.clock import SystemClock

@@ -9,9 +9,9 @@ from itertools import islice
 import pytest
 from made_columns import some_columns
 
-from logcluster.client.deliveries import Deliveries, SingleDeliveries
+from logcluster.client.fetching.deliveries import Deliveries, SingleDeliveries
+from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.records import ConsumerRecord
-from logcluster.client.subscription import PartitionState
 
 
 def partition(number: int = 0, *, position: int = 0) -> PartitionState:

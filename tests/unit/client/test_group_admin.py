@@ -8,7 +8,7 @@ import pytest
 from fake_cluster import lost
 from group_cluster import FIRST_RECORD_MS, GroupCluster, cluster_with_records, committed
 
-from logcluster.client.log_positions import record_times_ms
+from logcluster.client.admin.log_positions import record_times_ms
 from logcluster.model import errors
 from logcluster.model.ids import TopicPartition
 from logcluster.record.builder import build_batch

@@ -12,11 +12,11 @@ import pytest
 from fake_cluster import FakeCluster
 from made_columns import some_columns
 
+from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.group.assignment import Assignment
 from logcluster.client.group.commits import Position
 from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.group.membership import AssignedPartition
-from logcluster.client.subscription import PartitionState
 from logcluster.model.errors import Disconnected, InvalidTopic, LogClusterError, UnknownTopicOrPartition
 from logcluster.model.ids import TopicPartition
 

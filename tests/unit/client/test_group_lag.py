@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.client.lag import (
+from logcluster.client.admin.lag import (
     LagReport,
     LagSample,
     PartitionLag,

@@ -9,8 +9,8 @@ import pytest
 from fake_cluster import lost
 from group_cluster import FIRST_RECORD_MS, after, cluster_with_records, committed
 
-from logcluster.client.group_descriptions import LastRecords, Shift
-from logcluster.client.group_reset import normalize_reset_point
+from logcluster.client.admin.group_descriptions import LastRecords, Shift
+from logcluster.client.admin.group_reset import normalize_reset_point
 from logcluster.client.records import Timestamp
 from logcluster.model import errors
 

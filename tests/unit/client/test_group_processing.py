@@ -10,11 +10,11 @@ from typing import Any, cast
 import pytest
 from virtual_time import in_virtual_time
 
-from logcluster.client.deliveries import Item, SingleDeliveries
+from logcluster.client.fetching.deliveries import Item, SingleDeliveries
+from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.group.failures import ErrorAction, FailedRecord, FailedRecords, OnError
 from logcluster.client.group.processing import BATCH_RECORDS_MAX, RECORDS_PER_WORKER_MAX, Processing
 from logcluster.client.records import ConsumerRecord
-from logcluster.client.subscription import PartitionState
 from logcluster.model.errors import InvalidRequest, NotEnoughReplicas
 from logcluster.runtime.clock import SystemClock
 

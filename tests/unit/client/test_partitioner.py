@@ -7,7 +7,7 @@ from collections import Counter
 
 from aiokafka.partitioner import murmur2 as kafka_murmur2
 
-from logcluster.client.partitioner import StickyPartition, key_hash
+from logcluster.client.sending.partitioner import StickyPartition, key_hash
 from logcluster.model.hashing import murmur2
 
 

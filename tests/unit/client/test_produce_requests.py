@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.client.produce_requests import encode_partition, encode_place, encode_rest
+from logcluster.client.sending.produce_requests import encode_partition, encode_place, encode_rest
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 
 

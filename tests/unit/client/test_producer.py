@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from fake_cluster import FakeCluster, ModelPartition, lost, not_sent
 
-from logcluster.client.batch import Batch
 from logcluster.client.futures import RecordFuture
 from logcluster.client.producer import Producer
 from logcluster.client.records import RecordsLost
+from logcluster.client.sending.batch import Batch
 from logcluster.model import errors
 from logcluster.model.ids import Endpoint
 from logcluster.record.compression import Compression

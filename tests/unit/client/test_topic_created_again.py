@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from fake_cluster import FakeCluster, ModelPartition, lost
 
-from logcluster.client.accumulator import Accumulator, AccumulatorOptions, PartitionQueue
-from logcluster.client.batch import Batch
 from logcluster.client.metadata_cache import Answer, Leader, MetadataCache, PartitionFacts, TopicFacts
 from logcluster.client.records import RecordsLost
+from logcluster.client.sending.accumulator import Accumulator, AccumulatorOptions, PartitionQueue
+from logcluster.client.sending.batch import Batch
 from logcluster.model import errors
 from logcluster.model.ids import TopicPartition
 from logcluster.record.batch import read_header

@@ -19,11 +19,11 @@ from trace_reading import (
     user_tracer,
 )
 
-from logcluster.client.deliveries import Deliveries
+from logcluster.client.fetching.deliveries import Deliveries
+from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.record_columns import RecordColumns
 from logcluster.client.records import ConsumerRecord
-from logcluster.client.subscription import PartitionState
 
 
 class Delivered:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from logcluster.client.admin.voter_changes import VoterChange, change_voter
 from logcluster.client.retry import AfterUnknownOutcome
-from logcluster.client.voter_changes import VoterChange, change_voter
 from logcluster.model.errors import InvalidRequest, NotFound, RequestTimedOut, UnsupportedVersion
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
 

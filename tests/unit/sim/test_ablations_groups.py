@@ -14,11 +14,11 @@ from coordinator_bench import Bench as ShardBench, in_virtual_time, look, write
 from group_bench import Bench
 from made_columns import some_columns
 
-from logcluster.client.deliveries import Deliveries
+from logcluster.client.fetching.deliveries import Deliveries
+from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.group.background_heartbeat import BackgroundHeartbeat, Said
 from logcluster.client.group.commits import Commits, Position
 from logcluster.client.group.membership import AssignedPartition, MemberOptions, Membership
-from logcluster.client.subscription import PartitionState
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.invariants import InvariantViolation

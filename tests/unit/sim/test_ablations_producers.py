@@ -14,8 +14,8 @@ from ablations_support import (
 from test_partition_rim import FakeStream
 
 from logcluster.broker.replication.producer_recovery import load_producers
-from logcluster.client.accumulator import Accumulator, AccumulatorOptions, PartitionQueue
-from logcluster.client.batch import Batch
+from logcluster.client.sending.accumulator import Accumulator, AccumulatorOptions, PartitionQueue
+from logcluster.client.sending.batch import Batch
 from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.errors import (
     Disconnected,

@@ -13,7 +13,7 @@ from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.check.checker import check
 from logcluster.check.history import Recorder
 from logcluster.check.registry import CheckOptions
-from logcluster.client.fetcher import Fetcher
+from logcluster.client.fetching.fetcher import Fetcher
 from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.record.builder import build_batch
 from logcluster.sim.workload import Workload, WorkloadOptions, hostile

@@ -12,7 +12,7 @@ from kafka_messages import ask
 
 from logcluster.api.kafka.group_admin import DELETE_GROUPS, DESCRIBE_GROUPS, LIST_GROUPS, GroupAdminRequests
 from logcluster.broker.requests.access import Access, Operation
-from logcluster.client.group_descriptions import group_facts
+from logcluster.client.admin.group_descriptions import group_facts
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
     CoordinatorLoadInProgress,

@@ -12,7 +12,7 @@ from kafka_messages import ask
 
 from logcluster.api.kafka.codec.messages import to_uuid
 from logcluster.api.kafka.group_offsets import OFFSET_COMMIT, OFFSET_DELETE, OFFSET_FETCH, GroupOffsetRequests
-from logcluster.client.group_descriptions import committed_offsets
+from logcluster.client.admin.group_descriptions import committed_offsets
 from logcluster.model.errors import (
     CoordinatorLoadInProgress,
     CoordinatorNotAvailable,

@@ -5,9 +5,9 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 
-from logcluster.client.deliveries import Deliveries
-from logcluster.client.fetcher import Fetcher
-from logcluster.client.subscription import Subscription
+from logcluster.client.fetching.deliveries import Deliveries
+from logcluster.client.fetching.fetcher import Fetcher
+from logcluster.client.fetching.subscription import Subscription
 from logcluster.runtime.scope import TaskScope
 
 

@@ -6,8 +6,8 @@ import builtins
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from logcluster.client.admin.listings import ask_every_coordinator
 from logcluster.client.context import Context
-from logcluster.client.listings import ask_every_coordinator
 from logcluster.client.retry import Doubt
 from logcluster.client.transactions.coordinator import TransactionCoordinators
 from logcluster.client.transactions.prepared import PreparedFacts, prepared_facts

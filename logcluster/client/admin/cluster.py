@@ -11,11 +11,9 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from logcluster.client.admin_calls import ATTEMPT_MS, TOPIC_SPREAD_MS
-from logcluster.client.config_values import config_changes, config_text, config_values, of_groups
-from logcluster.client.connections import call
-from logcluster.client.context import Context
-from logcluster.client.descriptions import (
+from logcluster.client.admin.calls import ATTEMPT_MS, TOPIC_SPREAD_MS
+from logcluster.client.admin.config_values import config_changes, config_text, config_values, of_groups
+from logcluster.client.admin.descriptions import (
     ClusterFacts,
     ConfigValue,
     ElectionResult,
@@ -26,19 +24,21 @@ from logcluster.client.descriptions import (
     replica_facts,
     upgrade_facts,
 )
-from logcluster.client.group_admin import GroupAdmin
-from logcluster.client.group_descriptions import detail_error
+from logcluster.client.admin.group_descriptions import detail_error
+from logcluster.client.admin.groups import GroupAdmin
+from logcluster.client.admin.queues import QueueAdmin
+from logcluster.client.admin.rights import RightsAdmin
+from logcluster.client.admin.schedules import ScheduleAdmin
+from logcluster.client.admin.topic_counts import check_counts
+from logcluster.client.admin.transactions import TransactionAdmin
+from logcluster.client.admin.voter_changes import VoterChange, change_voter
+from logcluster.client.connections import call
+from logcluster.client.context import Context
 from logcluster.client.metadata import answer_from_wire
 from logcluster.client.metadata_cache import BrokerFacts, TopicFacts
 from logcluster.client.offsets import look_up_offsets
-from logcluster.client.queue_admin import QueueAdmin
 from logcluster.client.records import Point, Timestamp, normalize_point
 from logcluster.client.retry import AfterUnknownOutcome
-from logcluster.client.rights_admin import RightsAdmin
-from logcluster.client.schedule_admin import ScheduleAdmin
-from logcluster.client.topic_counts import check_counts
-from logcluster.client.transaction_admin import TransactionAdmin
-from logcluster.client.voter_changes import VoterChange, change_voter
 from logcluster.model.errors import (
     InvalidRequest,
     LogClusterError,

@@ -9,9 +9,9 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 
+from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.record_columns import NO_COLUMNS, RecordColumns
 from logcluster.client.records import Headers
-from logcluster.client.subscription import PartitionState
 from logcluster.model.errors import LogClusterError
 from logcluster.record.columns import decode_columns
 from logcluster.record.committed import AbortedFilter

@@ -9,8 +9,8 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 
-from logcluster.client.group_descriptions import LastRecords, OffsetChange, ResetPoint, Shift
-from logcluster.client.log_positions import LogRange
+from logcluster.client.admin.group_descriptions import LastRecords, OffsetChange, ResetPoint, Shift
+from logcluster.client.admin.log_positions import LogRange
 from logcluster.client.metadata_cache import TopicFacts
 from logcluster.client.records import Timestamp, normalize_point
 from logcluster.model.errors import InvalidRequest, UnknownTopicOrPartition

@@ -10,12 +10,12 @@ from bisect import bisect_right
 from itertools import accumulate, islice
 from typing import Final
 
-from logcluster.client.accumulator import Accumulator
-from logcluster.client.batch import Batch
 from logcluster.client.futures import SentRecords
-from logcluster.client.partitioner import key_hash
 from logcluster.client.records import Headers
-from logcluster.client.routes import Route
+from logcluster.client.sending.accumulator import Accumulator
+from logcluster.client.sending.batch import Batch
+from logcluster.client.sending.partitioner import key_hash
+from logcluster.client.sending.routes import Route
 
 RECORD_OVERHEAD_BYTES: Final = 24
 """Counted for each record beside key and value: its frame in the batch."""

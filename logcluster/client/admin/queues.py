@@ -11,10 +11,8 @@ import shlex
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final
 
-from logcluster.client.connections import call
-from logcluster.client.context import Context
-from logcluster.client.listings import ask_every_broker, ask_every_coordinator
-from logcluster.client.queue_descriptions import (
+from logcluster.client.admin.listings import ask_every_broker, ask_every_coordinator
+from logcluster.client.admin.queue_descriptions import (
     DECISIONS,
     Decision,
     QueuedRecord,
@@ -25,6 +23,8 @@ from logcluster.client.queue_descriptions import (
     partition_facts,
     queued_record,
 )
+from logcluster.client.connections import call
+from logcluster.client.context import Context
 from logcluster.client.records import ConsumerRecord
 from logcluster.client.retry import Doubt, retry
 from logcluster.model.errors import (

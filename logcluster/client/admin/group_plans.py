@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
+from logcluster.client.admin.group_descriptions import CommittedOffset, GroupFacts, OffsetChange, ResetPoint
+from logcluster.client.admin.group_reset import chosen_partitions, reset_change
+from logcluster.client.admin.lag import PartitionLag, partition_lag, unread_records
+from logcluster.client.admin.log_positions import ask_leaders, existing_topics, log_ranges, record_times_ms
 from logcluster.client.context import Context
-from logcluster.client.group_descriptions import CommittedOffset, GroupFacts, OffsetChange, ResetPoint
-from logcluster.client.group_reset import chosen_partitions, reset_change
-from logcluster.client.lag import PartitionLag, partition_lag, unread_records
-from logcluster.client.log_positions import ask_leaders, existing_topics, log_ranges, record_times_ms
 from logcluster.client.metadata_cache import TopicFacts
 from logcluster.client.records import Timestamp
 from logcluster.model.errors import LeaderNotAvailable

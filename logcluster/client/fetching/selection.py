@@ -6,12 +6,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from logcluster.client.context import Context
-from logcluster.client.fetcher import Fetcher
+from logcluster.client.fetching.fetcher import Fetcher
+from logcluster.client.fetching.partition_source import PartitionSource
+from logcluster.client.fetching.subscription import PartitionState, Subscription
 from logcluster.client.offsets import look_up_offsets
-from logcluster.client.partition_source import PartitionSource
 from logcluster.client.records import PartitionKey, Point, Points, Timestamp, normalize_point
 from logcluster.client.retry import retry
-from logcluster.client.subscription import PartitionState, Subscription
 from logcluster.model.errors import InvalidRequest, UnknownTopicOrPartition
 from logcluster.model.ids import TopicPartition
 

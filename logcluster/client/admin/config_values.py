@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from typing import TypeVar
 
-from logcluster.client.descriptions import ConfigValue
+from logcluster.client.admin.descriptions import ConfigValue
 from logcluster.model.errors import UnsupportedVersion
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
 

@@ -19,14 +19,14 @@ from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from logcluster.client.chunk import Chunk, placed
 from logcluster.client.connections import SILENCE_MS, call_patiently
 from logcluster.client.context import Context
+from logcluster.client.fetching.chunk import Chunk, placed
+from logcluster.client.fetching.stalls import ACCESS_ERRORS, RETRY_MS, Stalls
+from logcluster.client.fetching.subscription import UNTIL_SEEK_MS, PartitionState, Subscription
 from logcluster.client.metadata_cache import Leader
 from logcluster.client.offsets import isolation_to_wire, look_up_each
 from logcluster.client.records import Timestamp, normalize_point
-from logcluster.client.stalls import ACCESS_ERRORS, RETRY_MS, Stalls
-from logcluster.client.subscription import UNTIL_SEEK_MS, PartitionState, Subscription
 from logcluster.client.throttling import Throttling, retry_after_ms
 from logcluster.model.errors import (
     CorruptMessage,

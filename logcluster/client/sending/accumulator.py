@@ -31,8 +31,8 @@ from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from logcluster.client.batch import Batch
-from logcluster.client.batch_errors import explain_refusal
+from logcluster.client.sending.batch import Batch
+from logcluster.client.sending.batch_errors import explain_refusal
 from logcluster.client.transactions.losses import loss_error
 from logcluster.model.errors import (
     Disconnected,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from logcluster.client.admin import Admin
+from logcluster.client.admin.cluster import Admin
 from logcluster.model.errors import GroupIdNotFound, QueueNotFound
 
 

@@ -19,10 +19,10 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain, islice
 from typing import Final
 
-from logcluster.client.ready_batch import ReadyBatch
+from logcluster.client.fetching.ready_batch import ReadyBatch
+from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.record_columns import RecordColumns
 from logcluster.client.records import ConsumerRecord
-from logcluster.client.subscription import PartitionState
 from logcluster.model.ids import TopicPartition
 from logcluster.model.transactions import Outcome
 

@@ -7,8 +7,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from logcluster.client.admin_calls import AdminCalls
-from logcluster.client.group_descriptions import detail_error
+from logcluster.client.admin.calls import AdminCalls
+from logcluster.client.admin.group_descriptions import detail_error
 from logcluster.client.retry import AfterUnknownOutcome
 from logcluster.model.acl_filters import AclFilter
 from logcluster.model.errors import (

@@ -19,12 +19,12 @@ from functools import partial
 
 from grpc.aio import AioRpcError
 
-from logcluster.client.accumulator import Accumulator, PartitionQueue
-from logcluster.client.batch import Batch
 from logcluster.client.context import Context
-from logcluster.client.outages import Outages
-from logcluster.client.produce_requests import encode_partition, encode_place, encode_rest
 from logcluster.client.retry import retry
+from logcluster.client.sending.accumulator import Accumulator, PartitionQueue
+from logcluster.client.sending.batch import Batch
+from logcluster.client.sending.outages import Outages
+from logcluster.client.sending.produce_requests import encode_partition, encode_place, encode_rest
 from logcluster.client.throttling import Throttling, retry_after_ms
 from logcluster.client.transactions.losses import sequel_error
 from logcluster.model.errors import (

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logcluster.client.batch import Batch, error_of
+from logcluster.client.sending.batch import Batch, error_of
 from logcluster.model.errors import InvalidRecord, InvalidTimestamp, LogClusterError
 from logcluster.record.batch import decode_records
 

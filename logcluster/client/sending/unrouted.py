@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
-from logcluster.client.accumulator import Accumulator
-from logcluster.client.batch import Batch, Part
 from logcluster.client.context import Context
 from logcluster.client.futures import RecordFuture, wait_for_end
 from logcluster.client.records import Headers
-from logcluster.client.routes import Routes
+from logcluster.client.sending.accumulator import Accumulator
+from logcluster.client.sending.batch import Batch, Part
+from logcluster.client.sending.routes import Routes
 from logcluster.model.errors import InvalidRecord, LogClusterError, UnknownTopicOrPartition
 from logcluster.runtime.scope import TaskScope
 

@@ -11,9 +11,7 @@ import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
-from logcluster.client.context import Context
-from logcluster.client.group.coordinator import CoordinatorCalls
-from logcluster.client.group_descriptions import (
+from logcluster.client.admin.group_descriptions import (
     CommittedOffset,
     GroupEvent,
     GroupFacts,
@@ -27,10 +25,12 @@ from logcluster.client.group_descriptions import (
     group_facts,
     group_listing,
 )
-from logcluster.client.group_plans import group_lags, plan_reset
-from logcluster.client.group_reset import ResetTopics, normalize_reset_point, wanted_topics
-from logcluster.client.lag import PartitionLag
-from logcluster.client.listings import ask_every_coordinator
+from logcluster.client.admin.group_plans import group_lags, plan_reset
+from logcluster.client.admin.group_reset import ResetTopics, normalize_reset_point, wanted_topics
+from logcluster.client.admin.lag import PartitionLag
+from logcluster.client.admin.listings import ask_every_coordinator
+from logcluster.client.context import Context
+from logcluster.client.group.coordinator import CoordinatorCalls
 from logcluster.client.retry import Doubt
 from logcluster.model.errors import (
     GroupIdNotFound,

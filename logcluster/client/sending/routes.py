@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from logcluster.client.accumulator import Accumulator, PartitionQueue
 from logcluster.client.context import Context
 from logcluster.client.metadata import Metadata
-from logcluster.client.partitioner import StickyPartition, key_hash
+from logcluster.client.sending.accumulator import Accumulator, PartitionQueue
+from logcluster.client.sending.partitioner import StickyPartition, key_hash
 from logcluster.model.errors import LogClusterError, UnknownTopicId, UnknownTopicOrPartition
 from logcluster.model.probes import probe
 from logcluster.runtime import forks

@@ -1,0 +1,1 @@
+"""The internals of a consumer: positions, prefetching and decoding."""
