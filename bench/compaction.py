@@ -24,8 +24,8 @@ import urllib.request
 
 import psutil
 
-from logcluster.cli.bench_report import Figures, Target
-from logcluster.cli.bench_work import TopicShape, produce_once
+from logcluster.cli.bench.report import Figures, Target
+from logcluster.cli.bench.workloads import TopicShape, produce_once
 from logcluster.testing import Cluster
 
 TOPIC = "keys"

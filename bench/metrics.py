@@ -28,8 +28,8 @@ from typing import Any
 
 import logcluster
 from logcluster import config
-from logcluster.cli.bench_report import Target
-from logcluster.cli.bench_work import TopicShape, batches_once, leader_calls, produce_once, sample_values
+from logcluster.cli.bench.report import Target
+from logcluster.cli.bench.workloads import TopicShape, batches_once, leader_calls, produce_once, sample_values
 from logcluster.cli.command import CommandFailed
 from logcluster.devcluster.layout import free_ports, plan_nodes, write_configs
 from logcluster.node import Node

@@ -26,10 +26,10 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
 import logcluster
-from logcluster.cli.bench_report import Target, machine_facts, percentile
-from logcluster.cli.top_metrics import Metrics, event_loop_lag, parse_metrics
+from logcluster.cli.bench.report import Target, machine_facts, percentile
 from logcluster.client.client import Client
 from logcluster.client.producer import Producer
+from logcluster.overview.scraped_metrics import Metrics, event_loop_lag, parse_metrics
 from logcluster.testing import Cluster
 
 Figures = dict[str, Any]

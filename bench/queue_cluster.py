@@ -29,7 +29,7 @@ from typing import Any, Self
 import psutil
 
 from bench.queue_workers import SENT
-from logcluster.cli.bench_report import percentile
+from logcluster.cli.bench.report import percentile
 from logcluster.client.client import Client
 from logcluster.model.hashing import partition_of
 from logcluster.testing import Cluster

@@ -23,7 +23,7 @@ from typing import Any
 from ratios import processor_s
 
 import logcluster
-from logcluster.cli.bench_work import leader_calls, sample_values, trimmed
+from logcluster.cli.bench.workloads import leader_calls, sample_values, trimmed
 from logcluster.record.builder import build_batch
 from logcluster.testing import Cluster
 from logcluster.wire.gen.logcluster.v1 import data_pb2

@@ -35,7 +35,7 @@ def main() -> None:
 
 def _choose() -> Callable[[], None]:
     if sys.argv[1:2] == ["serve"]:
-        from logcluster.cli.serve import prepare
+        from logcluster.cli.serve.fast_start import prepare
 
         serve = prepare(sys.argv[1:], os.environ)
         if serve is not None:

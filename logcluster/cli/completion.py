@@ -96,7 +96,7 @@ def complete_principals(context: typer.Context, incomplete: str) -> Offered:
 
 def complete_operations(incomplete: str) -> Offered:
     """What rules of the access list are about."""
-    from logcluster.cli.acl_text import word
+    from logcluster.cli.admin.acl_text import word
     from logcluster.model.rights import AclOperation
 
     return _beginning_with(incomplete, [(word(operation), "") for operation in AclOperation])

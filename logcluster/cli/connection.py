@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from logcluster.cli.command import Settings
 from logcluster.cli.passwords import login_options
+from logcluster.overview.text import partition_state
 
 if TYPE_CHECKING:
     from logcluster.client.admin.descriptions import ConfigValue
@@ -91,13 +92,6 @@ def partition_row(topic: str, facts: PartitionFacts) -> dict[str, object]:
         "offline_replicas": list(facts.offline_replicas),
         "state": partition_state(facts),
     }
-
-
-def partition_state(facts: PartitionFacts) -> str:
-    """`ok`, `under-replicated` (a replica is not in sync) or `offline` (no leader)."""
-    if facts.leader_id is None:
-        return "offline"
-    return "ok" if len(facts.in_sync_replicas) >= len(facts.replicas) else "under-replicated"
 
 
 def config_rows(config: Mapping[str, ConfigValue]) -> list[dict[str, object]]:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from e2e_support import run_cli
 
-from logcluster.cli.doctor_network import RealNetwork
+from logcluster.cli.doctor.network import RealNetwork
 from logcluster.model.errors import BrokerNotAvailable
 from logcluster.model.ids import Endpoint
 from logcluster.testing import Cluster, SyncCluster

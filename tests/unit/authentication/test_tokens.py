@@ -19,11 +19,11 @@ from logcluster.broker.authentication import issuer_keys
 from logcluster.broker.authentication.identity import Identity
 from logcluster.broker.authentication.issuer_keys import ASK_INTERVAL_MS, read_keys
 from logcluster.broker.authentication.tokens import LEEWAY_S, OidcTokens
-from logcluster.cli.doctor_checks import Status
-from logcluster.cli.doctor_node import token_checks
+from logcluster.cli.doctor.node import token_checks
 from logcluster.config import NodeConfig, load
 from logcluster.config_sections import SecuritySection
 from logcluster.model import errors
+from logcluster.overview.cluster_checks import Status
 from logcluster.runtime.disk import InlineDisk
 
 NOW_S = 1_800_000_000

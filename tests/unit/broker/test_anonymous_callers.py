@@ -3,7 +3,7 @@
 import pytest
 
 from logcluster.broker.requests.access import Access, Operation
-from logcluster.cli.acl_text import rules_for_everybody
+from logcluster.cli.admin.acl_text import rules_for_everybody
 from logcluster.config import load
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.model.caller import ANONYMOUS, THIS_NODE, Caller

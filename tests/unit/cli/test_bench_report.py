@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from logcluster.cli.bench_failover import _compare
-from logcluster.cli.bench_report import latency_figures, medians, percentile
-from logcluster.cli.bench_work import sample_values, trimmed
+from logcluster.cli.bench.failover import _compare
+from logcluster.cli.bench.report import latency_figures, medians, percentile
+from logcluster.cli.bench.workloads import sample_values, trimmed
 
 
 def test_medians_are_taken_figure_by_figure_and_texts_stay() -> None:

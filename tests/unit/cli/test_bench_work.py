@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.cli.bench_work import LeaderCalls
+from logcluster.cli.bench.workloads import LeaderCalls
 from logcluster.cli.command import CommandFailed
 from logcluster.model.errors import LogClusterError, MessageTooLarge, NotLeaderOrFollower
 from logcluster.wire.gen.logcluster.v1 import data_pb2

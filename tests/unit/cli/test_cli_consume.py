@@ -12,13 +12,13 @@ import pytest
 from fake_cluster import FakeCluster, ModelPartition
 from typer.testing import CliRunner, Result
 
-from logcluster.cli import consume as consume_module
 from logcluster.cli.app import app
 from logcluster.cli.command import Settings
-from logcluster.cli.consume import ConsumeOptions, consume
+from logcluster.cli.data import consume as consume_module
+from logcluster.cli.data.consume import ConsumeOptions, consume
+from logcluster.cli.data.formats import value_per_line
 from logcluster.cli.failures import is_closed_pipe
-from logcluster.cli.formats import value_per_line
-from logcluster.cli.places import Place, PlaceKind
+from logcluster.cli.positions import Position, PositionKind
 from logcluster.record.builder import build_batch
 
 FIRST_RECORD_MS = 1_700_000_000_000
@@ -147,7 +147,7 @@ async def test_records_that_keep_coming_hold_the_timeout_off(
 def options(**others: Any) -> ConsumeOptions:
     values: dict[str, Any] = {
         "topic": "t",
-        "start": Place(PlaceKind.BEGINNING),
+        "start": Position(PositionKind.BEGINNING),
         "until": None,
         "count_max": None,
         "partitions": None,

@@ -13,9 +13,9 @@ from typing import Any, Self
 import pytest
 from typer.testing import CliRunner, Result
 
-from logcluster.cli import debug, debug_bundle
 from logcluster.cli.app import app
-from logcluster.cli.debug_redact import REDACTED, redact, redact_log, redact_text
+from logcluster.cli.debug import bundle, commands
+from logcluster.cli.debug.redact import REDACTED, redact, redact_log, redact_text
 from logcluster.client.admin.descriptions import ClusterFacts, QuorumFacts, ReplicaFacts
 from logcluster.client.admin.group_descriptions import CommittedOffset, GroupFacts, GroupListing
 from logcluster.client.admin.queue_descriptions import QueueFacts, QueueListing
@@ -93,7 +93,7 @@ class FakeClient:
 @pytest.fixture
 def admin(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> FakeAdmin:
     fake = FakeAdmin()
-    monkeypatch.setattr(debug, "open_client", lambda settings: FakeClient(fake))
+    monkeypatch.setattr(commands, "open_client", lambda settings: FakeClient(fake))
     monkeypatch.chdir(tmp_path)
     return fake
 
@@ -198,7 +198,7 @@ def test_no_answer_is_waited_for_long_unless_asked_to(admin: FakeAdmin, monkeypa
         seen.append(settings.timeout_ms)
         return FakeClient(admin)
 
-    monkeypatch.setattr(debug, "open_client", open_client)
+    monkeypatch.setattr(commands, "open_client", open_client)
     assert run("--out", "a.tar.gz").exit_code == run("--out", "b.tar.gz", "--timeout", "9s").exit_code == 0
     assert seen == [5_000, 9_000]
 
@@ -225,10 +225,10 @@ def test_an_existing_file_is_not_overwritten(admin: FakeAdmin) -> None:
 
 
 def test_the_end_of_a_large_log_begins_with_a_whole_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(debug_bundle, "LOG_BYTES_MAX", 100)
+    monkeypatch.setattr(bundle, "LOG_BYTES_MAX", 100)
     log = tmp_path / "node.log"
     log.write_text("".join(f"line {number:03}\n" for number in range(100)))
-    lines = debug_bundle.log_part(log, 1, 1_000).content.decode().splitlines()
+    lines = bundle.log_part(log, 1, 1_000).content.decode().splitlines()
     assert lines == [f"line {number:03}" for number in range(100)][-len(lines) :]
     assert len(lines) == 11 or len(lines) == 10
 

@@ -10,7 +10,7 @@ import pytest
 import typer
 from typer.testing import CliRunner, Result
 
-from logcluster.cli import dlq
+from logcluster.cli.admin import dlq
 from logcluster.cli.app import app
 from logcluster.client.dead_letters import DeadLetter, DeadLetterListing, DeadLetterReceipt
 from logcluster.client.records import ConsumerRecord

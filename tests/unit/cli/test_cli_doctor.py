@@ -18,10 +18,9 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner, Result
 
-from logcluster.cli import doctor, doctor_examination, doctor_node
 from logcluster.cli.app import app
-from logcluster.cli.doctor_checks import Check, Status
-from logcluster.cli.doctor_network import reason_of
+from logcluster.cli.doctor import commands, examination, node
+from logcluster.cli.doctor.network import reason_of
 from logcluster.client.admin.descriptions import QuorumFacts, VoterFacts
 from logcluster.client.admin.queue_descriptions import QueueFacts, QueueListing, QueuePartitionFacts, QueueSessionFacts
 from logcluster.client.admin.transactions import TransactionFacts
@@ -41,6 +40,7 @@ from logcluster.model.errors import (
 from logcluster.model.ids import Endpoint, TopicPartition
 from logcluster.model.queues import QueueStall
 from logcluster.model.rights import ANY, Acl, AclOperation, PatternType, Permission, ResourceType
+from logcluster.overview.cluster_checks import Check, Status
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.interpreter import OPTIMISED, PLAIN, UNKNOWN, Interpreter
 
@@ -225,8 +225,8 @@ class FakeNetwork:
 @pytest.fixture
 def network(monkeypatch: pytest.MonkeyPatch) -> FakeNetwork:
     fake = FakeNetwork()
-    monkeypatch.setattr(doctor, "open_network", lambda timeout_ms, settings: fake)
-    monkeypatch.setattr(doctor_examination, "SECOND_LOOK_MS", 1)
+    monkeypatch.setattr(commands, "open_network", lambda timeout_ms, settings: fake)
+    monkeypatch.setattr(examination, "SECOND_LOOK_MS", 1)
     return fake
 
 
@@ -553,14 +553,14 @@ def set_disk(monkeypatch: pytest.MonkeyPatch, *, free: float, total: float) -> N
 
 
 def set_interpreter(monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
-    monkeypatch.setattr(doctor_node, "running_interpreter", lambda: Interpreter("CPython 3.13.2", kind))
+    monkeypatch.setattr(node, "running_interpreter", lambda: Interpreter("CPython 3.13.2", kind))
 
 
 @pytest.mark.parametrize(("kind", "status"), [(PLAIN, "warning"), (OPTIMISED, "ok"), (UNKNOWN, "ok")])
 def test_a_slow_interpreter_is_named(monkeypatch: pytest.MonkeyPatch, kind: str, status: str) -> None:
     set_interpreter(monkeypatch, kind)
 
-    found = doctor_node.interpreter()
+    found = node.interpreter()
 
     assert found.status == status
     assert "CPython 3.13.2" in found.found
@@ -600,17 +600,17 @@ def test_a_data_directory_that_is_none_or_cannot_be_written_to_fails(
 ) -> None:
     file = tmp_path / "file"
     file.write_text("")
-    assert doctor_node.data_directory(file).status is Status.FAILED
+    assert node.data_directory(file).status is Status.FAILED
 
     def refuse(**_: object) -> None:
         raise PermissionError(13, "Permission denied")
 
-    monkeypatch.setattr(doctor_node.tempfile, "TemporaryFile", refuse)
-    found = doctor_node.data_directory(tmp_path)
+    monkeypatch.setattr(node.tempfile, "TemporaryFile", refuse)
+    found = node.data_directory(tmp_path)
     assert found.status is Status.FAILED
     assert "Permission denied" in found.found
-    monkeypatch.setattr(doctor_node.os, "access", lambda path, mode: False)
-    assert "not writable" in doctor_node.data_directory(tmp_path / "none" / "there").found
+    monkeypatch.setattr(node.os, "access", lambda path, mode: False)
+    assert "not writable" in node.data_directory(tmp_path / "none" / "there").found
 
 
 @pytest.mark.parametrize(
@@ -618,7 +618,7 @@ def test_a_data_directory_that_is_none_or_cannot_be_written_to_fails(
 )
 def test_disk_space(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, free: float, status: Status) -> None:
     set_disk(monkeypatch, free=free, total=1_000)
-    assert doctor_node.disk_space(tmp_path).status is status
+    assert node.disk_space(tmp_path).status is status
 
 
 @pytest.mark.parametrize(
@@ -627,7 +627,7 @@ def test_disk_space(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, free: float
 )
 def test_open_file_limit(monkeypatch: pytest.MonkeyPatch, soft: int, status: Status) -> None:
     monkeypatch.setattr(resource, "getrlimit", lambda kind: (soft, resource.RLIM_INFINITY))
-    assert doctor_node.open_files().status is status
+    assert node.open_files().status is status
 
 
 def test_a_disk_that_hangs_is_a_failed_check(
@@ -640,7 +640,7 @@ def test_a_disk_that_hangs_is_a_failed_check(
             await asyncio.Event().wait()
             return []
 
-    monkeypatch.setattr(doctor, "ThreadedDisk", HungDisk)
+    monkeypatch.setattr(commands, "ThreadedDisk", HungDisk)
     found = checks("--config", str(config), exit_code=1)
     assert bad(found) == {("data-directory", str(config.parent / "data"))}
 

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from logcluster.cli.admin.drain import Standing, own_configuration, own_settings, standing
 from logcluster.cli.app import app
 from logcluster.cli.command import Settings
-from logcluster.cli.drain import Standing, own_configuration, own_settings, standing
 from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
 from logcluster.model.errors import InvalidConfig
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 import pytest
 import typer
 
-from logcluster.cli.formats import compile_format, json_line, value_per_line
+from logcluster.cli.data.formats import compile_format, json_line, value_per_line
 
 
 class Sample(NamedTuple):

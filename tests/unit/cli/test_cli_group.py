@@ -15,12 +15,13 @@ import pytest
 import typer
 from typer.testing import CliRunner, Result
 
-from logcluster.cli import connection, group as group_commands
+from logcluster.cli import connection
+from logcluster.cli.admin import group as group_commands
+from logcluster.cli.admin.group_reset import reset_point, reset_topics
+from logcluster.cli.admin.group_text import event_line, member_name, partitions_text
+from logcluster.cli.admin.group_watch import Screen
 from logcluster.cli.app import app
 from logcluster.cli.command import Settings
-from logcluster.cli.group_reset import reset_point, reset_topics
-from logcluster.cli.group_text import event_line, member_name, partitions_text, span_text
-from logcluster.cli.group_watch import Screen
 from logcluster.client.admin.group_descriptions import (
     CommittedOffset,
     GroupEvent,
@@ -35,6 +36,7 @@ from logcluster.client.admin.lag import PartitionLag
 from logcluster.client.records import Timestamp
 from logcluster.model import errors
 from logcluster.model.ids import TopicPartition
+from logcluster.overview.text import span_text
 from logcluster.runtime.clock import SystemClock
 
 NOW_MS = 1_700_000_000_000

@@ -18,7 +18,7 @@ import typer.main
 from public_names import choices, group_settings, node_settings, topic_settings
 from typer.testing import CliRunner
 
-from logcluster.cli import brokers
+from logcluster.cli.admin import brokers
 from logcluster.cli.app import app
 from logcluster.devcluster.layout import dev_ports
 from logcluster.devcluster.state import DevCluster

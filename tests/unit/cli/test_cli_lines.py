@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from logcluster.cli import lines as lines_module
+from logcluster.cli.data import lines as lines_module
+from logcluster.cli.data.lines import LineSplitter, read_lines
 from logcluster.cli.file_text import InputRefused, as_utf8
-from logcluster.cli.lines import LineSplitter, read_lines
 
 
 async def lines_of(path: Path | None) -> list[bytes]:

@@ -10,7 +10,7 @@ import pytest
 import typer
 
 from logcluster.cli.command import OutputFormat, Settings
-from logcluster.cli.places import Place, PlaceKind, place, say_local_day
+from logcluster.cli.positions import Position, PositionKind, place, say_local_day
 
 NOW_MS = 1_700_000_000_000
 
@@ -24,23 +24,23 @@ def new_york(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     time.tzset()
 
 
-def at(moment_ms: int) -> Place:
-    return Place(PlaceKind.TIMESTAMP, moment_ms)
+def at(moment_ms: int) -> Position:
+    return Position(PositionKind.TIMESTAMP, moment_ms)
 
 
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("beginning", Place(PlaceKind.BEGINNING)),
-        ("earliest", Place(PlaceKind.BEGINNING)),
-        ("END", Place(PlaceKind.END)),
-        ("latest", Place(PlaceKind.END)),
-        ("0", Place(PlaceKind.OFFSET, 0)),
-        ("1234", Place(PlaceKind.OFFSET, 1234)),
-        ("1700000000", Place(PlaceKind.OFFSET, 1_700_000_000)),
-        ("9223372036854775807", Place(PlaceKind.OFFSET, 2**63 - 1)),
-        ("-5", Place(PlaceKind.LAST, 5)),
-        ("end-5", Place(PlaceKind.LAST, 5)),
+        ("beginning", Position(PositionKind.BEGINNING)),
+        ("earliest", Position(PositionKind.BEGINNING)),
+        ("END", Position(PositionKind.END)),
+        ("latest", Position(PositionKind.END)),
+        ("0", Position(PositionKind.OFFSET, 0)),
+        ("1234", Position(PositionKind.OFFSET, 1234)),
+        ("1700000000", Position(PositionKind.OFFSET, 1_700_000_000)),
+        ("9223372036854775807", Position(PositionKind.OFFSET, 2**63 - 1)),
+        ("-5", Position(PositionKind.LAST, 5)),
+        ("end-5", Position(PositionKind.LAST, 5)),
         ("now", at(NOW_MS)),
         ("-15m", at(NOW_MS - 900_000)),
         ("-1w", at(NOW_MS - 604_800_000)),
@@ -50,7 +50,7 @@ def at(moment_ms: int) -> Place:
         ("2023-11-15T00:13:20+02:00", at(NOW_MS)),
     ],
 )
-def test_place_in_a_log(text: str, expected: Place) -> None:
+def test_place_in_a_log(text: str, expected: Position) -> None:
     assert place(text, now_ms=NOW_MS) == expected
 
 

@@ -9,7 +9,8 @@ from typing import Any, Self
 import pytest
 from typer.testing import CliRunner, Result
 
-from logcluster.cli import connection, queue
+from logcluster.cli import connection
+from logcluster.cli.admin import queue
 from logcluster.cli.app import app
 from logcluster.client.admin.descriptions import ConfigValue
 from logcluster.client.admin.queue_descriptions import (

@@ -10,7 +10,7 @@ from typing import Any, Self
 import pytest
 from typer.testing import CliRunner, Result
 
-from logcluster.cli import brokers, quorum
+from logcluster.cli.admin import brokers, quorum
 from logcluster.cli.app import app
 from logcluster.client.admin.descriptions import ClusterFacts, QuorumFacts, VoterFacts
 from logcluster.model.errors import ClusterAuthorizationFailed, Disconnected, InvalidRequest, NotFound, RequestTimedOut

@@ -42,7 +42,7 @@ finally:
 """
     finished = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert "List the topics." in finished.stdout
-    assert "logcluster.cli.admin" in finished.stderr
+    assert "logcluster.cli.admin.topics" in finished.stderr
     assert not any(f"logcluster.cli.{name}'" in finished.stderr for name in ("sim", "bench", "debug", "users"))
 
 

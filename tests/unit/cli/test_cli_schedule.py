@@ -12,7 +12,7 @@ from typer.testing import CliRunner, Result
 
 from logcluster.cli import connection
 from logcluster.cli.app import app
-from logcluster.cli.stream import _timing
+from logcluster.cli.data.commands import _timing
 from logcluster.client.admin.schedules import ScheduleListing
 from logcluster.model.errors import ScheduleNotFound
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 import typer.testing
 
-from logcluster.cli import serve_command
 from logcluster.cli.app import app
-from logcluster.cli.serve import ServeOptions, prepare, read_plain
+from logcluster.cli.serve import commands
+from logcluster.cli.serve.fast_start import ServeOptions, prepare, read_plain
 from logcluster.model.errors import InvalidConfig
 
 BASE = ("cluster.id=c", "node.id=0", 'quorum.voters=["0@127.0.0.1:7071"]', "data.dir=/d")
@@ -41,8 +41,8 @@ def test_a_plain_line_means_what_it_means_to_the_full_command_line(
         return 0
 
     monkeypatch.setattr("logcluster.config.load", lambda *arguments, **keywords: Nothing())
-    monkeypatch.setattr(serve_command, "run", run)
-    monkeypatch.setattr(serve_command, "stop_with_parent", lambda: True)
+    monkeypatch.setattr(commands, "run", run)
+    monkeypatch.setattr(commands, "stop_with_parent", lambda: True)
     monkeypatch.delenv("LOGCLUSTER_CONFIG", raising=False)
 
     result = typer.testing.CliRunner().invoke(app, ["serve", *words], env=environment)
@@ -98,7 +98,7 @@ def test_a_node_that_fails_is_reported_like_any_command(
     def fail(*_: object) -> int:
         raise error
 
-    monkeypatch.setattr("logcluster.cli.serve.run", fail)
+    monkeypatch.setattr("logcluster.cli.serve.fast_start.run", fail)
     serve = prepare(["serve", *(word for pair in BASE for word in ("--set", pair))], {})
     assert serve is not None
 
@@ -113,7 +113,7 @@ def test_a_node_that_fails_is_reported_like_any_command(
 def test_a_node_does_without_the_libraries_of_the_command_line() -> None:
     program = f"""
 import sys
-from logcluster.cli.serve import prepare
+from logcluster.cli.serve.fast_start import prepare
 assert prepare({["serve", *(word for pair in BASE for word in ("--set", pair))]!r}, {{}})
 import logcluster.node_program
 from logcluster.observability import logs

@@ -14,10 +14,10 @@ import pytest
 import typer
 from typer.testing import CliRunner, Result
 
-from logcluster.cli import sim_work
 from logcluster.cli.app import app
-from logcluster.cli.sim import seed_range
-from logcluster.cli.sim_text import print_problems
+from logcluster.cli.sim import campaigns
+from logcluster.cli.sim.commands import seed_range
+from logcluster.cli.sim.text import print_problems
 from logcluster.sim.faults.kinds import FaultKind
 from logcluster.sim.faults.plan import Fault, Plan
 from logcluster.sim.report import FoundProblem
@@ -105,8 +105,8 @@ def sim(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Invoke:
             for name in ("good", "harmless", "broken")
         },
     }
-    real = sim_work.catalogue
-    monkeypatch.setattr(sim_work, "catalogue", lambda what: fakes.get(what) or real(what))
+    real = campaigns.catalogue
+    monkeypatch.setattr(campaigns, "catalogue", lambda what: fakes.get(what) or real(what))
     return lambda *arguments: CliRunner().invoke(app, ["sim", *arguments])
 
 
@@ -304,7 +304,7 @@ def test_interrupt_sums_up_what_was_done(sim: Invoke, monkeypatch: pytest.Monkey
         if tally.seeds >= 3:
             raise KeyboardInterrupt
 
-    monkeypatch.setattr(sim_work._Tally, "show", interrupt)
+    monkeypatch.setattr(campaigns._Tally, "show", interrupt)
 
     shown = sim("run", "--seeds", "1..4000", "--jobs", "1")
 

@@ -12,7 +12,7 @@ import pytest
 import logcluster.cli
 from logcluster.cli import output
 from logcluster.cli.command import CommandFailed, Settings, report_error
-from logcluster.cli.top_text import print_verdict
+from logcluster.cli.top.text import print_verdict
 from logcluster.model.printable import printable
 from logcluster.observability.logs import formatter
 

@@ -11,9 +11,9 @@ import pytest
 from typer.testing import CliRunner
 
 from logcluster.cli import connection
+from logcluster.cli.admin.drain import Watch
 from logcluster.cli.app import app
 from logcluster.cli.command import ExitCode, Settings
-from logcluster.cli.drain import Watch
 from logcluster.model.errors import RequestTimedOut
 
 

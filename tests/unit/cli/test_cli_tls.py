@@ -9,16 +9,16 @@ import pytest
 import typer
 from typer.testing import CliRunner
 
+from logcluster.cli.admin.drain import own_settings
 from logcluster.cli.command import Settings, command, initial_settings, new_group, with_options
-from logcluster.cli.doctor_checks import Status
-from logcluster.cli.doctor_node import certificate
-from logcluster.cli.drain import own_settings
+from logcluster.cli.doctor.node import certificate
 from logcluster.config import load
 from logcluster.config_sections import TlsSection
 from logcluster.devcluster import processes
 from logcluster.devcluster.layout import NodePorts, plan_nodes
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.tls import Tls
+from logcluster.overview.cluster_checks import Status
 
 CA, CERT, KEY = (f"LOGCLUSTER_TLS_{name}_FILE" for name in ("CA", "CERT", "KEY"))
 NODE = ["cluster.id=c", "node.id=1", 'quorum.voters=["1@127.0.0.1:7071"]', "data.dir=/tmp/x"]

@@ -15,20 +15,21 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from logcluster.cli import node_pages
 from logcluster.cli.app import app
 from logcluster.cli.command import OutputFormat, Settings
-from logcluster.cli.node_pages import NodePages, pages_for
-from logcluster.cli.top import watch
-from logcluster.cli.top_metrics import Metrics, parse_metrics
-from logcluster.cli.top_sampling import Sampler, end_offsets_of
-from logcluster.cli.top_text import bytes_text, print_view, problems_of, view_json
-from logcluster.cli.top_view import BrokerSnapshot, EndOffset, GroupSnapshot, Snapshot, View, compare_snapshots
+from logcluster.cli.top.commands import watch
+from logcluster.cli.top.login import pages_for
+from logcluster.cli.top.text import bytes_text, print_view, problems_of, view_json
 from logcluster.client.admin.group_descriptions import GroupListing
 from logcluster.client.admin.lag import PartitionLag
 from logcluster.client.metadata_cache import BrokerFacts, PartitionFacts, TopicFacts
 from logcluster.model.errors import BrokerNotAvailable, ClusterAuthorizationFailed
 from logcluster.model.ids import TopicPartition
+from logcluster.overview import node_pages
+from logcluster.overview.node_pages import NodePages
+from logcluster.overview.sampling import Sampler, end_offsets_of
+from logcluster.overview.scraped_metrics import Metrics, parse_metrics
+from logcluster.overview.view import BrokerSnapshot, EndOffset, GroupSnapshot, Snapshot, View, compare_snapshots
 
 ORDERS = TopicPartition("orders", 0)
 

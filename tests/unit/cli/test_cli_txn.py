@@ -11,7 +11,8 @@ from typing import Any, Self
 import pytest
 from typer.testing import CliRunner, Result
 
-from logcluster.cli import connection, txn
+from logcluster.cli import connection
+from logcluster.cli.admin import txn
 from logcluster.cli.app import app
 from logcluster.client.admin.transactions import TransactionFacts, TransactionListing, TransactionQueue
 from logcluster.client.records import ConsumerRecord

@@ -9,7 +9,7 @@ from typing import Any, Self
 import pytest
 from typer.testing import CliRunner, Result
 
-from logcluster.cli import upgrade
+from logcluster.cli.admin import upgrade
 from logcluster.cli.app import app
 from logcluster.client.admin.descriptions import NodeFeatureLevel, UpgradeFacts
 from logcluster.model.errors import InvalidRequest

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from logcluster.cli import serve_processes
-from logcluster.cli.serve_processes import LASTING_MS, PAUSE_MS_MAX, PAUSE_MS_MIN, BrokerProcess, Supervisor
+from logcluster.cli.serve import processes
+from logcluster.cli.serve.processes import LASTING_MS, PAUSE_MS_MAX, PAUSE_MS_MIN, BrokerProcess, Supervisor
 from logcluster.config import load
 
 BASE = ("cluster.id=c", "node.id=0", 'quorum.voters=["0@a:7071"]', "data.dir=/d", "node.processes=2")
@@ -112,8 +112,8 @@ def test_each_broker_is_told_which_one_it_is(monkeypatch: pytest.MonkeyPatch) ->
         def stop(self) -> None:
             raise AssertionError
 
-    monkeypatch.setattr(serve_processes, "Supervisor", Recorded)
-    assert serve_processes.supervise(load(None, BASE), Path("/etc/node.toml"), ["log.level=debug"]) == 0
+    monkeypatch.setattr(processes, "Supervisor", Recorded)
+    assert processes.supervise(load(None, BASE), Path("/etc/node.toml"), ["log.level=debug"]) == 0
     tail = ["serve", "--config", "/etc/node.toml", "--set", "log.level=debug", "--set"]
     assert [one.command[4:] for one in seen] == [
         [*tail, "node.process=0", "--exit-with-parent"],

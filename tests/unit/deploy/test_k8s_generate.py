@@ -12,10 +12,10 @@ import yaml
 from pod_support import OVERLAYS, Object, named, need_kubectl, of_kind, overlay, pods_of, render
 from typer.testing import CliRunner, Result
 
-from logcluster.cli import generate
 from logcluster.cli.app import app
-from logcluster.cli.generate_overlay import Answers, overlay_files
-from logcluster.cli.generate_yaml import yaml_text
+from logcluster.cli.generate import commands
+from logcluster.cli.generate.overlay import Answers, overlay_files
+from logcluster.cli.generate.yaml_text import yaml_text
 from logcluster.model.errors import InvalidRequest
 from logcluster.rpc.cluster_secret import read_secrets
 
@@ -186,7 +186,7 @@ def test_answers_that_cannot_be_read_are_an_error(tmp_path: Path) -> None:
 
 
 def test_the_yaml_that_is_written_reads_back_as_what_was_meant() -> None:
-    manifests = generate.read_manifests(generate.manifests_directory())
+    manifests = commands.read_manifests(commands.manifests_directory())
     answers = Answers(image="a:1.0.0", brokers=2, controllers=3, external_domain="x.example.net").completed()
     for name, text in overlay_files(answers, manifests).items():
         if name.endswith(".yaml"):
@@ -204,13 +204,13 @@ def test_the_yaml_that_is_written_reads_back_as_what_was_meant() -> None:
 
 
 def test_an_installed_package_finds_its_manifests(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    source = generate.manifests_directory()
-    assert {f"overlays/{name}/kustomization.yaml" for name in OVERLAYS} <= set(generate.read_manifests(source))
+    source = commands.manifests_directory()
+    assert {f"overlays/{name}/kustomization.yaml" for name in OVERLAYS} <= set(commands.read_manifests(source))
     installed = tmp_path / "share" / "logcluster" / "k8s"
     shutil.copytree(source, installed)
-    monkeypatch.setattr(generate, "__file__", str(tmp_path / "site-packages" / "logcluster" / "cli" / "generate.py"))
+    monkeypatch.setattr(commands, "__file__", str(tmp_path / "site-packages" / "logcluster" / "cli" / "commands.py"))
     monkeypatch.setattr("sysconfig.get_path", lambda _: str(tmp_path))
-    assert generate.manifests_directory() == installed
+    assert commands.manifests_directory() == installed
     shutil.rmtree(installed)
-    with pytest.raises(generate.CommandFailed):
-        generate.manifests_directory()
+    with pytest.raises(commands.CommandFailed):
+        commands.manifests_directory()

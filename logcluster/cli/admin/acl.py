@@ -1,0 +1,284 @@
+"""`logcluster acl`: who may do what."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from logcluster.cli.admin.acl_text import (
+    Thing,
+    operations_of,
+    pairs_of,
+    pattern_of,
+    principal_of,
+    rule_json,
+    rule_text,
+    thing_text,
+    things_of,
+    word,
+)
+from logcluster.cli.admin.group_text import count_text
+from logcluster.cli.admin.topics import DryRunOption
+from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
+from logcluster.cli.completion import complete_operations, complete_principals
+from logcluster.cli.connection import client_within
+from logcluster.cli.output import note, print_json, print_rows, require_yes
+from logcluster.model.caller import ANONYMOUS, KAFKAS_ANONYMOUS
+from logcluster.model.errors import LogClusterError
+from logcluster.model.rights import ANY, EVERYBODY, USER, Acl, Permission
+
+if TYPE_CHECKING:
+    from logcluster.client.client import Client
+
+acls = new_group("Who may do what: add, list, remove and check rules.")
+
+COLUMNS = ["principal", "permission", "operation", "resource_type", "resource_name", "pattern_type", "host"]
+
+OperationsOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--operation",
+        metavar="NAME",
+        help="read, write, create, delete, alter, describe, describe-configs, alter-configs, all, and of the cluster "
+        "idempotent-write; several with commas, or again.",
+        autocompletion=complete_operations,
+    ),
+]
+TopicsOption = Annotated[
+    list[str] | None, typer.Option("--topic", metavar="NAME", help="A topic, or '*'; may be repeated.")
+]
+GroupsOption = Annotated[
+    list[str] | None, typer.Option("--group", metavar="NAME", help="A consumer group, or '*'; may be repeated.")
+]
+IdsOption = Annotated[
+    list[str] | None,
+    typer.Option("--transactional-id", metavar="ID", help="A transactional id, or '*'; may be repeated."),
+]
+ClusterOption = Annotated[bool, typer.Option("--cluster", help="The cluster itself.")]
+PrefixOption = Annotated[bool, typer.Option("--prefix", help="The names are what names begin with.")]
+YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")]
+
+
+@command(
+    acls,
+    "add",
+    example="logcluster acl add alice --operation read --topic orders --group billing\n"
+    "logcluster acl add Role:billing --operation read,write --topic billing. --prefix\n"
+    "logcluster acl add 'User:*' --operation delete --topic '*' --deny",
+)
+async def add(
+    settings: Settings,
+    principals: Annotated[
+        list[str],
+        typer.Argument(
+            metavar="PRINCIPAL",
+            help="Users (alice), roles (Role:billing), or 'User:*' for everybody.",
+            autocompletion=complete_principals,
+        ),
+    ],
+    operations: OperationsOption = None,
+    topics: TopicsOption = None,
+    groups: GroupsOption = None,
+    transactional_ids: IdsOption = None,
+    cluster: ClusterOption = False,
+    prefix: PrefixOption = False,
+    host: Annotated[str, typer.Option("--host", metavar="ADDRESS", help="Only from this address.")] = ANY,
+    deny: Annotated[bool, typer.Option("--deny", help="Forbid it, whatever else allows it.")] = False,
+) -> None:
+    """Let users or roles do something with topics, groups, transactional ids or the cluster.
+
+    Each operation goes with each thing that knows it: `read` of a topic and a group is what a consumer needs, `write`
+    of a topic what a producer needs. A rule that denies comes before all that allow.
+    """
+    wanted = operations_of(operations or ())
+    things = things_of(topics, groups, transactional_ids, cluster=cluster)
+    if not wanted:
+        raise typer.BadParameter("what may they do? --operation read, for example")
+    if not things:
+        raise typer.BadParameter("with what? --topic, --group, --transactional-id or --cluster")
+    permission = Permission.DENY if deny else Permission.ALLOW
+    rules = [
+        Acl(who, host, permission, operation, thing.resource_type, pattern_of(thing, is_prefix=prefix), thing.name)
+        for who in dict.fromkeys(principal_of(text) for text in principals)
+        for operation, thing in pairs_of(wanted, things)
+    ]
+    async with client_within(settings) as client:
+        await client.admin.create_acls(rules)
+        unknown = [name for name in await _unknown_users(client, rules) if name not in (ANONYMOUS, KAFKAS_ANONYMOUS)]
+    print_rows(settings, [rule_json(rule) for rule in rules], COLUMNS)
+    if unknown:
+        note(f"no user is called {', '.join(unknown)}: fine for one to come, a certificate or a token; or misspelt?")
+
+
+@command(acls, "ls", example="logcluster acl ls\nlogcluster acl ls --topic orders\nlogcluster acl ls alice -o json")
+async def ls(
+    settings: Settings,
+    principals: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="PRINCIPAL", help="Only their rules.", autocompletion=complete_principals),
+    ] = None,
+    operations: OperationsOption = None,
+    topics: TopicsOption = None,
+    groups: GroupsOption = None,
+    transactional_ids: IdsOption = None,
+    cluster: ClusterOption = False,
+    prefix: PrefixOption = False,
+) -> None:
+    """List rules. Of a topic or another thing, all that hold for it, those with '*' or a beginning of its name too."""
+    things = things_of(topics, groups, transactional_ids, cluster=cluster)
+    filters = _filters(principals, operations, things, prefix=prefix, is_match=not prefix)
+    async with client_within(settings) as client:
+        found = await _rules(client, filters)
+    print_rows(settings, [rule_json(rule) for rule in found], COLUMNS)
+
+
+@command(
+    acls,
+    "rm",
+    example="logcluster acl rm alice --topic orders\nlogcluster acl rm 'User:*' --dry-run\n"
+    "logcluster acl rm Role:billing --operation write --topic billing. --prefix --yes",
+)
+async def rm(
+    settings: Settings,
+    principals: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="PRINCIPAL", help="Whose rules go.", autocompletion=complete_principals),
+    ] = None,
+    operations: OperationsOption = None,
+    topics: TopicsOption = None,
+    groups: GroupsOption = None,
+    transactional_ids: IdsOption = None,
+    cluster: ClusterOption = False,
+    prefix: PrefixOption = False,
+    yes: YesOption = False,
+    dry_run: DryRunOption = False,
+) -> None:
+    """Remove the rules with these principals, operations and names; what is not said does not matter.
+
+    Shows them, and asks on a terminal. Names are those that `acl ls` shows: `--topic orders` removes no rule for '*'.
+    """
+    things = things_of(topics, groups, transactional_ids, cluster=cluster)
+    filters = _filters(principals, operations, things, prefix=prefix, is_match=False)
+    if filters == [{}]:
+        raise typer.BadParameter("which rules? name a principal, an operation or a thing")
+    async with client_within(settings) as client:
+        found = await _rules(client, filters)
+    if not found:
+        raise CommandFailed(
+            "no rule is like that", exit_code=ExitCode.NOT_FOUND, hint="`logcluster acl ls` shows all of them"
+        )
+    print_rows(settings, [rule_json(rule) for rule in found], COLUMNS)
+    if dry_run:
+        return
+    require_yes(settings, f"Remove {count_text(len(found), 'rule')}?", yes=yes)
+    async with client_within(settings) as client:
+        for rule in found:
+            await client.admin.delete_acls(**rule._asdict())
+    note(f"removed {count_text(len(found), 'rule')}")
+
+
+@command(
+    acls,
+    "check",
+    example="logcluster acl check alice --operation read,write --topic orders\n"
+    "logcluster acl check --operation read --group billing",
+)
+async def check(
+    settings: Settings,
+    principal: Annotated[
+        str | None,
+        typer.Argument(metavar="PRINCIPAL", help="By default you.", autocompletion=complete_principals),
+    ] = None,
+    operations: OperationsOption = None,
+    topics: TopicsOption = None,
+    groups: GroupsOption = None,
+    transactional_ids: IdsOption = None,
+    cluster: ClusterOption = False,
+    host: Annotated[str, typer.Option("--host", metavar="ADDRESS", help="As if coming from this address.")] = "",
+) -> None:
+    """Say whether somebody may do something, and which rule decides. Exit code 1 when the answer is no."""
+    wanted = operations_of(operations or ())
+    things = things_of(topics, groups, transactional_ids, cluster=cluster)
+    if not wanted or not things:
+        raise typer.BadParameter("whether what? --operation read --topic orders, for example")
+    who = "" if principal is None else principal_of(principal)
+    rows: list[dict[str, Any]] = []
+    async with client_within(settings) as client:
+        for operation, thing in pairs_of(wanted, things):
+            answer = await client.admin.check_acl(operation, thing.resource_type, thing.name, principal=who, host=host)
+            rows.append(
+                {
+                    "allowed": answer.is_allowed,
+                    "principal": who or None,
+                    "operation": word(operation),
+                    "resource_type": word(thing.resource_type),
+                    "resource_name": thing.name,
+                    "reason": answer.reason,
+                    "rule": None if answer.rule is None else rule_json(answer.rule),
+                    "thing": thing_text(thing.resource_type, thing.name),
+                    "decided_by": answer.reason if answer.rule is None else rule_text(answer.rule),
+                }
+            )
+    _print_answers(settings, rows, who)
+
+
+def _print_answers(settings: Settings, rows: Sequence[dict[str, Any]], who: str) -> None:
+    """Raises:
+    CommandFailed: an answer is no; says what would change it.
+    """
+    if settings.is_json:
+        shown_only = ("thing", "decided_by")
+        print_json([{name: value for name, value in row.items() if name not in shown_only} for row in rows])
+    else:
+        print_rows(settings, rows, ["allowed", "operation", "thing", "decided_by"])
+    refused = [row for row in rows if not row["allowed"]]
+    if not refused:
+        return
+    first = refused[0]
+    if first["rule"] is not None:
+        hint = "remove the rule that denies it: `logcluster acl rm`"
+    else:
+        name = "" if first["resource_type"] == "cluster" else f" {shlex.quote(first['resource_name'])}"
+        whom = shlex.quote(who or "NAME")
+        hint = f"`logcluster acl add {whom} --operation {first['operation']} --{first['resource_type']}{name}`"
+    what = ", ".join(f"{row['operation']} {row['thing']}" for row in refused)
+    raise CommandFailed(f"{who or 'you'} may not {what}", hint=hint)
+
+
+def _filters(
+    principals: Sequence[str] | None,
+    operations: Sequence[str] | None,
+    things: Sequence[Thing],
+    *,
+    prefix: bool,
+    is_match: bool,
+) -> list[dict[str, Any]]:
+    """Arguments of `client.admin.acls`, one for each combination; what was not named does not matter."""
+    whose: list[dict[str, Any]] = [{"principal": principal_of(text)} for text in principals or ()]
+    which: list[dict[str, Any]] = [{"operation": operation} for operation in operations_of(operations or ())]
+    about: list[dict[str, Any]] = [
+        {"resource_type": thing.resource_type, "resource_name": thing.name}
+        | ({"is_match": True} if is_match else {"pattern_type": pattern_of(thing, is_prefix=prefix)})
+        for thing in things
+    ]
+    return [{**one, **two, **three} for one in whose or [{}] for two in which or [{}] for three in about or [{}]]
+
+
+async def _rules(client: Client, filters: Sequence[dict[str, Any]]) -> list[Acl]:
+    found: dict[Acl, None] = {}
+    for one in filters:
+        found |= dict.fromkeys(await client.admin.acls(**one))
+    return sorted(found, key=lambda rule: (rule.principal, rule.resource_type, rule.resource_name, rule.operation))
+
+
+async def _unknown_users(client: Client, rules: Sequence[Acl]) -> list[str]:
+    """Users whom the cluster does not know by name; nobody when it does not tell."""
+    named = {rule.principal.removeprefix(USER) for rule in rules if rule.principal.startswith(USER)}
+    named = {name for name in named if "=" not in name}  # the subject of a certificate is not misspelt as a user
+    with suppress(LogClusterError):
+        return sorted(named - {EVERYBODY.removeprefix(USER)} - {user.name for user in await client.admin.users()})
+    return []

@@ -1,0 +1,235 @@
+"""`logcluster dlq`: records that groups could not process. See them, send them back, or give them up."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from logcluster.cli.admin.group_text import count_text, time_text
+from logcluster.cli.admin.topics import DryRunOption
+from logcluster.cli.command import Settings, command, new_group
+from logcluster.cli.connection import open_client
+from logcluster.cli.output import confirm, done, note, print_rows, progress, require_yes
+from logcluster.cli.values import settings_map
+
+if TYPE_CHECKING:
+    from logcluster.client.dead_letters import DeadLetter, DeadLetterListing, DeadLetterReceipt, OnProgress
+
+letters = new_group("Dead letters, what groups could not process: list, show, send back, purge.")
+
+LIST_COLUMNS = ["group", "topic", "undecided_count", "settled_count", "oldest"]
+SHOW_COLUMNS = ["from", "key", "reason", "failures", "time", "error"]
+TEXT_LENGTH_MAX = 60
+
+GroupArgument = Annotated[str, typer.Argument(metavar="GROUP", help="Whose letters.")]
+TopicOption = Annotated[
+    str | None, typer.Option("--topic", help="Where the letters are; by default what the group's settings name.")
+]
+WhereOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--where",
+        metavar="NAME=VALUE",
+        help="Only letters with this reason, topic (where they come from) or key, or with this in their error; "
+        "may be repeated, and all must hold.",
+    ),
+]
+YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")]
+
+
+@command(letters, "ls", example="logcluster dlq ls\nlogcluster dlq ls -o json")
+async def ls(settings: Settings) -> None:
+    """List groups with dead letters, and how many nobody has decided about. Reads all of them."""
+    async with open_client(settings) as client:
+        found = await client.dead_letters.groups()
+    print_rows(settings, [_listing(listing, is_json=settings.is_json) for listing in found], LIST_COLUMNS)
+
+
+@command(
+    letters,
+    "show",
+    example="logcluster dlq show workers\nlogcluster dlq show workers --where error=Timeout -n 10 -o json",
+)
+async def show(
+    settings: Settings,
+    group: GroupArgument,
+    where: WhereOption = None,
+    topic: TopicOption = None,
+    limit: Annotated[int, typer.Option("-n", "--limit", min=1, help="At most so many.")] = 100,
+) -> None:
+    """Show undecided letters of a group, with their history."""
+    found: list[DeadLetter] = []
+    has_more = False
+    async with open_client(settings) as client:
+        async for letter in client.dead_letters.read(group, where=settings_map(where or []), topic=topic):
+            if len(found) == limit:
+                has_more = True
+                break
+            found.append(letter)
+    rows = [letter_facts(letter) if settings.is_json else _row(letter) for letter in found]
+    print_rows(settings, rows, SHOW_COLUMNS)
+    if has_more:
+        note("there are more; --limit shows them")
+
+
+@command(
+    letters,
+    "redrive",
+    example="logcluster dlq redrive workers --dry-run\nlogcluster dlq redrive workers --only-group\n"
+    "logcluster dlq redrive workers --where error=Timeout --rate 100",
+)
+async def redrive(
+    settings: Settings,
+    group: GroupArgument,
+    where: WhereOption = None,
+    topic: TopicOption = None,
+    only_group: Annotated[
+        bool, typer.Option("--only-group", help="Deliver the original records again to this group's queue alone.")
+    ] = False,
+    to: Annotated[
+        str | None, typer.Option("--to", metavar="TOPIC", help="Write the records to this topic instead.")
+    ] = None,
+    yes: YesOption = False,
+    rate: Annotated[float | None, typer.Option("--rate", min=0.001, help="Letters a second, at most.")] = None,
+    dry_run: DryRunOption = False,
+) -> None:
+    """Send letters back to the partitions that they come from. Interrupted and run again, it goes on."""
+    if only_group and to is not None:
+        raise typer.BadParameter("--only-group and --to cannot be combined")
+    chosen = settings_map(where or [])
+    async with open_client(settings) as client:
+        send = partial(
+            client.dead_letters.redrive, group, where=chosen, topic=topic, only_group=only_group, to=to, rate=rate
+        )
+        other_groups: Mapping[str, tuple[str, ...]] = {}
+        if dry_run or not only_group:
+            with _told(f"counting letters of {group}", "counted") as on_progress:
+                receipt = await send(dry_run=True, on_progress=on_progress)
+            other_groups = receipt.other_groups
+            _name_other_groups(group, other_groups)
+        if not dry_run:
+            if other_groups:
+                require_yes(settings, "Send the records to these groups, too?", yes=yes)
+            with _told(f"sending back letters of {group}", "sent back") as on_progress:
+                receipt = await send(dry_run=False, on_progress=on_progress)
+    verb = "would send back" if dry_run else "sent back"
+    _report(settings, receipt, verb, "to", other_groups={name: list(groups) for name, groups in other_groups.items()})
+
+
+def _name_other_groups(group: str, other_groups: Mapping[str, tuple[str, ...]]) -> None:
+    for topic, groups in sorted(other_groups.items()):
+        note(f"other groups read {topic} and receive the records, too: {', '.join(groups)}")
+    if other_groups:
+        note(f"to reach only {group}, use --only-group (queues) or --to TOPIC (consumer groups)")
+
+
+@command(
+    letters,
+    "purge",
+    example="logcluster dlq purge workers --dry-run\nlogcluster dlq purge workers --where topic=old -y",
+)
+async def purge(
+    settings: Settings,
+    group: GroupArgument,
+    where: WhereOption = None,
+    topic: TopicOption = None,
+    yes: YesOption = False,
+    dry_run: DryRunOption = False,
+) -> None:
+    """Give letters up for good."""
+    chosen = settings_map(where or [])
+    async with open_client(settings) as client:
+        if not (yes or dry_run or settings.is_json) and sys.stdin.isatty():
+            counted = await client.dead_letters.purge(group, where=chosen, topic=topic, dry_run=True)
+            if counted.count and not confirm(f"Purge {count_text(counted.count, 'letter')} of {group}?"):
+                raise typer.Abort
+        with _told(f"purging letters of {group}", "purged") as on_progress:
+            receipt = await client.dead_letters.purge(
+                group, where=chosen, topic=topic, dry_run=dry_run, on_progress=on_progress
+            )
+    _report(settings, receipt, "would purge" if dry_run else "purged", "from")
+
+
+@contextmanager
+def _told(title: str, verb: str) -> Iterator[OnProgress]:
+    """Show how far the work is; if it ends early, say what was done until then, since that stays."""
+    count = 0
+    with progress(title, unit="letter") as bar:
+
+        def on_progress(receipt: DeadLetterReceipt) -> None:
+            nonlocal count
+            count = 0 if receipt.is_dry_run else receipt.count
+            bar.update(receipt.count)
+
+        try:
+            yield on_progress
+        except BaseException:
+            if count:
+                note(f"{verb} {count_text(count, 'letter')} before; run it again to go on")
+            raise
+
+
+def _report(settings: Settings, receipt: DeadLetterReceipt, verb: str, preposition: str, **more: object) -> None:
+    places = ", ".join(f"{count} {preposition} {topic}" for topic, count in sorted(receipt.topics.items()))
+    text = f"{verb} {count_text(receipt.count, 'letter')} of {receipt.group}" + (f": {places}" if places else "")
+    facts = {
+        "group": receipt.group,
+        "topic": receipt.topic,
+        "count": receipt.count,
+        "topics": dict(receipt.topics),
+        "left": dict(receipt.left),
+        "dry_run": receipt.is_dry_run,
+        **more,
+    }
+    done(settings, facts, text)
+    for why, count in receipt.left.items():
+        note(f"{count_text(count, 'letter')} left: {why}")
+
+
+def _listing(listing: DeadLetterListing, *, is_json: bool) -> dict[str, object]:
+    facts: dict[str, object] = {
+        "group": listing.group,
+        "topic": listing.topic,
+        "undecided_count": listing.undecided_count,
+        "settled_count": listing.settled_count,
+    }
+    if is_json:
+        return {**facts, "oldest_ms": listing.oldest_ms}
+    return {**facts, "oldest": None if listing.oldest_ms is None else time_text(listing.oldest_ms)}
+
+
+def _text(data: bytes | None) -> str | None:
+    return None if data is None else data.decode(errors="replace")
+
+
+def letter_facts(letter: DeadLetter) -> dict[str, Any]:
+    """All that is known of a letter, as JSON has it."""
+    record = letter.record
+    return {
+        "topic": record.topic,
+        "partition": record.partition,
+        "offset": record.offset,
+        "key": _text(record.key),
+        "value": _text(record.value),
+        "headers": [{"key": name, "value": _text(value)} for name, value in record.headers],
+        "history": letter.history._asdict(),
+        "redrive_count": letter.redrive_count,
+    }
+
+
+def _row(letter: DeadLetter) -> dict[str, object]:
+    history = letter.history
+    error = " ".join(history.error.split())
+    return {
+        "from": f"{history.topic}-{history.partition}@{history.offset}",
+        "key": _text(letter.record.key),
+        "reason": history.reason,
+        "failures": history.failure_count,
+        "time": time_text(history.time_ms),
+        "error": (error if len(error) <= TEXT_LENGTH_MAX else error[: TEXT_LENGTH_MAX - 1] + "…") or None,
+    }

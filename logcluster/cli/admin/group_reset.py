@@ -1,0 +1,93 @@
+"""What `logcluster group reset` is told: where to, and which partitions; read into what the client takes.
+
+Places are those of `places.py`, but for `-5`: here it shifts what is committed, and `end-5` means the last five.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+import typer
+
+from logcluster.cli.output import note
+from logcluster.cli.positions import Position, PositionKind, place
+from logcluster.model.errors import OffsetOutOfRange
+
+if TYPE_CHECKING:
+    from logcluster.client.admin.group_descriptions import OffsetChange, ResetPoint
+
+_SHIFT: Final = re.compile(r"[+-]\d+")
+_TOPIC: Final = re.compile(r"([^:\s]+)(?::(\d+(?:,\d+)*))?")
+
+
+def reset_point(text: str, *, now_ms: int) -> ResetPoint:
+    """Read a place as `consume --from` takes it, or a shift such as `+10` and `-10`.
+
+    Raises:
+        typer.BadParameter: it is none of these.
+    """
+    from logcluster.client.admin.group_descriptions import LastRecords, Shift
+    from logcluster.client.records import Timestamp
+
+    if _SHIFT.fullmatch(text.strip()):
+        return Shift(int(text))
+    try:
+        found = place(text, now_ms=now_ms)
+    except typer.BadParameter as error:
+        raise typer.BadParameter(f"--to: {error.message}; or +N and -N to shift by records") from error
+    if found.kind is PositionKind.BEGINNING:
+        return "beginning"
+    if found.kind is PositionKind.END:
+        return "end"
+    if found.kind is PositionKind.LAST:
+        return LastRecords(found.value)
+    return found.value if found.kind is PositionKind.OFFSET else Timestamp(found.value)
+
+
+def plain_offset(text: str) -> Position | None:
+    """The place, when it is an offset that the user typed as a number."""
+    word = text.strip()
+    return place(word, now_ms=0) if word.isascii() and word.isdigit() else None
+
+
+def check_reset_offset(wanted: Position, changes: Sequence[OffsetChange]) -> None:
+    """Warn about an offset that no partition has reached: the group then skips to the end of all of them.
+
+    Raises:
+        OffsetOutOfRange: it also looks like a time without its @.
+    """
+    if not changes or not all(change.is_clamped and change.after < wanted.value for change in changes):
+        return
+    furthest = max(changes, key=lambda change: change.after)
+    problem = (
+        f"offset {wanted.typed} is beyond the end of every partition "
+        f"(the furthest is {furthest.topic}-{furthest.partition} with {furthest.after})"
+    )
+    if wanted.looks_like_a_time:
+        raise OffsetOutOfRange(f"{problem}; nothing was changed", hint=wanted.hint)
+    note(f"warning: {problem}; the end of each partition is used instead")
+
+
+def reset_topics(texts: list[str] | None) -> dict[str, list[int] | None] | None:
+    """Read a list of `TOPIC` and `TOPIC:0,3`; a topic without numbers means all of its partitions.
+
+    Returns:
+        Partitions by topic (None: all of them); None when nothing was named.
+
+    Raises:
+        typer.BadParameter: one of them is neither.
+    """
+    if not texts:
+        return None
+    found: dict[str, list[int] | None] = {}
+    for text in texts:
+        match = _TOPIC.fullmatch(text.strip())
+        if match is None:
+            raise typer.BadParameter(f"--topic: {text!r} is neither TOPIC nor TOPIC:0,3")
+        topic = match[1]
+        numbers = None if match[2] is None else [int(number) for number in match[2].split(",")]
+        known = found.get(topic, [])
+        found[topic] = None if numbers is None or known is None else sorted({*known, *numbers})
+    return found

@@ -1,0 +1,301 @@
+"""`logcluster queue`: what there is to do in the queues of a group, who does it, and how its records are delivered.
+
+Commands and their options; texts are in `queue_text.py`.
+"""
+
+from __future__ import annotations
+
+import functools
+import shlex
+import sys
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from logcluster.cli.admin.group import YesOption, interval
+from logcluster.cli.admin.group_text import time_text
+from logcluster.cli.admin.group_watch import open_screen, print_json_line
+from logcluster.cli.admin.queue_text import (
+    LISTING_COLUMNS,
+    PARTITION_COLUMNS,
+    RECORD_COLUMNS,
+    SESSION_COLUMNS,
+    describe_json,
+    offsets_text,
+    partition_row,
+    policy_line,
+    queued_json,
+    queued_row,
+    session_row,
+    stall_lines,
+    total_json,
+    total_line,
+)
+from logcluster.cli.admin.topics import DryRunOption
+from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
+from logcluster.cli.completion import complete_group_setting_names, complete_group_settings, complete_queue_groups
+from logcluster.cli.connection import client_within, config_rows, open_client
+from logcluster.cli.output import ask, done, note, print_json, print_rows, print_table
+from logcluster.cli.terminal import echo
+from logcluster.cli.values import settings_map
+from logcluster.runtime.clock import SystemClock
+
+if TYPE_CHECKING:
+    from logcluster.client.admin.queue_descriptions import Decision, QueueFacts
+
+queues = new_group("Queues: list, describe, lag, peek, pause, resume, policy, and records that cannot be processed.")
+policies = new_group("How a group delivers, and what becomes of records that fail: show, set, unset.")
+queues.add_typer(policies, name="policy")
+
+PAUSED = "queue.paused"
+
+GroupArgument = Annotated[
+    str,
+    typer.Argument(metavar="GROUP", help="The group whose queues these are.", autocompletion=complete_queue_groups),
+]
+TopicArgument = Annotated[str, typer.Argument(metavar="TOPIC", help="The topic whose records these are.")]
+PartitionArgument = Annotated[int, typer.Argument(metavar="PARTITION", min=0, help="Its number.")]
+OffsetsArgument = Annotated[list[int], typer.Argument(metavar="OFFSET...", min=0, help="As `queue peek` shows them.")]
+
+
+@command(queues, "ls", example="logcluster queue ls\nlogcluster queue ls -o json")
+async def ls(settings: Settings) -> None:
+    """List the queues: groups, and the topics whose records their workers share."""
+    async with client_within(settings) as client:
+        found = await client.admin.queues.list()
+    rows: list[dict[str, object]] = [
+        {"group": queue.group, "topic": queue.topic, "partitions": list(queue.partitions)} for queue in found
+    ]
+    if not settings.is_json:
+        rows = [row | {"partitions": len(queue.partitions)} for row, queue in zip(rows, found, strict=True)]
+    print_rows(settings, rows, LISTING_COLUMNS)
+
+
+@command(queues, "describe", example="logcluster queue describe workers\nlogcluster queue describe workers -o json")
+async def describe(settings: Settings, group: GroupArgument) -> None:
+    """Show what there is to do in each partition, the workers, and the policy where it is not the default.
+
+    DEPTH counts unfinished records, with those that are in flight, delayed after a failure, or on the way to the dead
+    letters (ARCHIVING). At BLOCKED-AT a partition stands still until you decide: `queue retry`, `drop`, `dead-letter`.
+    """
+    async with client_within(settings) as client:
+        facts = await client.admin.queues.describe(group)
+        policy = await client.admin.describe_group_config(group)
+    now_ms = SystemClock().now_ms()
+    if settings.is_json:
+        print_json(describe_json(facts, policy, now_ms=now_ms))
+        return
+    echo(f"{group}   {total_line(facts, now_ms=now_ms)}", policy_line(policy), "")
+    print_table(PARTITION_COLUMNS, [partition_row(item, now_ms=now_ms) for item in facts.partitions])
+    if facts.sessions:
+        echo()
+        print_table(SESSION_COLUMNS, [session_row(session) for session in facts.sessions])
+    if facts.stalls:
+        echo("", *stall_lines(facts.stalls))
+    for name, error in facts.failures.items():
+        note(f"{name} is not known: {error.message}")
+
+
+@command(queues, "lag", example="logcluster queue lag workers\nlogcluster queue lag workers --watch --interval 5s")
+async def lag(
+    settings: Settings,
+    group: GroupArgument,
+    watch: Annotated[bool, typer.Option("--watch", help="Again after every interval, until Ctrl-C.")] = False,
+    interval_text: Annotated[str, typer.Option("--interval", metavar="TIME", help="Between two looks.")] = "2s",
+) -> None:
+    """Say in one line how much there is to do in all queues of a group."""
+    interval_ms = interval(interval_text, is_watch=watch)
+    clock = SystemClock()
+    if not watch:
+        async with client_within(settings) as client:
+            facts = await client.admin.queues.describe(group)
+        if settings.is_json:
+            print_json(total_json(facts, now_ms=clock.now_ms()))
+        else:
+            echo(f"{group}  {total_line(facts, now_ms=clock.now_ms())}")
+        return
+    screen = open_screen(settings)
+    async with open_client(settings) as client:
+        while True:
+            facts = await client.admin.queues.describe(group)
+            now_ms = clock.now_ms()
+            if settings.is_json:
+                print_json_line({"time_ms": now_ms, **total_json(facts, now_ms=now_ms)})
+            elif screen is not None:
+                screen.draw((facts, now_ms), functools.partial(_draw, facts, now_ms))
+            else:
+                echo(f"{time_text(now_ms)[:19]}  {group}  {total_line(facts, now_ms=now_ms)}")
+                sys.stdout.flush()
+            await clock.sleep_ms(interval_ms)
+
+
+def _draw(facts: QueueFacts, now_ms: int) -> None:
+    echo(f"{facts.group}   {total_line(facts, now_ms=now_ms)}", "")
+    print_table(PARTITION_COLUMNS, [partition_row(item, now_ms=now_ms) for item in facts.partitions])
+
+
+@command(queues, "peek", example="logcluster queue peek workers jobs\nlogcluster queue peek workers jobs -p 3 -n 50")
+async def peek(
+    settings: Settings,
+    group: GroupArgument,
+    topic: TopicArgument,
+    partition: Annotated[int | None, typer.Option("-p", "--partition", min=0, help="Only this one.")] = None,
+    limit: Annotated[int, typer.Option("-n", "--limit", min=1, help="At most so many.")] = 10,
+    from_offset: Annotated[int, typer.Option("--from-offset", min=0, help="Leave out what is before.")] = 0,
+) -> None:
+    """Show unfinished records, how often they were delivered and why they failed last; nobody loses them by that."""
+    async with client_within(settings) as client:
+        found = await client.admin.queues.peek(group, topic, partition=partition, from_offset=from_offset, limit=limit)
+    now_ms = SystemClock().now_ms()
+    rows = [queued_json(item) if settings.is_json else queued_row(item, now_ms=now_ms) for item in found]
+    print_rows(settings, rows, RECORD_COLUMNS)
+
+
+@command(queues, "retry", example="logcluster queue retry workers jobs 0 1234")
+async def retry(
+    settings: Settings,
+    group: GroupArgument,
+    topic: TopicArgument,
+    partition: PartitionArgument,
+    offsets: OffsetsArgument,
+) -> None:
+    """Deliver records at once that block their partition, are delayed, or wait for the dead letters."""
+    await _decide(settings, group, topic, partition, offsets, "retry")
+
+
+@command(queues, "drop", example="logcluster queue drop workers jobs 0 1234")
+async def drop(
+    settings: Settings,
+    group: GroupArgument,
+    topic: TopicArgument,
+    partition: PartitionArgument,
+    offsets: OffsetsArgument,
+) -> None:
+    """Finish records that nobody processes. They stay in their topic."""
+    await _decide(settings, group, topic, partition, offsets, "drop")
+
+
+@command(queues, "dead-letter", example="logcluster queue dead-letter workers jobs 0 1234")
+async def dead_letter(
+    settings: Settings,
+    group: GroupArgument,
+    topic: TopicArgument,
+    partition: PartitionArgument,
+    offsets: OffsetsArgument,
+) -> None:
+    """Copy records to the group's dead letters, whatever its policy is, and finish them."""
+    await _decide(settings, group, topic, partition, offsets, "dead-letter")
+
+
+async def _decide(
+    settings: Settings, group: str, topic: str, partition: int, offsets: list[int], decision: Decision
+) -> None:
+    async with client_within(settings) as client:
+        await client.admin.queues.decide(group, topic, partition, *offsets, decision=decision)
+    said = {"retry": "will be delivered", "drop": "dropped", "dead-letter": "on the way to the dead letters"}[decision]
+    facts = {"group": group, "topic": topic, "partition": partition, "offsets": offsets, "decision": decision}
+    done(settings, facts, f"{topic}-{partition}, {offsets_text(offsets)}: {said}")
+
+
+@command(queues, "delete", example="logcluster queue delete workers --topic jobs --yes")
+async def delete(
+    settings: Settings,
+    group: GroupArgument,
+    topics: Annotated[
+        list[str] | None, typer.Option("--topic", help="Only the queue on this topic; may be repeated.")
+    ] = None,
+    yes: YesOption = False,
+) -> None:
+    """Forget how far the queues of a group are; only while it has no workers. Records stay, and so does the policy.
+
+    The next worker begins at `queue.auto.offset.reset`. Asks for the name on a terminal, unless --yes is given.
+    """
+    if not yes and not settings.is_json and sys.stdin.isatty():
+        typed = ask(f"This forgets which records {group} has processed. Type its name to go on")
+        if typed != group:
+            raise CommandFailed("not deleted: the name does not match", exit_code=ExitCode.FAILED)
+    async with client_within(settings) as client:
+        await client.admin.queues.delete(group, *(topics or ()))
+    done(settings, {"group": group, "topics": topics or [], "deleted": True}, f"deleted the queues of {group}")
+
+
+@command(policies, "show", example="logcluster queue policy show workers\nlogcluster queue policy show workers -o json")
+async def show(settings: Settings, group: GroupArgument) -> None:
+    """Show the settings of a group, defaults included."""
+    async with client_within(settings) as client:
+        entries = config_rows(await client.admin.describe_group_config(group))
+    if settings.is_json:
+        print_json({"group": group, "config": entries})
+    else:
+        print_table(["key", "value", "is_default"], entries)
+
+
+@command(
+    policies,
+    "set",
+    example="logcluster queue policy set workers -c queue.delivery.count.limit=5 -c queue.retry.delays.ms=1000,60000",
+)
+async def set_(
+    settings: Settings,
+    group: GroupArgument,
+    config: Annotated[
+        list[str],
+        typer.Option(
+            "-c",
+            "--config",
+            metavar="KEY=VALUE",
+            help="A setting, e.g. queue.end.action=drop; may be repeated.",
+            autocompletion=complete_group_settings,
+        ),
+    ],
+    dry_run: DryRunOption = False,
+) -> None:
+    """Change settings of a group, for workers that are there, too. There need be no such group yet."""
+    changes = settings_map(config)
+    async with client_within(settings) as client:
+        await client.admin.alter_group_config(group, set=changes, validate_only=dry_run)
+    _changed(settings, group, [f"{key}={value}" for key, value in changes.items()], changes, [], dry_run)
+
+
+@command(policies, "unset", example="logcluster queue policy unset workers queue.retry.delays.ms")
+async def unset(
+    settings: Settings,
+    group: GroupArgument,
+    keys: Annotated[
+        list[str],
+        typer.Argument(metavar="KEY...", help="Settings.", autocompletion=complete_group_setting_names),
+    ],
+    dry_run: DryRunOption = False,
+) -> None:
+    """Let settings of a group go back to their defaults."""
+    async with client_within(settings) as client:
+        await client.admin.alter_group_config(group, unset=keys, validate_only=dry_run)
+    _changed(settings, group, [f"{key} to its default" for key in keys], {}, keys, dry_run)
+
+
+def _changed(
+    settings: Settings, group: str, texts: list[str], changes: dict[str, str], unset_keys: list[str], is_dry_run: bool
+) -> None:
+    verb = "would change" if is_dry_run else "changed"
+    facts = {"group": group, "set": changes, "unset": unset_keys, "dry_run": is_dry_run}
+    done(settings, facts, f"{verb} {group}: {', '.join(texts)}")
+
+
+@command(queues, "pause", example="logcluster queue pause workers")
+async def pause(settings: Settings, group: GroupArgument) -> None:
+    """Hand out no more records to a group; what its workers have already, they may finish."""
+    async with client_within(settings) as client:
+        await client.admin.alter_group_config(group, set={PAUSED: True})
+    done(
+        settings,
+        {"group": group, "paused": True},
+        f"paused {group}   (later: logcluster queue resume {shlex.quote(group)})",
+    )
+
+
+@command(queues, "resume", example="logcluster queue resume workers")
+async def resume(settings: Settings, group: GroupArgument) -> None:
+    """Hand out records to a group again."""
+    async with client_within(settings) as client:
+        await client.admin.alter_group_config(group, unset=[PAUSED])
+    done(settings, {"group": group, "paused": False}, f"resumed {group}")

@@ -1,0 +1,191 @@
+"""`logcluster quota`: how much users, clients and topics may take."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from typing import Annotated, Final
+
+import typer
+
+from logcluster.cli.admin.topics import DryRunOption
+from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
+from logcluster.cli.completion import complete_quotas, complete_users
+from logcluster.cli.connection import client_within
+from logcluster.cli.output import done, print_rows
+from logcluster.cli.values import settings_map, size_bytes
+from logcluster.model.caller import ANONYMOUS, KAFKAS_ANONYMOUS
+from logcluster.model.principals import principal_key
+from logcluster.model.rights import (
+    ANY,
+    CONNECTION_CREATION_RATE,
+    CONSUMER_BYTE_RATE,
+    PRODUCER_BYTE_RATE,
+    QUOTA_NAMES,
+    STORAGE_BYTES,
+    QuotaKey,
+)
+
+quotas = new_group("How much users, clients and topics may take: set, list, remove.")
+
+COLUMNS = ["user", "client_id", "address", "topic_prefix", "quota", "value"]
+IN_BYTES: Final = (PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, STORAGE_BYTES)
+
+ForUserOption = Annotated[
+    str | None,
+    typer.Option(
+        "--for-user", metavar="NAME", help="A user; '*': each without its own.", autocompletion=complete_users
+    ),
+]
+ForClientOption = Annotated[
+    str | None, typer.Option("--for-client-id", metavar="ID", help="What clients call themselves; '*' as above.")
+]
+ForAddressOption = Annotated[
+    str | None,
+    typer.Option(
+        "--for-address", metavar="ADDRESS", help=f"An address; only {CONNECTION_CREATION_RATE}; '*' as above."
+    ),
+]
+ForPrefixOption = Annotated[
+    str | None,
+    typer.Option(
+        "--for-topic-prefix", metavar="TEXT", help=f"Topics that begin so; '*': all together; only {STORAGE_BYTES}."
+    ),
+]
+
+
+@command(
+    quotas,
+    "set",
+    example="logcluster quota set --for-user billing producer_byte_rate=10MB consumer_byte_rate=20MB\n"
+    "logcluster quota set --for-user '*' request_percentage=50\n"
+    "logcluster quota set --for-topic-prefix logs. storage_bytes=500GB",
+)
+async def set_(
+    settings: Settings,
+    values: Annotated[
+        list[str],
+        typer.Argument(
+            metavar="NAME=VALUE", help=f"{', '.join(QUOTA_NAMES)}; bytes as 10MB.", autocompletion=complete_quotas
+        ),
+    ],
+    for_user: ForUserOption = None,
+    for_client_id: ForClientOption = None,
+    for_address: ForAddressOption = None,
+    for_topic_prefix: ForPrefixOption = None,
+    dry_run: DryRunOption = False,
+) -> None:
+    """Set quotas. Who takes more is slowed down, and never cut; rates are for each broker."""
+    key = _key(for_user, for_client_id, for_address, for_topic_prefix)
+    wanted = {_name(name): _number(name, text) for name, text in settings_map(values).items()}
+    async with client_within(settings) as client:
+        await client.admin.set_quotas({key: wanted}, validate_only=dry_run)
+    shown = ", ".join(f"{name}={_plain(value):,}" for name, value in wanted.items())
+    facts = {**_entity_json(key), "set": wanted, "dry_run": dry_run}
+    done(settings, facts, f"{'would set' if dry_run else 'set'} {shown} for {_whom(key)}")
+
+
+@command(quotas, "ls", example="logcluster quota ls\nlogcluster quota ls -o json")
+async def ls(settings: Settings) -> None:
+    """List the quotas. `*` is each that has no quota of its own."""
+    async with client_within(settings) as client:
+        found = await client.admin.quotas()
+    print_rows(settings, quota_rows(found), COLUMNS)
+
+
+@command(
+    quotas,
+    "rm",
+    example="logcluster quota rm --for-user billing\nlogcluster quota rm --for-user '*' producer_byte_rate",
+)
+async def rm(
+    settings: Settings,
+    names: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="NAME", help="Which; by default all.", autocompletion=complete_quotas),
+    ] = None,
+    for_user: ForUserOption = None,
+    for_client_id: ForClientOption = None,
+    for_address: ForAddressOption = None,
+    for_topic_prefix: ForPrefixOption = None,
+) -> None:
+    """Remove quotas: those of exactly this user, client id, address or prefix."""
+    key = _key(for_user, for_client_id, for_address, for_topic_prefix)
+    chosen = [_name(name) for name in names or ()]
+    async with client_within(settings) as client:
+        quotas = await client.admin.quotas()
+        if key.user == KAFKAS_ANONYMOUS and key not in quotas:
+            users = await client.admin.users()
+            if all(user.name != KAFKAS_ANONYMOUS for user in users):
+                key = key._replace(user=ANONYMOUS)
+        existing = quotas.get(key, {})
+        missing = [name for name in chosen if name not in existing]
+        if missing or not existing:
+            what = ", ".join(missing) or "quota"
+            raise CommandFailed(
+                f"{_whom(key)} has no {what}", exit_code=ExitCode.NOT_FOUND, hint="`logcluster quota ls` shows all"
+            )
+        removed = chosen or list(existing)
+        await client.admin.set_quotas({key: dict.fromkeys(removed)})
+    done(settings, {**_entity_json(key), "removed": removed}, f"removed {', '.join(removed)} of {_whom(key)}")
+
+
+def quota_rows(found: Mapping[QuotaKey, Mapping[str, float]], *, user: str | None = None) -> list[dict[str, object]]:
+    """Every quota with its stable field names.
+
+    Args:
+        user: only what is for this one by name.
+    """
+    return [
+        {**_entity_json(key), "quota": name, "value": _plain(value)}
+        for key, values in found.items()
+        if user is None or (key.user is not None and principal_key(key.user) == principal_key(user))
+        for name, value in sorted(values.items())
+    ]
+
+
+def _key(user: str | None, client_id: str | None, address: str | None, topic_prefix: str | None) -> QuotaKey:
+    """Whom the quota is for; `*` becomes the empty text that stands for each one without its own.
+
+    Raises:
+        typer.BadParameter: nobody was named, or nobody by name.
+    """
+    given = (user, client_id, address, topic_prefix)
+    if all(text is None for text in given):
+        raise typer.BadParameter("for whom? --for-user, --for-client-id, --for-address or --for-topic-prefix")
+    if "" in given:
+        raise typer.BadParameter("a name is empty; '*' stands for each that has no quota of its own")
+    return QuotaKey(*("" if text == ANY else text for text in given))
+
+
+def _name(text: str) -> str:
+    if text not in QUOTA_NAMES:
+        raise typer.BadParameter(f"there is no quota {text!r}; known: {', '.join(QUOTA_NAMES)}")
+    return text
+
+
+def _number(name: str, text: str) -> float:
+    if name in IN_BYTES:
+        return float(size_bytes(text))
+    try:
+        value = float(text)
+    except ValueError:
+        value = math.nan
+    if not math.isfinite(value) or value < 0:
+        raise typer.BadParameter(f"{name}={text}: not a number")
+    return value
+
+
+def _plain(value: float) -> int | float:
+    return int(value) if value.is_integer() else value
+
+
+def _entity_json(key: QuotaKey) -> dict[str, object]:
+    return {name: ANY if text == "" else text for name, text in key._asdict().items()}
+
+
+def _whom(key: QuotaKey) -> str:
+    if key.topic_prefix == "":
+        return "all topics together"
+    named = [(name.replace("_", " "), text) for name, text in key._asdict().items() if text is not None]
+    return ", ".join(f"{name} {text}" if text else f"each {name} without its own" for name, text in named)

@@ -1,0 +1,1 @@
+"""`logcluster bench`: benchmarks of a cluster."""

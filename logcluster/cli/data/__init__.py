@@ -1,0 +1,1 @@
+"""`logcluster produce` and `logcluster consume`."""

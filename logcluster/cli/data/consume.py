@@ -1,0 +1,178 @@
+"""`logcluster consume`: records to standard output, by value, by format or as JSON lines.
+
+Batches are written whole, so that a pipe gets few large writes; on a terminal every record appears at once. While
+nothing comes, it is looked whether the output is still read: `consume t | head -1` ends on a quiet topic, too.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from logcluster.cli.command import CommandFailed, ExitCode, Settings
+from logcluster.cli.connection import open_client
+from logcluster.cli.data.formats import Formatter
+from logcluster.cli.failures import is_closed_pipe
+from logcluster.cli.output import note
+from logcluster.cli.positions import Position, PositionKind
+from logcluster.model.errors import OffsetOutOfRange
+
+if TYPE_CHECKING:
+    from logcluster.client.client import Client
+    from logcluster.client.consumer import Consumer
+    from logcluster.client.offsets import Isolation
+    from logcluster.client.records import Point, Points
+
+BATCH_RECORDS_MAX: Final = 10_000
+LOOK_MS: Final = 200
+"""How often it is looked whether the output has a reader, while no record comes."""
+
+
+@dataclass(frozen=True, slots=True)
+class ConsumeOptions:
+    """What the command line says about where to begin, where to stop, and how to print."""
+
+    topic: str
+    start: Position
+    until: Position | None
+    count_max: int | None
+    partitions: list[int] | None
+    format_record: Formatter
+    group: str | None = None
+    with_expired: bool = False
+    isolation: Isolation = "read_uncommitted"
+
+
+class _Range(NamedTuple):
+    """Where a consumer begins and ends."""
+
+    start: Point
+    until: Points | None
+    first_offsets: Mapping[tuple[str, int], int] | None = None
+    """Where to go once it is open: a start by partition would keep it from reading partitions that are added."""
+
+
+async def consume(settings: Settings, options: ConsumeOptions) -> None:
+    """Print records until the end that was asked for, or until Ctrl-C.
+
+    Raises:
+        OffsetOutOfRange: the log has no such offset to begin at, or none will ever be the one to end at.
+        CommandFailed: with `--timeout` and an end: nothing came for so long.
+    """
+    async with open_client(settings) as client:
+        await client.admin.describe_topic(options.topic)
+        await _check_start(client, options)
+        try:
+            await _print_records(settings, client, options, await _range(client, options))
+        except OffsetOutOfRange as error:
+            if options.start.looks_like_a_time:
+                raise OffsetOutOfRange(error.message, hint=options.start.hint, **error.facts) from error
+            raise
+
+
+async def _check_start(client: Client, options: ConsumeOptions) -> None:
+    """Report a start beyond the end, which the broker cannot do when `--until` leaves nothing to fetch.
+
+    Raises:
+        OffsetOutOfRange: it looks like a time without its @.
+    """
+    start = options.start
+    if start.kind is not PositionKind.OFFSET or options.until is None:
+        return
+    end = max((await _ends(client, options, "read_uncommitted")).values(), default=start.value)
+    if start.value > end:
+        problem = f"offset {start.typed} is beyond the end of {options.topic} ({end})"
+        if start.looks_like_a_time:
+            raise OffsetOutOfRange(problem, hint=start.hint)
+        note(f"warning: {problem}")
+
+
+async def _ends(client: Client, options: ConsumeOptions, isolation: Isolation) -> dict[int, int]:
+    """The end offset of each selected partition."""
+    ends = enumerate(await client.admin.list_offsets(options.topic, "latest", isolation=isolation))
+    return {partition: end for partition, end in ends if options.partitions is None or partition in options.partitions}
+
+
+async def _print_records(settings: Settings, client: Client, options: ConsumeOptions, found: _Range) -> None:
+    group: dict[str, Any] = {} if options.group is None else {"group": options.group}
+    async with client.consumer(
+        options.topic,
+        start=found.start,
+        until=found.until,
+        partitions=options.partitions,
+        max_records=options.count_max,
+        with_expired=options.with_expired,
+        isolation=options.isolation,
+        **group,
+    ) as consumer:
+        if found.first_offsets is not None:
+            await consumer.seek(found.first_offsets)
+        has_end = options.until is not None or options.count_max is not None
+        await _copy(consumer, options.format_record, settings.timeout_ms if settings.has_timeout and has_end else None)
+
+
+async def _copy(consumer: Consumer, format_record: Formatter, silence_ms_max: int | None) -> None:
+    """Write records as they come, until the consumer's end or until nobody reads them any more."""
+    from logcluster.runtime.clock import SystemClock
+
+    clock = SystemClock()
+    output = sys.stdout.buffer
+    count = 0
+    last_ms = clock.monotonic_ms()
+    look_ms = LOOK_MS if silence_ms_max is None else max(1, min(LOOK_MS, silence_ms_max))
+    async for batch in consumer.batches(max_records=BATCH_RECORDS_MAX, max_wait_ms=look_ms):
+        if batch:
+            output.write(b"".join([format_record(record) for record in batch]))
+            output.flush()
+            count += len(batch)
+            last_ms = clock.monotonic_ms()
+        elif is_closed_pipe(sys.stdout):
+            return
+        elif silence_ms_max is not None and clock.monotonic_ms() - last_ms >= silence_ms_max:
+            raise CommandFailed(
+                f"nothing came for {silence_ms_max / 1000:g} s, and the end is not reached; printed before: {count}",
+                exit_code=ExitCode.TIMEOUT,
+                hint="`logcluster partition ls --unhealthy` shows partitions without a leader; or wait longer",
+                printed=count,
+            )
+
+
+async def _range(client: Client, options: ConsumeOptions) -> _Range:
+    """Turn what was typed into what the client takes; asks for offsets only when they are needed for that.
+
+    Raises:
+        OffsetOutOfRange: the end was given as a time without its @.
+    """
+    start, until, topic = options.start, options.until, options.topic
+    is_until_doubtful = until is not None and until.looks_like_a_time
+    is_start_last, is_until_last = (
+        start.kind is PositionKind.LAST,
+        until is not None and until.kind is PositionKind.LAST,
+    )
+    if not (is_start_last or is_until_last or is_until_doubtful):
+        return _Range(_point(start), None if until is None else _point(until))
+    ends = await _ends(client, options, options.isolation)
+    if until is not None and is_until_doubtful and all(end < until.value for end in ends.values()):
+        raise OffsetOutOfRange(
+            f"offset {until.typed} is far beyond the end of {topic} ({max(ends.values(), default=0)})", hint=until.hint
+        )
+    limits: Points | None = None if until is None else _point(until)
+    if until is not None and (is_until_last or until.kind is PositionKind.END):
+        limits = {(topic, partition): max(0, end - until.value) for partition, end in ends.items()}
+    if not is_start_last:
+        return _Range(_point(start), limits)
+    begins = await client.admin.list_offsets(topic, "earliest")
+    firsts = {(topic, partition): max(begins[partition], end - start.value) for partition, end in ends.items()}
+    return _Range("latest", limits, firsts)
+
+
+def _point(place: Position) -> Point:
+    from logcluster.client.records import Timestamp
+
+    if place.kind is PositionKind.BEGINNING:
+        return "earliest"
+    if place.kind in {PositionKind.END, PositionKind.LAST}:
+        return "latest"
+    return place.value if place.kind is PositionKind.OFFSET else Timestamp(place.value)

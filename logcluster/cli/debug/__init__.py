@@ -1,0 +1,1 @@
+"""`logcluster debug`: bundles for bug reports."""

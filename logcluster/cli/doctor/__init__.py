@@ -1,0 +1,1 @@
+"""`logcluster doctor`: diagnoses connectivity, access and cluster health."""

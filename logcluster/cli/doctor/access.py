@@ -1,0 +1,162 @@
+"""What `logcluster doctor` says of refusals: who this is to the cluster, what it may do, and what to type about it.
+
+Pure but for the token's file, which only the client can look into: why a broker did not believe somebody, it keeps to
+itself.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from logcluster.cli.admin.acl_text import Thing, rule_text, thing_text, word
+from logcluster.cli.admin.group_text import count_text
+from logcluster.model.caller import ANONYMOUS
+from logcluster.model.errors import AuthenticationFailed, TlsHandshakeFailed
+from logcluster.model.rights import EVERYBODY, Acl, AclOperation, Permission, ResourceType
+from logcluster.overview.cluster_checks import Check, failed, passed, warned
+from logcluster.overview.text import span_text
+
+if TYPE_CHECKING:
+    from logcluster.cli.command import Settings
+    from logcluster.client.admin.rights import AclDecision, CallerFacts
+    from logcluster.client.client import Client
+
+LOGIN: Final = "login"
+ANONYMOUS_ACCESS: Final = "anonymous-access"
+RIGHTS: Final = "rights"
+_NO_RIGHT: Final = "AuthorizationFailed"
+"""How the names of all errors end that say so."""
+_WAYS_IN: Final = (
+    "--user NAME, --token-file FILE, or --tls-cert and --tls-key; whoever looks after the cluster gives them"
+)
+WANTED: Final[dict[ResourceType, tuple[AclOperation, ...]]] = {
+    ResourceType.TOPIC: (AclOperation.READ, AclOperation.WRITE),
+    ResourceType.GROUP: (AclOperation.READ,),
+}
+"""What clients do with each kind of thing."""
+
+Answers = Sequence[tuple[AclOperation, "AclDecision"]]
+
+
+def is_about_rights(problem: str) -> bool:
+    """Whether a call was refused for want of a right: there is somebody, and all is well with the way there."""
+    return _NO_RIGHT in problem
+
+
+def is_refusal(problem: str) -> bool:
+    """Whether a broker responded, and refused the caller or the request."""
+    return is_about_rights(problem) or AuthenticationFailed.__name__ in problem
+
+
+def next_step(problem: str, otherwise: str, settings: Settings, now_ms: int) -> str:
+    """What to do about an address that takes connections, and refuses a call."""
+    if TlsHandshakeFailed.__name__ in problem:
+        return TlsHandshakeFailed.default_hint
+    if AuthenticationFailed.__name__ in problem and "certificate" in problem and settings.tls_cert is not None:
+        return f"get another certificate than {settings.tls_cert}; `logcluster certificate ls` shows what is shut out"
+    if AuthenticationFailed.__name__ in problem:
+        return _better_proof(settings, now_ms)
+    if is_about_rights(problem):
+        if settings.user is None and settings.token_file is None and settings.tls_cert is None:
+            return f"say who you are: {_WAYS_IN}"
+        return f"ask as a super user, or let one type `{_grant(settings.user or 'NAME', 'describe', '--cluster')}`"
+    return otherwise
+
+
+def _better_proof(settings: Settings, now_ms: int) -> str:
+    if settings.token_file is not None:
+        expired_ms = _token_end_ms(settings.token_file)
+        if expired_ms is not None and expired_ms < now_ms:
+            return f"get another token: that in {settings.token_file} expired {span_text(now_ms - expired_ms)} ago"
+        return "is the token for this cluster? Its `iss` and `aud` must be those of `security.oidc_*` of the nodes"
+    if settings.user is not None:
+        return (
+            f"is the name right, and the password? A super user sees with `logcluster user ls` whether there is a user "
+            f"{settings.user}, and sets another password with `logcluster user passwd {settings.user}`"
+        )
+    return f"say who you are: {_WAYS_IN}"
+
+
+def _token_end_ms(path: str) -> int | None:
+    """When a token says that it ends; None: it does not say, or is none. Nothing is verified."""
+    try:
+        payload = Path(path).read_text(encoding="ascii").strip().split(".")[1]
+        claims = json.loads(base64.urlsafe_b64decode(payload + "=" * (-len(payload) % 4)))
+        return int(float(claims["exp"]) * 1000)
+    except (OSError, ValueError, IndexError, KeyError, TypeError):
+        return None
+
+
+async def ask_who(client: Client) -> CallerFacts:
+    """Who this is to the broker."""
+    return await client.admin.who_am_i()
+
+
+def login(found: CallerFacts, *, is_far: bool) -> Check:
+    """Whether the cluster knows who is asking, or lets in everybody.
+
+    Args:
+        is_far: the cluster can be reached from other machines than its own.
+    """
+    if found.requires_authentication and found.principal == ANONYMOUS:
+        return failed(LOGIN, "", "the cluster requires authentication", f"say who you are: {_WAYS_IN}")
+    if not found.rights_apply and not found.requires_authentication:
+        told = "there are no users: whoever reaches the cluster may do everything"
+        if is_far:
+            return warned(LOGIN, "", told, "make users and rules, or close its ports to others: docs/security.md")
+        return passed(LOGIN, "", told)
+    if found.principal == ANONYMOUS:
+        step = f"say who you are: {_WAYS_IN}"
+        return warned(LOGIN, "", "you did not say who you are, and have the rights of everybody", step)
+    roles = f", with the roles {', '.join(found.roles)}" if found.roles else ""
+    may = ", a super user" if found.is_super else roles
+    return passed(LOGIN, "", f"{found.principal}{may}, from {found.address}")
+
+
+async def ask_rules_for_everybody(client: Client) -> list[Acl]:
+    """The rules that allow `User:*` something."""
+    return [rule for rule in await client.admin.acls(principal=EVERYBODY) if rule.permission is Permission.ALLOW]
+
+
+def anonymous_access(rules: Sequence[Acl], nodes: Sequence[str]) -> Check:
+    """The warning that rules for `User:*` apply to anonymous callers at these nodes."""
+    return warned(
+        ANONYMOUS_ACCESS,
+        "",
+        f"{EVERYBODY} includes anonymous callers at {', '.join(nodes)}, and has {count_text(len(rules), 'rule')}: "
+        f"{rule_text(rules[0])}{', …' if rules[1:] else ''}",
+        f"set `security.require_authentication = true` on every node, or see `logcluster acl ls '{EVERYBODY}'`",
+    )
+
+
+async def ask_rights(client: Client, thing: Thing) -> Answers:
+    """What the caller may do with a thing, of all that clients do."""
+    return [
+        (operation, await client.admin.check_acl(operation, thing.resource_type, thing.name))
+        for operation in WANTED[thing.resource_type]
+    ]
+
+
+def rights(thing: Thing, answers: Answers, who: str) -> Check:
+    """Whether the caller may do anything with a thing; which rules decide."""
+    subject = thing_text(thing.resource_type, thing.name)
+    told = "; ".join(
+        f"{word(operation)}: {'yes' if answer.is_allowed else 'no'}, "
+        f"{answer.reason if answer.rule is None else rule_text(answer.rule)}"
+        for operation, answer in answers
+    )
+    if any(answer.is_allowed for _, answer in answers):
+        return passed(RIGHTS, subject, told)
+    if any(answer.rule is not None for _, answer in answers):
+        return failed(RIGHTS, subject, told, "a rule that denies comes before all others: `logcluster acl rm`")
+    granted = _grant(who, word(answers[0][0]), f"--{word(thing.resource_type)} {shlex.quote(thing.name)}")
+    return failed(RIGHTS, subject, told, f"let a super user type `{granted}`")
+
+
+def _grant(who: str, operation: str, thing: str) -> str:
+    return f"logcluster acl add {shlex.quote(who)} --operation {operation} {thing}"

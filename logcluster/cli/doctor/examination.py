@@ -1,0 +1,309 @@
+"""The course of `logcluster doctor`: each address is asked, then the cluster as one of them describes it.
+
+A check that fails or takes too long is a result like any other; the rest runs all the same.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from logcluster.cli.admin.acl_text import Thing
+from logcluster.cli.command import Settings
+from logcluster.cli.doctor.access import (
+    LOGIN,
+    RIGHTS,
+    anonymous_access,
+    ask_rights,
+    ask_rules_for_everybody,
+    ask_who,
+    is_about_rights,
+    is_refusal,
+    login,
+    next_step,
+    rights,
+)
+from logcluster.cli.doctor.network import Carrier, Network, reason_of
+from logcluster.model.errors import LogClusterError, UnsupportedVersion
+from logcluster.model.ids import Endpoint
+from logcluster.overview.backlog_checks import QUESTIONS, Question, not_answered
+from logcluster.overview.cluster_checks import (
+    Check,
+    Status,
+    advertised_host,
+    broker_states,
+    cluster_ids,
+    failed,
+    machines,
+    needs_min_in_sync,
+    not_checked,
+    partitions,
+    passed,
+    quorum,
+    transactions,
+    voters_apart,
+    warned,
+)
+from logcluster.runtime.scope import TaskScope
+
+if TYPE_CHECKING:
+    from logcluster.client.admin.descriptions import QuorumFacts
+    from logcluster.client.admin.transactions import TransactionFacts
+    from logcluster.client.metadata_cache import Answer, BrokerFacts, TopicFacts
+    from logcluster.runtime.clock import Clock
+
+Result = TypeVar("Result")
+SECOND_LOOK_MS: Final = 1_000
+OF_THE_CLUSTER: Final = (
+    "quorum-leader",
+    "broker-state",
+    "partitions",
+    "transactions",
+    *(one.name for one in QUESTIONS),
+)
+
+
+class Examination:
+    """One round of checks over a cluster.
+
+    Args:
+        timeout_ms: for each check.
+        settings: who this says it is.
+        things: topics and groups that it wants to use.
+    """
+
+    def __init__(
+        self, network: Network, clock: Clock, *, timeout_ms: int, settings: Settings, things: Sequence[Thing] = ()
+    ) -> None:
+        self._network = network
+        self._clock = clock
+        self._settings = settings
+        self._things = things
+        self._timeout_ms = timeout_ms
+        self._answers: dict[Endpoint, Answer] = {}
+        self._cluster_ids: dict[str, str] = {}
+        self._is_far = False
+        self._is_refused = False
+        self._is_restricted = False
+
+    async def run(self, bootstrap: str) -> list[Check]:
+        """All checks, in the order in which they should be read."""
+        results: list[Check] = []
+        endpoints: list[Endpoint] = []
+        for text in bootstrap.split(","):
+            try:
+                endpoints.append(Endpoint.parse(text))
+            except ValueError as error:
+                step = "write HOST:PORT, several with commas: --bootstrap or LOGCLUSTER_BOOTSTRAP"
+                results.append(failed("bootstrap-address", text.strip(), str(error), step))
+        if endpoints and not results:
+            results.append(passed("bootstrap-address", "", bootstrap))
+        results += await self._all([self._bootstrap(endpoint) for endpoint in dict.fromkeys(endpoints)])
+        answers = sorted(self._answers.items(), key=lambda item: item[1].metadata_offset, reverse=True)
+        if not answers:
+            why = "access was refused" if self._is_refused else "no broker answered"
+            return [*results, *(not_checked(name, why) for name in ("advertised", "cluster-id", *OF_THE_CLUSTER))]
+        asked, newest = [endpoint for endpoint, _ in answers], answers[0][1]
+        brokers = sorted(newest.brokers, key=lambda broker: broker.broker_id)
+        results += await self._access(asked[0], nodes=[broker.grpc_endpoint for broker in brokers if broker.is_active])
+        results += await self._all([self._advertised(broker) for broker in brokers])
+        results.append(cluster_ids(self._cluster_ids))
+        results += await self._quorum(asked, brokers)
+        results += broker_states(brokers)
+        visible = await self._partitions(asked, newest.topics)
+        visible.append(machines(brokers, newest.topics))
+        visible.append(await self._transactions(brokers))
+        visible += await self._all([self._work(asked[0], question) for question in QUESTIONS])
+        return results + [self._qualified(check) for check in visible]
+
+    def _qualified(self, check: Check) -> Check:
+        """Brokers omit the topics, groups and transactions that the caller may not describe."""
+        if self._is_restricted and check.status is Status.OK:
+            return replace(check, found=f"{check.found} (covers only what you may see)")
+        return check
+
+    async def _all(self, work: Sequence[Coroutine[Any, Any, list[Check]]]) -> list[Check]:
+        async with TaskScope("doctor") as scope:
+            tasks = [scope.spawn(part, name="check") for part in work]
+            return [check for task in tasks for check in await task]
+
+    async def _try(self, work: Awaitable[Result]) -> tuple[Result | None, str]:
+        """The result, or why there is none."""
+        try:
+            async with asyncio.timeout(self._timeout_ms / 1000):
+                return await work, ""
+        except (OSError, TimeoutError, UnicodeError, LogClusterError) as error:
+            return None, reason_of(error, self._timeout_ms)
+
+    async def _first(
+        self, asked: Sequence[Endpoint], ask: Callable[[Endpoint], Awaitable[Result]]
+    ) -> tuple[Result | None, str]:
+        """The first answer of several brokers, or why the last one gave none."""
+        problem = ""
+        for endpoint in asked:
+            found, problem = await self._try(ask(endpoint))
+            if not problem:
+                return found, ""
+        return None, problem
+
+    async def _bootstrap(self, endpoint: Endpoint) -> list[Check]:
+        subject = str(endpoint)
+        addresses, problem = await self._try(self._network.resolve(endpoint.host))
+        if addresses is None:
+            step = f"correct the name, or make {endpoint.host} known to the resolver of this machine"
+            results = [failed("bootstrap-dns", subject, problem, step)]
+        else:
+            self._is_far = self._is_far or not any(is_local(address) for address in addresses)
+            results = [passed("bootstrap-dns", subject, ", ".join(addresses))]
+        results.append(await self._tcp("bootstrap-tcp", subject, endpoint))
+        answer, problem = await self._try(self._network.metadata(endpoint))
+        if answer is None:
+            self._is_refused = self._is_refused or is_refusal(problem)
+            step = "see that a broker listens there, that it is the gRPC port, and what its log and /readyz say"
+            return [*results, failed("bootstrap-grpc", subject, problem, self._next_step(problem, step))]
+        self._answers[endpoint] = answer
+        self._cluster_ids[subject] = answer.cluster_id
+        return [*results, passed("bootstrap-grpc", subject, f"answers, knows {len(answer.brokers)} brokers")]
+
+    async def _tcp(self, name: str, subject: str, endpoint: Endpoint) -> Check:
+        _, problem = await self._try(self._network.connect(endpoint))
+        if not problem:
+            return passed(name, subject, "connected")
+        step = f"start the broker at {endpoint}, or open the way to it: port, firewall, network policy"
+        return failed(name, subject, problem, step)
+
+    async def _advertised(self, broker: BrokerFacts) -> list[Check]:
+        subject = f"broker {broker.broker_id}"
+        addresses, problem = await self._try(self._network.resolve(broker.host))
+        if addresses is None:
+            step = f"set listeners.advertised_host of broker {broker.broker_id} to a name that its clients can resolve"
+            results = [failed("advertised-dns", subject, f"{broker.host} {problem}", step)]
+        else:
+            results = [advertised_host(subject, broker, addresses, is_far=self._is_far)]
+        results.append(await self._port(broker, "grpc", broker.grpc_endpoint))
+        results.append(await self._port(broker, "lane", broker.lane_endpoint))
+        return results
+
+    async def _port(self, broker: BrokerFacts, carrier: Carrier, endpoint: Endpoint) -> Check:
+        """Whether the broker itself is what answers at an address that it advertises."""
+        name, subject = f"advertised-{carrier}", f"broker {broker.broker_id}"
+        step = (
+            f"start broker {broker.broker_id} if it is down; otherwise make {endpoint} reachable from here, or correct "
+            f"its listeners.advertised_host and {carrier}_port"
+        )
+        _, problem = await self._try(self._network.connect(endpoint))
+        if problem:
+            return failed(name, subject, f"{endpoint}: {problem}", step)
+        found, problem = await self._try(self._network.identity(endpoint, carrier))
+        if found is None and is_about_rights(problem):
+            return passed(name, subject, f"{endpoint} answers; who may not describe the cluster is not told who it is")
+        if found is None:
+            found_out = f"{endpoint} takes connections, but no call: {problem}"
+            return failed(name, subject, found_out, self._next_step(problem, step))
+        node_id, cluster_id = found
+        if node_id != broker.broker_id:
+            return failed(name, subject, f"{endpoint} is node {node_id}, another one", step)
+        self._cluster_ids[subject] = cluster_id
+        return passed(name, subject, f"{endpoint} answers")
+
+    async def _quorum(self, asked: Sequence[Endpoint], brokers: Sequence[BrokerFacts]) -> list[Check]:
+        first, problem = await self._first(asked, self._network.quorum)
+        if first is None and is_about_rights(problem):
+            return [warned("quorum-leader", "", f"not checked: {problem}", self._next_step(problem, ""))]
+        if first is None:
+            step = "start more than half of the voters in quorum.voters, and see that they reach each other's lane port"
+            return [failed("quorum-leader", "", f"no leader answers: {problem}", step)]
+        now: QuorumFacts | None = first
+        if any(voter.match_index < first.commit_index for voter in first.voters):
+            await self._clock.sleep_ms(SECOND_LOOK_MS)
+            now, _ = await self._first(asked, self._network.quorum)
+        unreachable = {}
+        for voter in first.voters:
+            _, problem = await self._try(self._network.identity(Endpoint(voter.host, voter.port), "lane"))
+            if problem:
+                unreachable[voter.node_id] = problem
+        return [*quorum(first, now or first, unreachable), voters_apart(now or first, brokers)]
+
+    async def _partitions(self, asked: Sequence[Endpoint], topics: Sequence[TopicFacts]) -> list[Check]:
+        min_in_sync: dict[str, int] = {}
+        unknown: list[Check] = []
+        for topic in needs_min_in_sync(topics):
+
+            async def ask(endpoint: Endpoint, topic: str = topic) -> int:
+                return await self._network.min_in_sync(endpoint, topic)
+
+            found, problem = await self._first(asked, ask)
+            if found is None:
+                unknown.append(not_checked("min-insync-replicas", f"{topic}: {problem}"))
+            else:
+                min_in_sync[topic] = found
+        return [*partitions(topics, min_in_sync), *unknown]
+
+    async def _transactions(self, brokers: Sequence[BrokerFacts]) -> Check:
+        """Every broker is asked, since each knows those that it coordinates."""
+        found: list[TransactionFacts] = []
+        for broker in brokers:
+            if not broker.is_active:
+                continue
+            part, problem = await self._try(self._network.open_transactions(broker.grpc_endpoint))
+            if part is None and UnsupportedVersion.__name__ not in problem:  # an older broker coordinates none
+                return not_checked("transactions", f"broker {broker.broker_id}: {problem}")
+            found += part or ()
+        return transactions(found)
+
+    async def _access(self, endpoint: Endpoint, *, nodes: Sequence[Endpoint]) -> list[Check]:
+        """Who this is to the cluster, and whether it may do what it wants to."""
+        found, problem = await self._try(self._network.ask(endpoint, ask_who))
+        if found is None:
+            if UnsupportedVersion.__name__ in problem:
+                return [passed(LOGIN, "", "the cluster runs a version without users")]
+            step = self._next_step(problem, "")
+            return [failed(LOGIN, "", problem, step) if step else not_checked(LOGIN, problem)]
+        results = [login(found, is_far=self._is_far)]
+        if found.rights_apply:
+            self._is_restricted = not found.is_super
+            results += await self._anonymous_access(endpoint, nodes)
+        for thing in self._things:
+            answers, problem = await self._try(self._network.ask(endpoint, partial(ask_rights, thing=thing)))
+            if answers is None:
+                results.append(not_checked(RIGHTS, f"{thing.name}: {problem}"))
+            else:
+                results.append(rights(thing, answers, found.principal))
+        return results
+
+    async def _anonymous_access(self, asked: Endpoint, endpoints: Sequence[Endpoint]) -> list[Check]:
+        """A warning, if there is reason for one and the caller may see the rules. Each node has its own setting."""
+        rules, _ = await self._try(self._network.ask(asked, ask_rules_for_everybody))
+        if not rules:
+            return []
+        nodes = []
+        for endpoint in endpoints:
+            found, _ = await self._try(self._network.ask(endpoint, ask_who))
+            if found is not None and not found.requires_authentication:
+                nodes.append(str(endpoint))
+        return [anonymous_access(rules, nodes)] if nodes else []
+
+    def _next_step(self, problem: str, otherwise: str) -> str:
+        return next_step(problem, otherwise, self._settings, self._clock.now_ms())
+
+    async def _work(self, endpoint: Endpoint, question: Question) -> list[Check]:
+        """Whether something waits for somebody."""
+        found, problem = await self._try(self._network.ask(endpoint, question.ask))
+        if not problem:
+            return question.judge(found, self._clock.now_ms())
+        if UnsupportedVersion.__name__ in problem:
+            return [passed(question.name, "", "none: the cluster runs a version without them")]
+        if is_refusal(problem):
+            step = f"ask as a super user, or as a user who may run `{question.command}`"
+            return [warned(question.name, "", f"not checked: {problem}", step)]
+        return [not_answered(question, problem)]
+
+
+def is_local(address: str) -> bool:
+    """Whether an IP address means the machine that uses it."""
+    parsed = ipaddress.ip_address(address.partition("%")[0])
+    return parsed.is_loopback or parsed.is_unspecified

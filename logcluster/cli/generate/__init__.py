@@ -1,0 +1,1 @@
+"""`logcluster generate`: files for Kubernetes, Prometheus and Grafana."""

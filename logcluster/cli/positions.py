@@ -1,0 +1,149 @@
+"""Places in a log as users type them: an end of it, an offset, the last records, a time.
+
+One reader for `consume --from`, `consume --until` and `group reset --to`. Times without a zone are local, as in every
+other tool on the machine; all times are milliseconds since 1970.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, time, timedelta
+from enum import StrEnum
+from typing import Final
+
+import typer
+
+from logcluster.cli.command import Settings
+from logcluster.cli.output import note
+from logcluster.cli.values import duration_ms
+
+OFFSET_MAX: Final = 2**63 - 1
+TIME_MS_MAX: Final = 253_402_300_799_999
+"""The end of the year 9999."""
+_LAST: Final = re.compile(r"(?:end)?-([0-9]+)")
+_SINCE_1970: Final = re.compile(r"@([0-9]+)(\.[0-9]+)?")
+_UNITS: Final = ((10**17, 10**6), (10**14, 10**3), (10**11, 1))
+"""From which number on it counts nanoseconds, microseconds or milliseconds, and how many of them a millisecond has.
+
+Below are seconds. Each unit covers the years 1973 to 5138, so no time of a record is ever taken for another.
+"""
+_PLAUSIBLE_MS: Final = range(1_000_000_000_000, 4_102_444_800_000)
+"""2001 to 2099: a number that would be such a time is hardly meant as an offset beyond the end of a log."""
+
+
+class PositionKind(StrEnum):
+    """What a place in a log is given by."""
+
+    BEGINNING = "beginning"
+    END = "end"
+    LAST = "last"
+    OFFSET = "offset"
+    TIMESTAMP = "timestamp"
+
+
+@dataclass(frozen=True, slots=True)
+class Position:
+    """A place in every partition: its beginning, its end, some records before the end, an offset, or a time."""
+
+    kind: PositionKind
+    value: int = 0
+    """Offset, how many of the last records, or milliseconds since 1970: the first record from then on."""
+    typed: str = field(default="", compare=False)
+    """What the user wrote, for messages."""
+
+    @property
+    def looks_like_a_time(self) -> bool:
+        """Whether this offset was probably meant as a time."""
+        return self.kind is PositionKind.OFFSET and _since_1970_ms(self.value) in _PLAUSIBLE_MS
+
+    @property
+    def hint(self) -> str:
+        """What to write instead of an offset that no log has."""
+        if not self.looks_like_a_time:
+            return "`end` is the end of each partition; `logcluster topic describe TOPIC` shows offsets"
+        moment = datetime.fromtimestamp(_since_1970_ms(self.value) // 1000, UTC)
+        return f"a time begins with @; did you mean `@{self.value}` ({moment:%Y-%m-%dT%H:%M:%SZ})?"
+
+
+def place(text: str, *, now_ms: int) -> Position:
+    """Read `beginning`, `end`, an offset, `-5` (the last five of each partition), or a time; see `time_ms`.
+
+    Raises:
+        typer.BadParameter: it is none of these.
+    """
+    word = text.strip().lower()
+    if word in {"beginning", "earliest", "start"}:
+        return Position(PositionKind.BEGINNING, typed=text)
+    if word in {"end", "latest"}:
+        return Position(PositionKind.END, typed=text)
+    if word.isascii() and word.isdigit():
+        return Position(PositionKind.OFFSET, _offset(text, word), typed=text)
+    if match := _LAST.fullmatch(word):
+        return Position(PositionKind.LAST, _offset(text, match[1]), typed=text)
+    return Position(PositionKind.TIMESTAMP, time_ms(word, now_ms=now_ms), typed=text)
+
+
+def _offset(text: str, digits: str) -> int:
+    if len(digits) > 19 or int(digits) > OFFSET_MAX:
+        raise typer.BadParameter(f"{text} is larger than any offset; a time begins with @, as in @1700000000")
+    return int(digits)
+
+
+def time_ms(text: str, *, now_ms: int) -> int:
+    """Read a time, in milliseconds since 1970.
+
+    `now`, `today` and `yesterday` (their beginning), `-15m` or `-1h30m` (that long ago), ISO 8601, or `@` and a number
+    since 1970, whose size tells seconds, milliseconds, microseconds and nanoseconds apart.
+
+    Raises:
+        typer.BadParameter: it is none of these.
+    """
+    if text == "now":
+        return now_ms
+    if text in {"today", "yesterday"}:
+        return _midnight_ms(now_ms, days_ago=int(text == "yesterday"))
+    if match := _SINCE_1970.fullmatch(text):
+        return _number_ms(text, match[1], match[2])
+    try:
+        if text.startswith("-") and text[-1:].isalpha():
+            return max(0, now_ms - duration_ms(text[1:]))
+        # A time without zone is read as local time by astimezone().
+        return max(0, int(datetime.fromisoformat(text.upper()).astimezone().timestamp() * 1000))
+    except (ValueError, OverflowError, typer.BadParameter) as error:
+        raise typer.BadParameter(
+            f"{text!r} is neither beginning, end, an offset, -5 for the last five, nor a time; "
+            "times are -15m, -1h30m, today, yesterday, now, 2026-11-22T08:00 or @1700000000"
+        ) from error
+
+
+def say_local_day(settings: Settings, option: str, text: str, *, now_ms: int) -> None:
+    """Note on standard error when `today` and `yesterday` began: that depends on the local time zone."""
+    word = text.strip().lower()
+    if word in {"today", "yesterday"} and not settings.is_json:
+        moment = datetime.fromtimestamp(time_ms(word, now_ms=now_ms) / 1000, UTC).astimezone()
+        note(f"{option} {word}: {moment.isoformat(timespec='seconds')} (local time)")
+
+
+def _midnight_ms(now_ms: int, *, days_ago: int) -> int:
+    day = datetime.fromtimestamp(now_ms / 1000, UTC).astimezone().date() - timedelta(days=days_ago)
+    return int(datetime.combine(day, time.min).astimezone().timestamp() * 1000)
+
+
+def _number_ms(text: str, digits: str, fraction: str | None) -> int:
+    number = int(digits) if len(digits) <= 21 else TIME_MS_MAX**2
+    found_ms = _since_1970_ms(number)
+    if fraction is not None:
+        if number >= _UNITS[-1][0]:
+            raise typer.BadParameter(f"{text}: only seconds have a fraction")
+        found_ms += int(float(fraction) * 1000)
+    if found_ms > TIME_MS_MAX:
+        raise typer.BadParameter(f"{text} lies beyond the year 9999")
+    return found_ms
+
+
+def _since_1970_ms(number: int) -> int:
+    for least, per_ms in _UNITS:
+        if number >= least:
+            return number // per_ms
+    return number * 1000

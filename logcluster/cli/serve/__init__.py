@@ -1,0 +1,1 @@
+"""`logcluster serve`: runs the nodes of one machine."""

@@ -1,0 +1,270 @@
+"""`logcluster serve --check`: everything that is wrong with a node's configuration, on this machine, without a cluster.
+
+It starts nothing and writes nothing. What the configuration says of itself is found in `config.py`; here is what only
+this machine can tell: ports, names, certificates, and whose the data directory is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import socket
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import typer
+
+from logcluster.cli.command import ExitCode, Settings
+from logcluster.cli.doctor.node import certificate, cluster_secret, data_directory, token_checks
+from logcluster.cli.output import print_json
+from logcluster.cli.terminal import echo
+from logcluster.model.errors import CorruptLog, InconsistentClusterId, InvalidConfig, StorageFailure
+from logcluster.model.ids import Endpoint
+from logcluster.overview.cluster_checks import Check, Status, count, failed, not_checked, passed, warned
+from logcluster.runtime.clock import SystemClock
+from logcluster.runtime.process import event_loop_factory
+from logcluster.runtime.scope import TaskScope
+
+if TYPE_CHECKING:
+    from logcluster.config import Examined, NodeConfig
+    from logcluster.config_sections import TlsSection
+
+RESOLVE_TIMEOUT_MS: Final = 3_000
+
+
+async def check_configuration(settings: Settings, path: Path | None, overrides: Sequence[str]) -> None:
+    """Print what is wrong with the configuration that `serve` would have.
+
+    Raises:
+        typer.Exit: something is; with the exit code of a wrong command line.
+    """
+    from logcluster.config import examine
+
+    examined = examine(path, overrides, environment=os.environ)
+    subject = "" if path is None else str(path)
+    checks = [failed("config-file", subject, mistake.message, mistake.hint) for mistake in examined.mistakes]
+    if examined.config is not None:
+        if not checks:
+            checks.append(passed("config-file", subject, "every key is known, every value allowed"))
+        timeout_ms = settings.timeout_ms if settings.has_timeout else RESOLVE_TIMEOUT_MS
+        checks += await machine_checks(examined, examined.config, timeout_ms=timeout_ms)
+    report(settings, examined, subject or "the configuration", checks)
+
+
+def report(settings: Settings, examined: Examined, subject: str, checks: Sequence[Check]) -> None:
+    """Print the mistakes and warnings, or that there are none."""
+    mistakes = [found for found in checks if found.status is Status.FAILED]
+    warnings = [found for found in checks if found.status is Status.WARNING]
+    if settings.is_json:
+        rows = [found.row() for found in checks]
+        print_json({"valid": not mistakes, "failed": len(mistakes), "warnings": len(warnings), "checks": rows})
+    else:
+        for found in (*mistakes, *warnings):
+            about = f"{found.subject}: " if found.subject not in found.found and found.name != "config-file" else ""
+            echo(f"{'mistake' if found in mistakes else 'warning'}: {about}{found.found}")
+            if found.next_step:
+                echo(f"  next: {found.next_step}")
+        if not mistakes and examined.config is not None:
+            node = examined.config.node
+            more = "".join(f", broker {one.node.id}" for one in examined.config.each_process[1:])
+            who = f"node {node.id} ({', '.join(node.roles)}){more}"
+            echo(f"{subject} is valid: {who} of {examined.config.cluster.id}")
+        else:
+            echo(f"{subject}: {count(len(mistakes), 'mistake')}, {count(len(warnings), 'warning')}")
+    if mistakes:
+        raise typer.Exit(ExitCode.USAGE)
+
+
+async def machine_checks(examined: Examined, config: NodeConfig, *, timeout_ms: int) -> list[Check]:
+    """What this machine says of the values that are allowed; the others were named already."""
+    wrong = examined.wrong
+    found = event_loop(config.node.event_loop)
+    is_running = False
+    if "data.dir" not in wrong:
+        directory = Path(config.data.dir)
+        found.append(data_directory(directory))
+        if wrong.isdisjoint({"cluster.id", "node.id"}):
+            found += owner(directory, config)
+        is_running = in_use(directory)
+        if "listeners.connections_max" not in wrong:
+            found.append(open_files(config))
+    if is_running:
+        found.append(not_checked("listeners", f"a node runs with {config.data.dir} and may have the ports"))
+    elif "listeners.host" not in wrong:
+        found += listeners(config, wrong)
+    if not examined.mistakes:
+        for other in config.each_process[1:]:
+            found += beside(other, wrong)
+        found += left_behind(config)
+    if config.tls.is_on and not any(key.startswith("tls.") for key in wrong):
+        found += certificates(config.tls)
+    if config.security.secret_file and "security.secret_file" not in wrong:
+        found.append(cluster_secret(config.security.secret_file))
+    if config.security.oidc_issuer and not any(key.startswith("security.oidc_") for key in wrong):
+        found += await token_checks(config, timeout_ms)
+    names = {} if "listeners.advertised_host" in wrong else {config.listeners.public_host: "listeners.advertised_host"}
+    if "quorum.voters" not in wrong:
+        names |= dict.fromkeys(voter_hosts(config), "quorum.voters")
+        found += own_voter(config, wrong)
+    async with TaskScope("names") as scope:
+        tasks = [scope.spawn(resolves(host, key, timeout_ms), name=host) for host, key in names.items()]
+        return [*found, *[await task for task in tasks]]
+
+
+def event_loop(kind: str) -> list[Check]:
+    """A mistake when the event loop that is asked for is not installed."""
+    try:
+        event_loop_factory(kind)
+    except InvalidConfig as error:
+        return [failed("event-loop", "node.event_loop", error.message, error.hint)]
+    return []
+
+
+def listeners(config: NodeConfig, wrong: frozenset[str]) -> list[Check]:
+    """Whether each port of one broker is free."""
+    from logcluster.config_sections import PORT_KEYS
+
+    ports = {key: getattr(config.listeners, key) for key in PORT_KEYS if f"listeners.{key}" not in wrong}
+    return [listener(config.listeners.host, port, key) for key, port in ports.items() if port]
+
+
+def beside(config: NodeConfig, wrong: frozenset[str]) -> list[Check]:
+    """What differs for a further one of `node.processes`: its directory and its ports."""
+    directory = Path(config.data.dir)
+    found = [data_directory(directory), *owner(directory, config)]
+    if in_use(directory):
+        return [*found, not_checked("listeners", f"a node runs with {config.data.dir} and may have the ports")]
+    return [*found, *listeners(config, wrong)]
+
+
+def left_behind(config: NodeConfig) -> list[Check]:
+    """Data of more brokers than `node.processes` starts: their replicas would be missing."""
+    from logcluster.storage.checkpoints import IDENTITY_FILE
+
+    if config.node.process is not None:
+        return []
+    known = {one.data.dir for one in config.each_process}
+    found = []
+    for path in sorted(Path(config.data.dir).glob("broker-*")):
+        if str(path) not in known and (path / IDENTITY_FILE).exists():
+            told = f"{path} holds data of a broker that node.processes={config.node.processes} does not start"
+            found.append(warned("data-directory", str(path), told, "raise node.processes: its replicas are missing"))
+    return found
+
+
+def owner(directory: Path, config: NodeConfig) -> list[Check]:
+    """Whether the directory is another cluster's or another node's; nothing when it is nobody's yet."""
+    from logcluster.storage.checkpoints import IDENTITY_FILE
+    from logcluster.storage.log_directory import identify_directory
+    from logcluster.storage.posix_filesystem import PosixFilesystem
+
+    name = "data-owner"
+    if not os.path.exists(directory / IDENTITY_FILE):
+        return []
+    try:
+        # It is there, so it is read and not written.
+        identify_directory(PosixFilesystem(), str(directory), config.cluster.id, config.node.id, lambda: b"")
+    except (InconsistentClusterId, StorageFailure, CorruptLog) as error:
+        return [failed(name, str(directory), error.message, error.hint)]
+    except OSError as error:
+        return [
+            failed(name, str(directory), f"{directory / IDENTITY_FILE}: {error.strerror}", "see whose it is: ls -l")
+        ]
+    return [passed(name, str(directory), f"belongs to node {config.node.id} of {config.cluster.id}")]
+
+
+def in_use(directory: Path) -> bool:
+    """Whether a process holds the directory's lock; asked of the kernel, so that no start is disturbed."""
+    from logcluster.storage.checkpoints import LOCK_FILE
+
+    try:
+        inode = (directory / LOCK_FILE).stat().st_ino
+        locks = Path("/proc/locks").read_text(encoding="ascii").splitlines()
+    except OSError:
+        return False
+    return any(line.split()[5].endswith(f":{inode}") for line in locks if "FLOCK" in line and "->" not in line)
+
+
+def open_files(config: NodeConfig) -> Check:
+    """Whether a node that is started from here may open enough."""
+    from logcluster.runtime.open_files import open_files as look
+
+    name, files = "open-files", look(config)
+    if files.shortage:
+        return warned(name, "", f"the node {files.shortage}", files.remedy)
+    return passed(name, "", f"the node wants {files.wanted:,}, and may have them")
+
+
+def listener(host: str, port: int, key: str) -> Check:
+    """Whether a node could listen there now; nothing is accepted meanwhile."""
+    name, subject = "listener", f"{host}:{port}"
+    try:
+        family, kind, protocol, _, address = socket.getaddrinfo(
+            host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+        )[0]
+        with socket.socket(family, kind, protocol) as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            probe.bind(address)
+    except OSError as error:
+        why, step = {
+            errno.EADDRINUSE: ("is in use by another process", f"stop it, or choose another listeners.{key}"),
+            errno.EADDRNOTAVAIL: (
+                "is no address of this machine",
+                "listeners.host is where this node listens (0.0.0.0: everywhere); others use listeners.advertised_host",
+            ),
+            errno.EACCES: ("needs more rights than this user has", f"choose a listeners.{key} above 1023"),
+        }.get(error.errno or 0, (f"cannot be listened on: {error.strerror}", "correct listeners.host"))
+        return failed(name, subject, f"listeners.{key}: {subject} {why}", step)
+    return passed(name, subject, "free")
+
+
+def certificates(files: TlsSection) -> list[Check]:
+    """Whether each file can be read, and then, whether they go together."""
+    found = []
+    for key in ("cert_file", "key_file", "ca_file"):
+        path = getattr(files, key)
+        try:
+            Path(path).read_bytes()
+        except OSError as error:
+            step = f"correct tls.{key}, or let this user read it"
+            found.append(failed("tls-file", path, f"tls.{key}: cannot read {path}: {error.strerror}", step))
+    return found or [certificate(files, SystemClock().now_ms())]
+
+
+def voter_hosts(config: NodeConfig) -> Iterable[str]:
+    """The host of each voter."""
+    for text in config.quorum.voters:
+        try:
+            yield Endpoint.parse(text.partition("@")[2]).host
+        except ValueError:
+            continue  # named by the configuration's own examination
+
+
+def own_voter(config: NodeConfig, wrong: frozenset[str]) -> list[Check]:
+    """Whether the others look for this node where it listens; a port may be mapped on the way."""
+    if not wrong.isdisjoint({"node.id", "listeners.lane_port"}):
+        return []
+    try:
+        own = config.voter_endpoints().get(config.node.id)
+    except InvalidConfig:
+        return []
+    if own is None or own.port == config.listeners.lane_port:
+        return []
+    found = f"quorum.voters says {own} of this node, and listeners.lane_port is {config.listeners.lane_port}"
+    return [warned("own-voter", str(own), found, "make them the same, unless the port is mapped on the way")]
+
+
+async def resolves(host: str, key: str, timeout_ms: int) -> Check:
+    """Whether a name has an address here."""
+    name = "dns"
+    try:
+        async with asyncio.timeout(timeout_ms / 1000):
+            await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    except TimeoutError:
+        return warned(name, host, f"{key}: no answer in time about {host}", "see /etc/resolv.conf, or give --timeout")
+    except (OSError, UnicodeError) as error:
+        reason = error.strerror if isinstance(error, OSError) else str(error)
+        return failed(name, host, f"{key}: {host} does not resolve: {reason}", "correct the name, or add it to the DNS")
+    return passed(name, host, "resolves")

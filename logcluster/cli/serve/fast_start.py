@@ -1,0 +1,130 @@
+"""`logcluster serve` without the libraries of the command line, which cost a broker a third of its start and 20 MB.
+
+Only plain command lines are read here, as supervisors and manifests write them. All others are left to
+`serve_command.py`: questions for help, global options, and every mistake, so that one place words errors.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+if TYPE_CHECKING:
+    from logcluster.config import NodeConfig
+
+CONFIG_VARIABLE: Final = "LOGCLUSTER_CONFIG"
+
+
+class ServeOptions(NamedTuple):
+    """What `serve` is told."""
+
+    config: Path | None
+    overrides: list[str]
+    exit_with_parent: bool
+
+
+def read_plain(arguments: Sequence[str], environment: Mapping[str, str]) -> ServeOptions | None:
+    """Read a command line of which nothing but the options of `serve` is wanted; None: it is not such a one."""
+    if arguments[:1] != ["serve"]:
+        return None
+    config = environment.get(CONFIG_VARIABLE) or None
+    overrides: list[str] = []
+    exit_with_parent = False
+    words = iter(arguments[1:])
+    for word in words:
+        if word == "--exit-with-parent":
+            exit_with_parent = True
+            continue
+        option, is_joined, value = word.partition("=")
+        if option not in {"--config", "--set"}:
+            return None
+        if not is_joined:
+            value = next(words, "")
+            if value.startswith("-"):
+                return None
+        if not value:
+            return None
+        if option == "--set":
+            overrides.append(value)
+        else:
+            config = value
+    return ServeOptions(None if config is None else Path(config), overrides, exit_with_parent)
+
+
+def prepare(arguments: Sequence[str], environment: Mapping[str, str]) -> Callable[[], None] | None:
+    """What runs the node that a plain line asks for; None: the full command line has to, or to say what is wrong."""
+    options = read_plain(arguments, environment)
+    if options is None:
+        return None
+    from logcluster.cli.server_extra import require_server_extra
+    from logcluster.model.errors import LogClusterError
+
+    try:
+        require_server_extra("logcluster serve")
+        from logcluster.config import load
+
+        node = load(options.config, options.overrides, environment=environment)
+    except (LogClusterError, OSError):
+        return None
+
+    def serve() -> None:
+        if options.exit_with_parent and not stop_with_parent():
+            return
+        try:
+            exit_code = run(node, options)
+        except (LogClusterError, OSError, KeyboardInterrupt) as error:
+            exit_code = _report(error)
+        sys.exit(exit_code)
+
+    return serve
+
+
+def run(node: NodeConfig, options: ServeOptions) -> int:
+    """Run the node, or its several brokers, to the end; returns the exit code.
+
+    Raises:
+        LogClusterError: it could not start, or had to stop.
+    """
+    if len(node.each_process) > 1:
+        from logcluster.cli.serve.processes import supervise
+
+        return supervise(node, options.config, options.overrides)
+    from logcluster.node_program import run as run_node
+
+    return run_node(node)
+
+
+def stop_with_parent() -> bool:
+    """Ask the kernel for SIGTERM when the starting thread ends: prctl(2), PR_SET_PDEATHSIG.
+
+    Returns whether the parent still runs; known only if it has told its pid.
+    """
+    import ctypes
+    import signal
+
+    from logcluster.devcluster.processes import PARENT_PID_VARIABLE
+
+    pr_set_pdeathsig = 1
+    if sys.platform != "linux":
+        return True
+    ctypes.CDLL(None).prctl(pr_set_pdeathsig, int(signal.SIGTERM))
+    return os.environ.get(PARENT_PID_VARIABLE, str(os.getppid())) == str(os.getppid())
+
+
+def _report(error: BaseException) -> int:
+    """Say it as every command does; returns the exit code."""
+    import typer
+
+    from logcluster.cli.command import initial_settings, run_reporting
+
+    def fail() -> None:
+        raise error
+
+    try:
+        run_reporting(initial_settings(), fail)
+    except typer.Exit as end:
+        return end.exit_code
+    return 0

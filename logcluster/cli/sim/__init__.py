@@ -1,0 +1,1 @@
+"""`logcluster sim`: runs the deterministic simulator."""

@@ -1,0 +1,1 @@
+"""`logcluster top`: a live view of a cluster."""

@@ -1,0 +1,110 @@
+"""`logcluster top`: the whole cluster at a glance, again and again.
+
+Snapshots are taken in `top_sampling.py`, compared in `top_view.py` and written in `top_text.py`. On a terminal the
+screen is drawn again; elsewhere every snapshot is a block of text, and with -o json an object on a line.
+"""
+
+from __future__ import annotations
+
+import functools
+import sys
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from logcluster.cli.command import Settings, command
+from logcluster.cli.connection import open_client
+from logcluster.cli.output import print_json
+from logcluster.cli.terminal import echo
+from logcluster.cli.values import duration_ms
+
+if TYPE_CHECKING:
+    from logcluster.overview.sampling import Sampler
+    from logcluster.runtime.clock import Clock
+
+INTERVAL_MS_MIN: Final = 100
+FIRST_INTERVAL_MS: Final = 1_000
+"""Between the first two snapshots: before the second one there is nothing to show."""
+
+
+def register(app: typer.Typer) -> None:
+    """Add the command to the root."""
+    command(app, "top", example="logcluster top --interval 5s\nlogcluster top --once -o json")(top_command)
+
+
+async def top_command(
+    settings: Settings,
+    interval_text: Annotated[str, typer.Option("--interval", metavar="TIME", help="Between two snapshots.")] = "2s",
+    once: Annotated[bool, typer.Option("--once", help="Two snapshots, one second apart, printed once.")] = False,
+    rows_max: Annotated[int, typer.Option("-n", "--max", min=1, help="So many topics, and so many groups.")] = 10,
+) -> None:
+    """Show the cluster live, until Ctrl-C: is all well, brokers, partitions, hottest topics, groups and their lag.
+
+    Rates are of the time between two snapshots. LOOP-LAG is how late the event loop ran its timers on average, LOOP-MAX
+    a bound for the worst case. What is not known is `-`. The exit code does not tell whether all is well:
+    `logcluster cluster health` does.
+    """
+    interval_ms = duration_ms(interval_text)
+    if interval_ms < INTERVAL_MS_MIN:
+        raise typer.BadParameter(f"--interval: at least {INTERVAL_MS_MIN} ms")
+    from logcluster.cli.top.login import pages_for
+    from logcluster.overview.sampling import Sampler
+    from logcluster.runtime.clock import SystemClock
+
+    clock = SystemClock()
+    async with open_client(settings) as client:
+        sampler = Sampler(client, clock, timeout_ms=settings.timeout_ms, pages=pages_for(settings))
+        if once:
+            await show_once(settings, sampler, clock, rows_max=rows_max)
+        else:
+            await watch(settings, sampler, clock, interval_ms=interval_ms, rows_max=rows_max)
+
+
+async def show_once(settings: Settings, sampler: Sampler, clock: Clock, *, rows_max: int) -> None:
+    """Two snapshots, compared and printed.
+
+    Raises:
+        LogClusterError: no broker describes the cluster.
+    """
+    from logcluster.cli.top.text import print_view, view_json
+    from logcluster.overview.view import compare_snapshots
+
+    before = await sampler.sample()
+    await clock.sleep_ms(FIRST_INTERVAL_MS)
+    view = compare_snapshots(before, await sampler.sample())
+    if settings.is_json:
+        print_json(view_json(view, rows_max=rows_max))
+    else:
+        print_view(view, rows_max=rows_max)
+
+
+async def watch(settings: Settings, sampler: Sampler, clock: Clock, *, interval_ms: int, rows_max: int) -> None:
+    """Show every snapshot, compared with the one before. One that fails is shown as such, and the next one is taken."""
+    from logcluster.cli.admin.group_watch import open_screen, print_json_line
+    from logcluster.cli.top.text import failed_json, print_verdict, print_view, view_json
+    from logcluster.model.errors import LogClusterError
+    from logcluster.overview.view import compare_snapshots
+
+    screen = open_screen(settings)
+    before = await sampler.sample()
+    pause_ms = min(interval_ms, FIRST_INTERVAL_MS)
+    while True:
+        await clock.sleep_ms(pause_ms)
+        pause_ms = interval_ms
+        try:
+            after = await sampler.sample()
+        except LogClusterError as error:
+            now_ms, reason = clock.now_ms(), f"the cluster does not answer: {error.message}"
+            document, write = failed_json(now_ms, reason), functools.partial(print_verdict, now_ms, [reason])
+        else:
+            view, before = compare_snapshots(before, after), after
+            document = view_json(view, rows_max=rows_max) if settings.is_json else {"time_ms": view.time_ms}
+            write = functools.partial(print_view, view, rows_max=rows_max)
+        if settings.is_json:
+            print_json_line(document)
+        elif screen is not None:
+            screen.draw(document["time_ms"], write)
+        else:
+            write()
+            echo()
+            sys.stdout.flush()

@@ -1,0 +1,116 @@
+"""What `logcluster doctor` says of work that waits for somebody: prepared transactions, queues, dead letters.
+
+Each is a warning at worst. The questions are those of the client; judging is pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from logcluster.overview.cluster_checks import Check, count, names, passed, warned
+from logcluster.overview.text import span_text, stall_name
+
+if TYPE_CHECKING:
+    from logcluster.client.admin.queue_descriptions import QueueFacts
+    from logcluster.client.client import Client
+    from logcluster.client.dead_letters import DeadLetterListing
+    from logcluster.client.transactions.prepared import PreparedFacts
+
+UNDECIDED_MS_MAX: Final = 60 * 60 * 1000
+GROUPS_MAX: Final = 100
+"""Queues of more groups are not looked at: each has to be asked for."""
+
+
+class Question(NamedTuple):
+    """Something to ask a client, and what follows from the answer.
+
+    Attributes:
+        judge: is given the answer, and the time.
+        command: shows the same, and may take longer.
+    """
+
+    name: str
+    ask: Callable[[Client], Awaitable[Any]]
+    judge: Callable[[Any, int], list[Check]]
+    command: str
+
+
+async def _prepared(client: Client) -> list[PreparedFacts]:
+    return await client.admin.transactions.prepared()
+
+
+def undecided(found: Sequence[PreparedFacts], now_ms: int) -> list[Check]:
+    """Whether prepared transactions wait for long, or nobody is asked any more: their records may be missing."""
+    name = "transactions-undecided"
+    waiting = [
+        facts for facts in found if facts.next_question_ms is None or now_ms - facts.prepared_ms > UNDECIDED_MS_MAX
+    ]
+    if not waiting:
+        return [passed(name, "", f"{count(len(found), 'transaction')} prepared, none for over an hour")]
+    shown = names([f"{facts.token} ({span_text(now_ms - facts.prepared_ms)})" for facts in waiting])
+    step = "look whether the database that each belongs to has committed; `logcluster txn commit TOKEN`, or `abort`"
+    return [warned(name, "", f"{count(len(waiting), 'prepared transaction')} without a decision: {shown}", step)]
+
+
+async def _queues(client: Client) -> list[QueueFacts]:
+    groups = dict.fromkeys(queue.group for queue in await client.admin.queues.list())
+    return [await client.admin.queues.describe(group) for group in list(groups)[:GROUPS_MAX]]
+
+
+def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
+    """Whether partitions wait for an operator or are stalled, and whether there is work without workers."""
+    blocked = [
+        f"{item.topic}-{item.partition} of {facts.group} at {item.blocked_offset}"
+        for facts in found
+        for item in facts.blocked
+    ]
+    alone = [f"{facts.group} ({count(facts.depth, 'record')})" for facts in found if facts.depth and not facts.sessions]
+    total = count(len(found), "group")
+    results = [
+        passed("queues-blocked", "", f"none of {total}"),
+        passed("queues-without-workers", "", f"none of {total}"),
+        passed("queues-stalled", "", f"none of {total}"),
+    ]
+    if blocked:
+        step = (
+            "`logcluster queue peek GROUP TOPIC` shows why; `logcluster queue retry`, `drop` or `dead-letter` decides"
+        )
+        found_text = f"{count(len(blocked), 'partition')} stopped at a record that failed: {names(blocked)}"
+        results[0] = warned("queues-blocked", "", found_text, step)
+    if alone:
+        step = "start workers, or `logcluster queue delete GROUP` if nobody uses it any more"
+        results[1] = warned("queues-without-workers", "", f"work and no workers: {names(alone)}", step)
+    if stalled := [stall_name(stall) for facts in found for stall in facts.stalls if stall.reason != "blocked"]:
+        step = "`logcluster queue describe GROUP` says why, and what to do"
+        results[2] = warned("queues-stalled", "", f"no progress: {names(stalled)}", step)
+    return results
+
+
+async def _dead_letters(client: Client) -> list[DeadLetterListing]:
+    return await client.dead_letters.groups()
+
+
+def dead_letters(found: Sequence[DeadLetterListing], now_ms: int) -> list[Check]:
+    """Whether records that could not be processed wait for a decision."""
+    waiting = [listing for listing in found if listing.undecided_count]
+    if not waiting:
+        return [passed("dead-letters", "", "none")]
+    shown = []
+    for listing in waiting:
+        age = "" if listing.oldest_ms is None else f", for {span_text(max(0, now_ms - listing.oldest_ms))}"
+        shown.append(f"{listing.group} ({listing.undecided_count:,}{age})")
+    step = "`logcluster dlq show GROUP` says why; then `logcluster dlq redrive GROUP`, or `purge`"
+    return [warned("dead-letters", "", f"records that nobody could process: {names(shown)}", step)]
+
+
+QUESTIONS: Final = (
+    Question("transactions-undecided", _prepared, undecided, "logcluster txn ls --prepared"),
+    Question("queues", _queues, queues, "logcluster queue ls"),
+    Question("dead-letters", _dead_letters, dead_letters, "logcluster dlq ls"),
+)
+
+
+def not_answered(question: Question, problem: str) -> Check:
+    """There was no answer in time: there may just be much to count."""
+    return warned(question.name, "", f"not checked: {problem}", f"`{question.command}` asks for longer")

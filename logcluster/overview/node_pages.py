@@ -1,0 +1,86 @@
+"""What nodes say at their HTTP ports, asked for without a library, as the user that this is.
+
+A password or token goes out with TLS only, or within this machine. Whether the port speaks TLS (`tls.http`) is found
+out by trying: with TLS wanted, it comes first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import ssl
+from collections.abc import Callable
+from typing import Final
+
+PAGE_BYTES_MAX: Final = 64 * 1024 * 1024
+HANDSHAKE_TIMEOUT_S: Final = 5
+"""A port without TLS may wait for the rest of what it takes for a request."""
+_HTTP_OK: Final = "200"
+
+
+class NodePages:
+    """Asks nodes for pages.
+
+    Args:
+        authorization: gives the header's value for the next request; empty: nobody says who this is.
+        context: of TLS, for the next connection; None: plain text.
+    """
+
+    def __init__(
+        self, *, authorization: Callable[[], str] = str, context: Callable[[], ssl.SSLContext] | None = None
+    ) -> None:
+        self._authorization = authorization
+        self._context = context
+
+    async def fetch(self, host: str, port: int, path: str) -> str:
+        """GET by HTTP/1.0, so that the answer is what comes until the end of the connection.
+
+        Raises:
+            OSError: nobody listens there, or the answer is not a good one.
+        """
+        if not port:
+            raise OSError("it has no HTTP port")
+        reader, writer = await self._connect(host, port)
+        try:
+            head = [f"GET {path} HTTP/1.0", f"Host: {host}", "Connection: close"]
+            if (authorization := self._authorization()) and is_private(writer):
+                head.append(f"Authorization: {authorization}")
+            writer.write("\r\n".join([*head, "", ""]).encode())
+            await writer.drain()
+            parts, size = [], 0
+            while part := await reader.read(1 << 16):
+                parts.append(part)
+                size += len(part)
+                if size > PAGE_BYTES_MAX:
+                    raise OSError("the answer is too large")
+        finally:
+            writer.close()
+        answer, _, body = b"".join(parts).partition(b"\r\n\r\n")
+        status_line = answer.partition(b"\r\n")[0].decode(errors="replace")
+        if status_line.split(" ")[1:2] != [_HTTP_OK]:
+            raise OSError(f"it answered {status_line!r}")
+        return body.decode(errors="replace")
+
+    async def _connect(self, host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        if self._context is not None:
+            try:
+                return await asyncio.open_connection(
+                    host, port, limit=PAGE_BYTES_MAX, ssl=self._context(), ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S
+                )
+            except ssl.SSLCertVerificationError:
+                raise
+            except (ssl.SSLError, ConnectionError):
+                pass  # probably plain text, like most HTTP ports
+        return await asyncio.open_connection(host, port, limit=PAGE_BYTES_MAX)
+
+
+def is_private(writer: asyncio.StreamWriter) -> bool:
+    """Whether nobody on the way can read what is written."""
+    if writer.get_extra_info("ssl_object") is not None:
+        return True
+    return is_local(writer.get_extra_info("peername")[0])
+
+
+def is_local(address: str) -> bool:
+    """Whether an IP address is this machine's own."""
+    return ipaddress.ip_address(address.partition("%")[0]).is_loopback

@@ -1,0 +1,39 @@
+"""Short descriptions of durations and states that every front end shows in the same words."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from logcluster.model.printable import printable
+
+if TYPE_CHECKING:
+    from logcluster.client.admin.queue_descriptions import QueueStall
+    from logcluster.client.metadata_cache import PartitionFacts
+
+
+def span_text(span_ms: float | None) -> str:
+    """A length of time for people: `250 ms`, `1.5 s`, `3m 20s`, `2h 5m`, `3d 4h`; `-` when it is not known."""
+    if span_ms is None:
+        return "-"
+    if span_ms < 1000:
+        return f"{round(span_ms)} ms"
+    seconds = span_ms / 1000
+    if seconds < 59.95:
+        return f"{seconds:.1f}".removesuffix(".0") + " s"
+    whole = round(seconds)
+    for unit_seconds, name, part_seconds, part_name in ((86_400, "d", 3_600, "h"), (3_600, "h", 60, "m")):
+        if whole >= unit_seconds:
+            return f"{whole // unit_seconds}{name} {whole % unit_seconds // part_seconds}{part_name}"
+    return f"{whole // 60}m {whole % 60}s"
+
+
+def partition_state(facts: PartitionFacts) -> str:
+    """`ok`, `under-replicated` (a replica is not in sync) or `offline` (no leader)."""
+    if facts.leader_id is None:
+        return "offline"
+    return "ok" if len(facts.in_sync_replicas) >= len(facts.replicas) else "under-replicated"
+
+
+def stall_name(stall: QueueStall) -> str:
+    """`jobs-0 of workers (retry-limit)`."""
+    return printable(f"{stall.topic}-{stall.partition} of {stall.group} ({stall.reason})")
