@@ -79,7 +79,7 @@ class HurtPorts:
 
 
 async def serve(config: NodeConfig, ports: HurtPorts) -> None:
-    """As `logcluster.node_program.serve`, with these ports.
+    """As `logcluster.node.program.serve`, with these ports.
 
     Raises:
         LogClusterError: the node could not start, or had to stop.
@@ -107,7 +107,7 @@ async def serve(config: NodeConfig, ports: HurtPorts) -> None:
 def run(
     config: NodeConfig, *, control: Path, is_disk_lazy: bool, ablations: Sequence[str], at_start: FaultsAtStart
 ) -> int:
-    """Run one node in this process, as `logcluster.node_program.run` does.
+    """Run one node in this process, as `logcluster.node.program.run` does.
 
     Raises:
         LogClusterError: as `serve`.

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica_manager import ReplicaManager
-from logcluster.config_sections import MetricsSection
+from logcluster.config.sections import MetricsSection
 from logcluster.core.replication.in_sync import ReplicaProgress
 from logcluster.core.replication.leader import LeaderState
 from logcluster.metrics.exposition import Sink

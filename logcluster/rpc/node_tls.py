@@ -19,7 +19,7 @@ from typing import Final, NamedTuple, Self
 
 import grpc
 
-from logcluster.config_sections import TlsSection
+from logcluster.config.sections import TlsSection
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.tls import Tls
 from logcluster.observability import logs

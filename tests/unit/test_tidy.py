@@ -35,7 +35,7 @@ BANNED: dict[str, tuple[str, ...]] = {
     "os.register_at_fork": ("runtime/forks.py",),
     "multiprocessing": (),
     "subprocess": ("sim/campaign.py", *RIM),
-    "signal": ("node_program.py", *RIM),
+    "signal": ("node/program.py", *RIM),
     "socket": ("rpc/", *RIM),
     "asyncio.create_task": ("runtime/scope.py",),
     "asyncio.ensure_future": (),

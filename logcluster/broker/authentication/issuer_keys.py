@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 
 import jwt
 
-from logcluster.config_sections import SecuritySection
+from logcluster.config.sections import SecuritySection
 from logcluster.model.errors import BrokerNotAvailable, InvalidConfig, Overloaded
 from logcluster.runtime.clock import Clock, monotonic_s
 from logcluster.runtime.disk import DiskExecutor

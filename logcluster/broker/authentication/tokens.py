@@ -15,7 +15,7 @@ import jwt
 
 from logcluster.broker.authentication.identity import Identity
 from logcluster.broker.authentication.issuer_keys import ALGORITHMS, IssuerKeys, is_url, read_keys
-from logcluster.config_sections import SecuritySection
+from logcluster.config.sections import SecuritySection
 from logcluster.model.errors import AuthenticationFailed, InvalidRequest, UnacceptableCredential
 from logcluster.model.rights_checks import check_role, check_user_name
 from logcluster.runtime.clock import Clock

@@ -19,7 +19,7 @@ from logcluster.runtime.interpreter import PLAIN, running_interpreter
 
 if TYPE_CHECKING:
     from logcluster.config import NodeConfig
-    from logcluster.config_sections import SecuritySection, TlsSection
+    from logcluster.config.sections import SecuritySection, TlsSection
 
 MIB: Final = 1024 * 1024
 GIB: Final = 1024 * MIB

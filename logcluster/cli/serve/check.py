@@ -1,7 +1,7 @@
 """`logcluster serve --check`: everything that is wrong with a node's configuration, on this machine, without a cluster.
 
-It starts nothing and writes nothing. What the configuration says of itself is found in `config.py`; here is what only
-this machine can tell: ports, names, certificates, and whose the data directory is.
+It starts nothing and writes nothing. What the configuration says of itself is found in `config/__init__.py`; here is
+what only this machine can tell: ports, names, certificates, and whose the data directory is.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
     from logcluster.config import Examined, NodeConfig
-    from logcluster.config_sections import TlsSection
+    from logcluster.config.sections import TlsSection
 
 RESOLVE_TIMEOUT_MS: Final = 3_000
 
@@ -124,7 +124,7 @@ def event_loop(kind: str) -> list[Check]:
 
 def listeners(config: NodeConfig, wrong: frozenset[str]) -> list[Check]:
     """Whether each port of one broker is free."""
-    from logcluster.config_sections import PORT_KEYS
+    from logcluster.config.sections import PORT_KEYS
 
     ports = {key: getattr(config.listeners, key) for key in PORT_KEYS if f"listeners.{key}" not in wrong}
     return [listener(config.listeners.host, port, key) for key, port in ports.items() if port]

@@ -92,7 +92,7 @@ def run(node: NodeConfig, options: ServeOptions) -> int:
         from logcluster.cli.serve.processes import supervise
 
         return supervise(node, options.config, options.overrides)
-    from logcluster.node_program import run as run_node
+    from logcluster.node.program import run as run_node
 
     return run_node(node)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from logcluster.core.raft import following, state
-from logcluster.node_quorum import raft_config
+from logcluster.node.quorum import raft_config
 from logcluster.sim.ablations.ablation import Ablation
 from logcluster.sim.ablations.commit import LOSS
 from logcluster.sim.ablations.editing import Edit, Patch

@@ -17,7 +17,7 @@ from logcluster.api.http_endpoint import HttpEndpoint, Visitor, json_page
 from logcluster.api.http_gate import HttpGate
 from logcluster.broker.authentication.identity import Identity
 from logcluster.broker.requests.access import Access
-from logcluster.config_sections import TlsSection
+from logcluster.config.sections import TlsSection
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.rights.principal_rules import PrincipalRules
 from logcluster.devcluster.probe import readiness_at

@@ -4,7 +4,7 @@ from authentication_world import World, user
 
 from logcluster.config import load
 from logcluster.core.metadata.rights_image import RightsImage
-from logcluster.node_authentication import NodeAuthentication
+from logcluster.node.authentication import NodeAuthentication
 from logcluster.runtime.entropy import SystemEntropy
 
 

@@ -21,7 +21,7 @@ from logcluster.broker.authentication.issuer_keys import ASK_INTERVAL_MS, read_k
 from logcluster.broker.authentication.tokens import LEEWAY_S, OidcTokens
 from logcluster.cli.doctor.node import token_checks
 from logcluster.config import NodeConfig, load
-from logcluster.config_sections import SecuritySection
+from logcluster.config.sections import SecuritySection
 from logcluster.model import errors
 from logcluster.overview.cluster_checks import Status
 from logcluster.runtime.disk import InlineDisk

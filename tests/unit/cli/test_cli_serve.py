@@ -115,7 +115,7 @@ def test_a_node_does_without_the_libraries_of_the_command_line() -> None:
 import sys
 from logcluster.cli.serve.fast_start import prepare
 assert prepare({["serve", *(word for pair in BASE for word in ("--set", pair))]!r}, {{}})
-import logcluster.node_program
+import logcluster.node.program
 from logcluster.observability import logs
 logs.configure(level="info", format_name="console", node_id=0)
 print(sorted({{"typer", "pydantic", "rich", "pygments", "kafka"}} & sys.modules.keys()))

@@ -13,7 +13,7 @@ from logcluster.cli.admin.drain import own_settings
 from logcluster.cli.command import Settings, command, initial_settings, new_group, with_options
 from logcluster.cli.doctor.node import certificate
 from logcluster.config import load
-from logcluster.config_sections import TlsSection
+from logcluster.config.sections import TlsSection
 from logcluster.devcluster import processes
 from logcluster.devcluster.layout import NodePorts, plan_nodes
 from logcluster.model.errors import InvalidConfig

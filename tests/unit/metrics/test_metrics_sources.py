@@ -14,7 +14,7 @@ from test_partition_rim import SETTINGS, TOPIC_ID, FakeStream, append, flush, ma
 
 from logcluster.broker.replication.flusher import Flusher
 from logcluster.broker.replication.partition import Partition
-from logcluster.config_sections import MetricsSection
+from logcluster.config.sections import MetricsSection
 from logcluster.core.coordinators.groups.records import GroupValue, OffsetValue
 from logcluster.core.coordinators.machine import Result
 from logcluster.core.metadata.image import MetadataDelta

@@ -16,7 +16,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
-from logcluster.config_sections import TlsSection
+from logcluster.config.sections import TlsSection
 from logcluster.metrics.catalogue import CATALOGUE
 from logcluster.metrics.exposition import Sink
 from logcluster.metrics.node_sources import tls_source

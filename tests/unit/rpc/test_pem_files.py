@@ -8,7 +8,7 @@ import grpc
 import pytest
 import trustme
 
-from logcluster.config_sections import TlsSection
+from logcluster.config.sections import TlsSection
 from logcluster.model.errors import InvalidConfig
 from logcluster.rpc.node_tls import as_client, load_tls
 from logcluster.rpc.tls import ClientTls

@@ -45,7 +45,7 @@ from logcluster.core.raft.messages import (
 from logcluster.core.raft.node import RaftNode
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.epochs import LeaderEpochHistory
-from logcluster.node_quorum import raft_config
+from logcluster.node.quorum import raft_config
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import InlineDisk
 from logcluster.runtime.scope import TaskScope

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from logcluster.node_quorum import raft_config
+from logcluster.node.quorum import raft_config
 from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.faults.kinds import FaultKind
 from logcluster.sim.faults.plan import Fault, Plan

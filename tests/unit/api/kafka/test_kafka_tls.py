@@ -11,7 +11,7 @@ import trustme
 from cryptography import x509
 from kafka_wire import DIRECT, Wire, frame, until
 
-from logcluster.config_sections import TlsSection
+from logcluster.config.sections import TlsSection
 from logcluster.core.rights.principal_rules import PrincipalRules
 from logcluster.rpc.certificates import Certificates
 from logcluster.rpc.node_tls import NodeTls

@@ -54,10 +54,10 @@ from logcluster.broker.requests.rights import RightsRequests
 from logcluster.broker.requests.share_groups import ShareGroupAdmin
 from logcluster.broker.requests.share_offsets import ShareOffsetAdmin
 from logcluster.config import NodeConfig
-from logcluster.config_sections import GroupsSection
+from logcluster.config.sections import GroupsSection
 from logcluster.core.metadata.feature_levels import NEGATIVE_OFFSETS_LEVEL, TRANSACTIONS_LEVEL
-from logcluster.node_authentication import NodeAuthentication
-from logcluster.node_coordinators import NodeCoordinators
+from logcluster.node.authentication import NodeAuthentication
+from logcluster.node.coordinators import NodeCoordinators
 from logcluster.rpc.certificates import Certificates
 from logcluster.rpc.lane.network import LaneNetwork
 from logcluster.rpc.node_tls import NodeTls

@@ -18,7 +18,7 @@ from logcluster.broker.metadata.controller_client import Channels, ControllerCli
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.config import NodeConfig
-from logcluster.config_sections import GroupsSection
+from logcluster.config.sections import GroupsSection
 from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC, GroupCoordinator
 from logcluster.core.coordinators.groups.requests import GroupSettings
 from logcluster.core.coordinators.groups.share_groups import ShareGroups

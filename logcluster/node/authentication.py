@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from logcluster.api.authentication_service import AuthenticationServicer
 from logcluster.broker.authentication.authenticator import Authenticator
 from logcluster.config import NodeConfig
-from logcluster.config_sections import SecuritySection
+from logcluster.config.sections import SecuritySection
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor, ThreadedDisk

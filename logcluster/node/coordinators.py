@@ -18,10 +18,10 @@ from logcluster.broker.requests.groups import GroupRequests
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.config import NodeConfig
-from logcluster.node_groups import NodeGroups
-from logcluster.node_queues import NodeQueues
-from logcluster.node_schedules import NodeSchedules
-from logcluster.node_transactions import NodeTransactions
+from logcluster.node.groups import NodeGroups
+from logcluster.node.queues import NodeQueues
+from logcluster.node.schedules import NodeSchedules
+from logcluster.node.transactions import NodeTransactions
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.loop_budget import LoopBudget

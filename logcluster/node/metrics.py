@@ -49,11 +49,11 @@ from logcluster.metrics.schedule_sources import ScheduleSource
 from logcluster.metrics.transaction_sources import TransactionSource
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.ids import TopicIdPartition
-from logcluster.node_authentication import NodeAuthentication
-from logcluster.node_coordinators import NodeCoordinators
-from logcluster.node_groups import NodeGroups
-from logcluster.node_queues import NodeQueues
-from logcluster.node_transactions import NodeTransactions
+from logcluster.node.authentication import NodeAuthentication
+from logcluster.node.coordinators import NodeCoordinators
+from logcluster.node.groups import NodeGroups
+from logcluster.node.queues import NodeQueues
+from logcluster.node.transactions import NodeTransactions
 from logcluster.rpc.grpc_carrier import GrpcServer
 from logcluster.rpc.interceptors import Interceptor
 from logcluster.rpc.lane.server import LaneServer

@@ -26,7 +26,7 @@ from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.broker.requests.transactions import PreparedRequests, TransactionRequests
 from logcluster.config import NodeConfig
-from logcluster.config_sections import TransactionsSection
+from logcluster.config.sections import TransactionsSection
 from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
 from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC, TransactionCoordinator
 from logcluster.core.coordinators.transactions.requests import TransactionSettings

@@ -20,7 +20,7 @@ from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.broker.requests.metadata import MetadataRequests, QuorumRequests, ReplicaRequests
 from logcluster.broker.requests.rights import RightsRequests
-from logcluster.node_quorum import QuorumNode
+from logcluster.node.quorum import QuorumNode
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.storage.log_manager import LogManager
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2_grpc, raft_pb2_grpc

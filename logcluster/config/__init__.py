@@ -20,8 +20,8 @@ from typing import Any, Final
 import msgspec
 from msgspec import inspect
 
-from logcluster.config_file import read_toml
-from logcluster.config_sections import (
+from logcluster.config.file import read_toml
+from logcluster.config.sections import (
     PORT_KEYS,
     PORT_MAX,
     BrokerSection,
@@ -40,7 +40,7 @@ from logcluster.config_sections import (
     TlsSection,
     TransactionsSection,
 )
-from logcluster.config_values import Tree, take_values
+from logcluster.config.values import Tree, take_values
 from logcluster.core.rights.principal_rules import PrincipalRules
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.ids import Endpoint

@@ -48,15 +48,15 @@ from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import InvalidConfig, LogClusterError
 from logcluster.model.ids import Endpoint
-from logcluster.node_authentication import NodeAuthentication
-from logcluster.node_coordinators import NodeCoordinators
-from logcluster.node_groups import NodeGroups, build_state_store
-from logcluster.node_metrics import NodeMetrics
-from logcluster.node_queues import NodeQueues
-from logcluster.node_quorum import VoterAddresses, admin_requests, controller_view, raft_config, raft_peer
-from logcluster.node_security import NodeSecurity
-from logcluster.node_services import add_admin_services, add_node_services
-from logcluster.node_transactions import NodeTransactions
+from logcluster.node.authentication import NodeAuthentication
+from logcluster.node.coordinators import NodeCoordinators
+from logcluster.node.groups import NodeGroups, build_state_store
+from logcluster.node.metrics import NodeMetrics
+from logcluster.node.queues import NodeQueues
+from logcluster.node.quorum import VoterAddresses, admin_requests, controller_view, raft_config, raft_peer
+from logcluster.node.security import NodeSecurity
+from logcluster.node.services import add_admin_services, add_node_services
+from logcluster.node.transactions import NodeTransactions
 from logcluster.observability import logs
 from logcluster.rpc.admission import GrpcAdmission
 from logcluster.rpc.channels import ChannelPool
@@ -545,7 +545,7 @@ class Node:
         )
         changes = admin_requests(self, clock=self._clock, access=access)
         if config.listeners.kafka_port and self.coordinators is not None:
-            from logcluster.node_kafka import build_kafka_listener  # its library takes a while to load
+            from logcluster.node.kafka import build_kafka_listener  # its library takes a while to load
 
             self.kafka = build_kafka_listener(
                 self, self.coordinators, produce=produce, offsets=offsets, changes=changes, access=access, **outside
