@@ -15,7 +15,7 @@ from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.queues.counts import QueueCounts
 from logcluster.core.queues.deliveries import QueueDescription
-from logcluster.core.queues.queue_partition import QueuePartitionState as QueueCore
+from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.metrics.batch_times import BatchTimes, Unread
 from logcluster.metrics.exposition import Sink
 from logcluster.model.errors import LogClusterError
@@ -194,7 +194,7 @@ class QueueDepths:
             sink.put("logcluster_queue_oldest_seconds", 0, *labels)
 
 
-def _look(core: QueueCore, leadership: Leadership) -> _Seen:
+def _look(core: QueuePartitionState, leadership: Leadership) -> _Seen:
     core.end_offset = max(core.end_offset, leadership.replica.last_stable_offset)
     return _Seen(core.describe(), core.read_offset, core.end_offset)
 

@@ -17,7 +17,7 @@ from logcluster.broker.queues.dead_letter_topics import DeadLetterTarget, DeadLe
 from logcluster.broker.queues.log_reader import LogReader
 from logcluster.broker.queues.window import Portion
 from logcluster.core.metadata.group_config import dead_letter_topic
-from logcluster.core.queues.queue_partition import QueuePartitionKey as QueueCore
+from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.errors import (
     InvalidProducerEpoch,
     LogClusterError,
@@ -66,7 +66,7 @@ class DeadLetterCopier:
 
     def __init__(
         self,
-        core: QueueCore,
+        core: QueuePartitionState,
         reader: LogReader,
         *,
         queue: QueuePartitionKey,

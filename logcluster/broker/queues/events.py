@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logcluster.core.queues.queue_partition import QueuePartitionState as QueueCore
+from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.runtime.event_log import get_logger
 
 log = get_logger("queues")
@@ -18,7 +18,7 @@ class QueueEvents:
         self._blocked_offset: int | None = None
         self._has_abandoned = False
 
-    def follow(self, core: QueueCore) -> None:
+    def follow(self, core: QueuePartitionState) -> None:
         """Log what has changed since the last call."""
         if core.has_abandoned and not self._has_abandoned:
             self._has_abandoned = True

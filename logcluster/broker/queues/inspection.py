@@ -16,7 +16,7 @@ from logcluster.broker.requests.partitions import NamesPartition
 from logcluster.broker.requests.typed_records import Room, Unpacker
 from logcluster.core.queues.deliveries import QueueDescription, RecordDescription, Refusal
 from logcluster.core.queues.disposal import Decision
-from logcluster.core.queues.queue_partition import QueuePartitionState as QueueCore
+from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError, QueueNotFound, RequestTimedOut
 from logcluster.model.internal_topics import is_internal
@@ -197,7 +197,7 @@ class QueueInspector:
         return (await self._unpacker.unpack(data, portions[0].offsets[0], room)).records
 
 
-def _describe(core: QueueCore, offset: int) -> RecordDescription:
+def _describe(core: QueuePartitionState, offset: int) -> RecordDescription:
     return core.describe_record(offset) or _AVAILABLE
 
 

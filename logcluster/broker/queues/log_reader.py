@@ -18,7 +18,7 @@ from logcluster.broker.queues.reading import (
 )
 from logcluster.broker.queues.window import WINDOW_SIZE_BYTES_MAX, HeldBatch, Portion, RecordWindow
 from logcluster.broker.replication.replica import Replica
-from logcluster.core.queues.queue_partition import QueuePartitionState as QueueCore
+from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.errors import LogClusterError, OffsetNotAvailable, OffsetOutOfRange
 from logcluster.model.limits import KIB
 from logcluster.model.probes import probe
@@ -48,7 +48,7 @@ class LogReader:
     """
 
     def __init__(self, replica: Replica, environment: Environment, *, on_records: Callable[[], None]) -> None:
-        self.core: QueueCore | None = None
+        self.core: QueuePartitionState | None = None
         self.window = RecordWindow(environment.memory)
         self._replica = replica
         self._environment = environment
@@ -84,7 +84,7 @@ class LogReader:
                 self._forget_compacted(core, generation), name=f"compacted-{self._replica.index}"
             )
 
-    async def _forget_compacted(self, core: QueueCore, generation: int) -> None:
+    async def _forget_compacted(self, core: QueuePartitionState, generation: int) -> None:
         """Look up the unfinished records: one that is blocked or waits for a retry is not read otherwise."""
         from_offset, end_offset = 0, self._replica.last_stable_offset
         try:
@@ -152,7 +152,7 @@ class LogReader:
         if not self._is_over:
             self._on_records()
 
-    def _is_behind_log(self, core: QueueCore) -> bool:
+    def _is_behind_log(self, core: QueuePartitionState) -> bool:
         return core.log_start_offset < self.log_start_offset or self.window.generation != log_generation(self._replica)
 
     async def _read_once(self) -> None:

@@ -24,7 +24,7 @@ from logcluster.broker.queues.window import Portion
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.queues.deliveries import Acquired, Refusal, Settlement, by_delivery_count
 from logcluster.core.queues.disposal import Decision
-from logcluster.core.queues.queue_partition import QueuePartitionKey as QueueCore
+from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.errors import (
     FencedQueueState,
     LogClusterError,
@@ -83,7 +83,7 @@ class QueuePartitionDriver:
         self.topic = replica.topic
         self.leadership = leadership
         self.order: QueueOrder = order
-        self.core: QueueCore | None = None
+        self.core: QueuePartitionState | None = None
         self.failure: LogClusterError | None = None
         self.is_over = False
         self._environment = environment
@@ -147,7 +147,7 @@ class QueuePartitionDriver:
             start_offset = min(max(self._reset_offset, earliest), latest)
             gone += tuple([record.offset for record in stored.records])
             stored = replace(stored, progress=None, records=())
-        self.core = core = QueueCore(
+        self.core = core = QueuePartitionState(
             stored,
             policy=self._policy,
             order=self.order,
@@ -263,7 +263,7 @@ class QueuePartitionDriver:
     def _refusal(self) -> NotLeaderOrFollower:
         return NotLeaderOrFollower("the leader has changed", topic=self.topic, partition=self.name.partition)
 
-    async def require_core(self, *, timeout_ms: int) -> QueueCore:
+    async def require_core(self, *, timeout_ms: int) -> QueuePartitionState:
         """The loaded queue.
 
         Raises:
@@ -468,7 +468,7 @@ class QueuePartitionDriver:
         else:
             self._writer.when_kept(self.core.pending_change, partial(notify, refused))
 
-    def _must_wait(self, core: QueueCore, session_id: str, settlements: Sequence[Settlement]) -> bool:
+    def _must_wait(self, core: QueuePartitionState, session_id: str, settlements: Sequence[Settlement]) -> bool:
         """Whether to wait for the reader: a failure is stored with the key and expiry of its record."""
         if session_id in self._early_sessions and any(one.kind != "renew" for one in settlements):
             return True  # a later outcome must not overtake the first

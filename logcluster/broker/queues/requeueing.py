@@ -9,7 +9,7 @@ from functools import partial
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.window import Portion
 from logcluster.core.queues.deliveries import Refusal
-from logcluster.core.queues.queue_partition import QueuePartitionState as QueueCore
+from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
 from logcluster.record.batch import decode_records
 from logcluster.record.dead_letters import content_checksum
@@ -17,7 +17,7 @@ from logcluster.runtime.disk import DiskExecutor
 
 
 async def requeue(
-    queue: QueuePartitionDriver, core: QueueCore, checksums: Mapping[int, int], disk: DiskExecutor
+    queue: QueuePartitionDriver, core: QueuePartitionState, checksums: Mapping[int, int], disk: DiskExecutor
 ) -> list[Refusal]:
     """Deliver the records at these offsets again, and return when that is stored.
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Final, Protocol
 
-from logcluster.core.queues.queue_partition import QueuePartitionKey as QueueCore
+from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.errors import Disconnected, FencedQueueState, LogClusterError
 from logcluster.model.ids import TopicId
 from logcluster.model.probes import probe
@@ -67,7 +67,7 @@ class StateWriter:
 
     def __init__(
         self,
-        core: QueueCore,
+        core: QueuePartitionState,
         stored: StoredQueue,
         *,
         gone: tuple[int, ...] = (),

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
-from logcluster.core.queues.queue_partition import QueuePartitionKey as QueueCore
+from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.core.queues.window import Window
 from logcluster.model.invariants import InvariantViolation
 from logcluster.model.queues import EndReason, QueuePartitionKey
@@ -30,7 +30,7 @@ class _Picture:
 
     __slots__ = ("end_offset", "ended", "unfinished")
 
-    def __init__(self, core: QueueCore) -> None:
+    def __init__(self, core: QueuePartitionState) -> None:
         backlog = core._backlog
         window, kept = backlog.window, backlog.histories.kept
         self.end_offset = window.start_offset + window.length
@@ -74,7 +74,7 @@ class Queues:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._accounts: dict[QueuePartitionKey, _Account] = {}
-        self._seen: dict[QueueCore, _Seen] = {}
+        self._seen: dict[QueuePartitionState, _Seen] = {}
 
     def ended(self, name: QueuePartitionKey) -> dict[int, EndedRecord]:
         """Records that are stored as ended otherwise than accepted."""
@@ -127,7 +127,7 @@ class Queues:
             detail = f"{_name(queue)}: {sorted(again)[:3]} were stored as finished, and later as unfinished"
             self._context.report("queue-went-back", queue.name, detail)
 
-    def _check_held(self, watch: Watch, queue: QueuePartitionDriver, core: QueueCore) -> None:
+    def _check_held(self, watch: Watch, queue: QueuePartitionDriver, core: QueuePartitionState) -> None:
         """Nobody is given what is finished, or two records with one key."""
         account = self._accounts.get(queue.name)
         held = core._hands.held
@@ -147,7 +147,7 @@ class Queues:
                 self._context.report("queue-key-order", queue.name, detail)
 
 
-def _queues(watch: Watch) -> Iterator[tuple[QueuePartitionDriver, QueueCore]]:
+def _queues(watch: Watch) -> Iterator[tuple[QueuePartitionDriver, QueuePartitionState]]:
     """Those that are loaded."""
     queues = watch.node.queues
     if queues is not None:

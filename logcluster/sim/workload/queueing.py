@@ -30,7 +30,7 @@ from logcluster.wire.status import error_from_detail
 if TYPE_CHECKING:
     from logcluster.broker.queues.partition_driver import QueuePartitionDriver
     from logcluster.client.dead_letters import DeadLetter
-    from logcluster.core.queues.queue_partition import QueuePartitionState as QueueCore
+    from logcluster.core.queues.queue_partition import QueuePartitionState
     from logcluster.sim.invariants.queues import Queues
     from logcluster.sim.process import Process
     from logcluster.sim.world import World
@@ -293,6 +293,6 @@ class QueueEnd:
         return max(found, key=lambda queue: queue.leadership.leader_epoch, default=None)
 
 
-def _unfinished(core: QueueCore) -> list[int]:
+def _unfinished(core: QueuePartitionState) -> list[int]:
     """Those on their way to the dead letters, too."""
     return core.unfinished(0, 1 << 30)
