@@ -1,6 +1,6 @@
 """What `logcluster doctor` concludes from what it has seen of a cluster: pure, one function for each check.
 
-A result says what was found and what to do next. Nothing here asks anybody; `doctor_network` does that.
+A result says what was found and what to do next. Nothing here asks anybody; `cli.doctor.network` does that.
 """
 
 from __future__ import annotations

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 from logcluster.model.printable import printable
 
 if TYPE_CHECKING:
-    from logcluster.client.admin.queue_descriptions import QueueStall
     from logcluster.client.metadata_cache import PartitionFacts
+    from logcluster.model.queues import QueueStall
 
 
 def span_text(span_ms: float | None) -> str:

@@ -6,7 +6,9 @@ import pytest
 
 RELEASED = {
     "admin": "Admin",
-    "descriptions": "UpgradeFacts NodeFeatureLevel ReplicaFacts QuorumFacts VoterFacts ElectionResult ConfigValue ClusterFacts",
+    "descriptions": (
+        "UpgradeFacts NodeFeatureLevel ReplicaFacts QuorumFacts VoterFacts ElectionResult ConfigValue ClusterFacts"
+    ),
     "group_admin": "GroupAdmin",
     "group_descriptions": "OffsetChange GroupListing GroupFacts MemberFacts CommittedOffset GroupEvent",
     "lag": "PartitionLag",

@@ -11,7 +11,7 @@ import pytest
 from logcluster.config import load
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.model.rights import User
-from logcluster.node import security
+from logcluster.node import security as node_security
 from logcluster.node.security import LOOK_INTERVAL_MS, NodeSecurity, is_loopback
 from logcluster.rpc.cluster_secret import make_secret_file
 from logcluster.runtime.clock import SystemClock
@@ -45,7 +45,7 @@ class Steps(SystemClock):
 async def told(monkeypatch: pytest.MonkeyPatch, settings: list[str], states: list[RightsImage | None]) -> list[str]:
     """The warnings of a node with these settings, while the metadata go through these states."""
     events: list[str] = []
-    monkeypatch.setattr(security, "log", SimpleNamespace(warning=lambda event, **fields: events.append(event)))
+    monkeypatch.setattr(node_security, "log", SimpleNamespace(warning=lambda event, **fields: events.append(event)))
     clock, disk = Steps(states), ThreadedDisk(threads_max=1)
     clock.at_rest = asyncio.Event()
     async with NodeSecurity(load(None, [*NODE, *settings]), clock=clock, disk=disk, network=None) as security:

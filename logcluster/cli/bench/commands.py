@@ -1,4 +1,4 @@
-"""`logcluster bench`: the options of each benchmark; the work is in `bench_work`, `bench_failover`, `bench_start`."""
+"""`logcluster bench`: the options of each benchmark; the work is in `workloads`, `failover` and `start`."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """`logcluster doctor`: what keeps this machine from using the cluster, or the cluster from being well.
 
-The command and its output; the course of the checks is in `doctor_examination.py`, what they conclude in
-`doctor_checks.py`, and a node's own machine in `doctor_node.py`.
+The command and its output; the course of the checks is in `examination.py`, what they conclude in
+`overview`, and a node's own machine in `node.py`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """`logcluster serve` without the libraries of the command line, which cost a broker a third of its start and 20 MB.
 
 Only plain command lines are read here, as supervisors and manifests write them. All others are left to
-`serve_command.py`: questions for help, global options, and every mistake, so that one place words errors.
+`commands.py`: questions for help, global options, and every mistake, so that one place words errors.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """`logcluster sim`: run seeds of the deterministic simulator, hunt its ablations, list what it knows.
 
-The work is in `sim_work`, what people read in `sim_text`. Runs happen in worker processes, also a single one, so that
+The work is in `campaigns`, what people read in `text`. Runs happen in worker processes, also a single one, so that
 a run that dies or hangs is a finding like any other.
 """
 

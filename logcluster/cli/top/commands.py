@@ -1,6 +1,6 @@
 """`logcluster top`: the whole cluster at a glance, again and again.
 
-Snapshots are taken in `top_sampling.py`, compared in `top_view.py` and written in `top_text.py`. On a terminal the
+Snapshots are taken in `overview.sampling`, compared in `overview.view` and written in `text.py`. On a terminal the
 screen is drawn again; elsewhere every snapshot is a block of text, and with -o json an object on a line.
 """
 
