@@ -14,6 +14,15 @@ PACKAGE = ROOT / "logcluster"
 GENERATED = PACKAGE / "wire" / "gen"
 FILE_LINES_MAX = 600
 FUNCTION_LINES_MAX = 70
+LONG_FILE_LINES_MAX = 900
+LONG_FILES = {
+    "broker/controller/driver.py": "one loop orders every change of the active controller",
+    "broker/replication/stream.py": "both directions of one replication stream share its credit and state",
+    "client/producer.py": "the public class with the documentation of its methods",
+    "rpc/lane/server.py": "accepting, dispatching and cancelling calls share the table of open calls",
+    "storage/log.py": "append, truncate, roll and flush maintain the same invariants",
+}
+"""Files that are one idea and may exceed the usual limit, each with its reason."""
 
 # What may be touched only in the adapter of its port, and which files those adapters are. Programs at the very rim
 # (the command line, the launcher of local clusters) are outside of the simulated world and may use the machine.
@@ -62,9 +71,8 @@ FILES = python_files()
 @pytest.mark.parametrize("path", FILES, ids=relative)
 def test_file_and_functions_are_small(path: Path) -> None:
     text = path.read_text(encoding="utf-8")
-    assert text.count("\n") <= FILE_LINES_MAX, (
-        f"{relative(path)} is longer than {FILE_LINES_MAX} lines: look for a seam"
-    )
+    lines_max = LONG_FILE_LINES_MAX if relative(path) in LONG_FILES else FILE_LINES_MAX
+    assert text.count("\n") <= lines_max, f"{relative(path)} is longer than {lines_max} lines: look for a seam"
     long = [
         f"{node.name} ({node.end_lineno - node.lineno + 1} lines)"
         for node in ast.walk(ast.parse(text))
