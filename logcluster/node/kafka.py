@@ -5,34 +5,34 @@ from __future__ import annotations
 from functools import partial
 from typing import Protocol
 
-from logcluster.api.kafka.acls import AclRequests
-from logcluster.api.kafka.broker_settings import broker_settings
+from logcluster.api.kafka.admin.acls import AclRequests
+from logcluster.api.kafka.admin.broker_settings import broker_settings
+from logcluster.api.kafka.admin.client_quotas import ClientQuotaRequests
+from logcluster.api.kafka.admin.cluster import ClusterRequests
+from logcluster.api.kafka.admin.configs import ConfigRequests
+from logcluster.api.kafka.admin.partitions import PartitionRequests
+from logcluster.api.kafka.admin.quorum import KafkaQuorumRequests
+from logcluster.api.kafka.admin.scram_users import ScramUserRequests
+from logcluster.api.kafka.admin.topics import TopicRequests
 from logcluster.api.kafka.brokers import KafkaBrokers
-from logcluster.api.kafka.classic_groups import ClassicGroupRequests
-from logcluster.api.kafka.client_quotas import ClientQuotaRequests
-from logcluster.api.kafka.cluster import ClusterRequests
 from logcluster.api.kafka.codec.messages import to_uuid
-from logcluster.api.kafka.configs import ConfigRequests
-from logcluster.api.kafka.consumer_groups import SESSION_TIMEOUT_MS, ConsumerGroupRequests
 from logcluster.api.kafka.coordinators import CoordinatorRequests
 from logcluster.api.kafka.fetch import FetchRequests
-from logcluster.api.kafka.group_admin import GroupAdminRequests
-from logcluster.api.kafka.group_offsets import GroupOffsetRequests
+from logcluster.api.kafka.groups.admin import GroupAdminRequests
+from logcluster.api.kafka.groups.classic import ClassicGroupRequests
+from logcluster.api.kafka.groups.consumer import SESSION_TIMEOUT_MS, ConsumerGroupRequests
+from logcluster.api.kafka.groups.offsets import GroupOffsetRequests
 from logcluster.api.kafka.listener import KafkaListener
 from logcluster.api.kafka.metadata import KafkaMetadataRequests
-from logcluster.api.kafka.partitions import PartitionRequests
 from logcluster.api.kafka.positions import PositionRequests
 from logcluster.api.kafka.produce import ProduceRequests
-from logcluster.api.kafka.quorum import KafkaQuorumRequests
 from logcluster.api.kafka.requests import Served
-from logcluster.api.kafka.scram_users import ScramUserRequests
-from logcluster.api.kafka.share_fetch import ShareFetchRequests
-from logcluster.api.kafka.share_groups import ShareGroupRequests
-from logcluster.api.kafka.share_offsets import ShareOffsetRequests
-from logcluster.api.kafka.topics import TopicRequests
-from logcluster.api.kafka.transaction_admin import TransactionAdminRequests
-from logcluster.api.kafka.transactional_offsets import TransactionalOffsetRequests
-from logcluster.api.kafka.transactions import KafkaTransactionRequests
+from logcluster.api.kafka.share.fetch import ShareFetchRequests
+from logcluster.api.kafka.share.groups import ShareGroupRequests
+from logcluster.api.kafka.share.offsets import ShareOffsetRequests
+from logcluster.api.kafka.transactions.admin import TransactionAdminRequests
+from logcluster.api.kafka.transactions.offsets import TransactionalOffsetRequests
+from logcluster.api.kafka.transactions.producers import KafkaTransactionRequests
 from logcluster.api.quorum_description import describe_quorum, find_quorum
 from logcluster.api.replica_directory import HostedReplicas
 from logcluster.broker.metadata.controller_client import ControllerClient

@@ -1,5 +1,6 @@
-"""The listener for clients of Apache Kafka: their protocol, translated to the requests of every other listener.
+"""The Kafka protocol listener. It translates Kafka requests into the calls of `broker.requests`.
 
-`listener` takes connections, `connection` reads requests and answers them in order, `codec` knows the bytes. Every
-other file translates the requests of one subject, and lists what it serves.
+`listener` accepts connections, `connection` reads requests and sends responses in order, and `codec` encodes and
+decodes messages. The other modules handle the APIs of one subject each and list the versions that they serve:
+producing, fetching and metadata at this level, the rest in `admin`, `groups`, `share` and `transactions`.
 """

@@ -10,7 +10,7 @@ import pytest
 from authentication_world import HERE, World, user
 from scramp import ScramClient
 
-from logcluster.api.kafka.scram_users import verifier_of
+from logcluster.api.kafka.admin.scram_users import verifier_of
 from logcluster.cli.passwords import first_line
 from logcluster.core.metadata.feature_levels import VERBATIM_PASSWORDS_LEVEL, level_needed
 from logcluster.core.metadata.records import UserRecord

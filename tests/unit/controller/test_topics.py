@@ -7,7 +7,7 @@ from time import process_time
 import pytest
 from controller_bench import Bench
 
-from logcluster.api.kafka.quorum import METADATA_TOPIC
+from logcluster.api.kafka.admin.quorum import METADATA_TOPIC
 from logcluster.core.controller.requests import (
     AlterTopicConfig,
     CreatePartitions,

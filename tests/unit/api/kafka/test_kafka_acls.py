@@ -9,9 +9,9 @@ import pytest
 from kafka_cluster import Cluster
 from kafka_messages import ask
 
-from logcluster.api.kafka.acls import CREATE_ACLS, DELETE_ACLS, DESCRIBE_ACLS, AclRequests
-from logcluster.api.kafka.client_quotas import ALTER_CLIENT_QUOTAS, DESCRIBE_CLIENT_QUOTAS, ClientQuotaRequests
-from logcluster.api.kafka.scram_users import ALTER_SCRAM, DESCRIBE_SCRAM, ScramUserRequests
+from logcluster.api.kafka.admin.acls import CREATE_ACLS, DELETE_ACLS, DESCRIBE_ACLS, AclRequests
+from logcluster.api.kafka.admin.client_quotas import ALTER_CLIENT_QUOTAS, DESCRIBE_CLIENT_QUOTAS, ClientQuotaRequests
+from logcluster.api.kafka.admin.scram_users import ALTER_SCRAM, DESCRIBE_SCRAM, ScramUserRequests
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.rights import RightsRequests
 from logcluster.core.rights import scram

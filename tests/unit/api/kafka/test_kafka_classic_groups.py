@@ -10,7 +10,7 @@ from classic_broker import Scene, begin, scene
 from coordinator_bench import in_virtual_time
 from kafka_messages import ask
 
-from logcluster.api.kafka.classic_groups import (
+from logcluster.api.kafka.groups.classic import (
     HEARTBEAT,
     JOIN_GROUP,
     LEAVE_GROUP,

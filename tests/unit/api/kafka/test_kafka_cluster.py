@@ -9,8 +9,8 @@ import pytest
 from kafka.protocol.admin import DescribeLogDirsRequest
 from kafka_messages import CALLER, ask
 
+from logcluster.api.kafka.admin.cluster import DESCRIBE_CLUSTER, DESCRIBE_LOG_DIRS, ClusterRequests
 from logcluster.api.kafka.brokers import KafkaBrokers
-from logcluster.api.kafka.cluster import DESCRIBE_CLUSTER, DESCRIBE_LOG_DIRS, ClusterRequests
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.metadata import LogDirectory, MetadataRequests, ReplicaRequests
 from logcluster.core.metadata.image import EMPTY

@@ -11,10 +11,10 @@ from kafka.protocol.admin import AlterConfigsRequest, DescribeConfigsRequest, In
 from kafka_cluster import Cluster
 from kafka_messages import ask
 
-from logcluster.api.kafka.broker_settings import broker_settings
-from logcluster.api.kafka.config_changes import Change
-from logcluster.api.kafka.config_entries import OF_GROUPS, OF_TOPICS, ConfigSource, ConfigType
-from logcluster.api.kafka.configs import (
+from logcluster.api.kafka.admin.broker_settings import broker_settings
+from logcluster.api.kafka.admin.config_changes import Change
+from logcluster.api.kafka.admin.config_entries import OF_GROUPS, OF_TOPICS, ConfigSource, ConfigType
+from logcluster.api.kafka.admin.configs import (
     ALTER_CONFIGS,
     DESCRIBE_CONFIGS,
     INCREMENTAL_ALTER_CONFIGS,

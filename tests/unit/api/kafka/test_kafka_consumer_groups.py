@@ -11,7 +11,7 @@ from kafka_groups import Groups
 from kafka_messages import Connection, ask
 
 from logcluster.api.kafka.codec.messages import to_uuid
-from logcluster.api.kafka.consumer_groups import (
+from logcluster.api.kafka.groups.consumer import (
     CONSUMER_GROUP_DESCRIBE,
     CONSUMER_GROUP_HEARTBEAT,
     SESSION_TIMEOUT_MS,
@@ -316,8 +316,8 @@ async def test_groups_are_described_with_what_members_have_and_are_to_have(world
 
 
 async def test_endless_lists_are_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("logcluster.api.kafka.consumer_groups.OFFSETS_PER_REQUEST_MAX", 1)
-    monkeypatch.setattr("logcluster.api.kafka.consumer_groups.GROUPS_PER_REQUEST_MAX", 1)
+    monkeypatch.setattr("logcluster.api.kafka.groups.consumer.OFFSETS_PER_REQUEST_MAX", 1)
+    monkeypatch.setattr("logcluster.api.kafka.groups.consumer.GROUPS_PER_REQUEST_MAX", 1)
     a = Member(world, "a")
     await a.join("t")
     assert (await a.send(topic_partitions=a.owned("t-0 t-1"))).error_code == InvalidRequest.code

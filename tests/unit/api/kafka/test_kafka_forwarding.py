@@ -12,9 +12,9 @@ from classic_bench import DELAY_MS
 from kafka_groups import Groups
 from kafka_messages import CALLER, ask
 
-from logcluster.api.kafka.classic_groups import LEAVE_GROUP, ClassicGroupRequests
-from logcluster.api.kafka.consumer_groups import CONSUMER_GROUP_HEARTBEAT, ConsumerGroupRequests
-from logcluster.api.kafka.group_offsets import OFFSET_COMMIT, GroupOffsetRequests
+from logcluster.api.kafka.groups.classic import LEAVE_GROUP, ClassicGroupRequests
+from logcluster.api.kafka.groups.consumer import CONSUMER_GROUP_HEARTBEAT, ConsumerGroupRequests
+from logcluster.api.kafka.groups.offsets import OFFSET_COMMIT, GroupOffsetRequests
 from logcluster.broker.coordinators.groups.forwarder import PATIENCE_MS, GroupForwarder
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.requests.access import Access

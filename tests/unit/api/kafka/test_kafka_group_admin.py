@@ -10,7 +10,7 @@ from kafka.protocol.consumer.metadata import ConsumerProtocolAssignment, Consume
 from kafka_groups import Groups
 from kafka_messages import ask
 
-from logcluster.api.kafka.group_admin import DELETE_GROUPS, DESCRIBE_GROUPS, LIST_GROUPS, GroupAdminRequests
+from logcluster.api.kafka.groups.admin import DELETE_GROUPS, DESCRIBE_GROUPS, LIST_GROUPS, GroupAdminRequests
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.client.admin.group_descriptions import group_facts
 from logcluster.model.caller import Caller
@@ -203,7 +203,7 @@ async def test_errors_that_pass_have_clients_ask_again(world: World) -> None:
 
 
 async def test_endless_lists_are_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("logcluster.api.kafka.group_admin.GROUPS_PER_REQUEST_MAX", 1)
+    monkeypatch.setattr("logcluster.api.kafka.groups.admin.GROUPS_PER_REQUEST_MAX", 1)
     assert [group.error_code for group in await world.described(6, "old", "new")] == [InvalidRequest.code] * 2
     answer = await ask(DELETE_GROUPS, world.served, 2, groups_names=["idle", "idle"])
     assert [one.error_code for one in answer.results] == [InvalidRequest.code] * 2

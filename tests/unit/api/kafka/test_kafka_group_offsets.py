@@ -11,7 +11,7 @@ from kafka_groups import Groups
 from kafka_messages import ask
 
 from logcluster.api.kafka.codec.messages import to_uuid
-from logcluster.api.kafka.group_offsets import OFFSET_COMMIT, OFFSET_DELETE, OFFSET_FETCH, GroupOffsetRequests
+from logcluster.api.kafka.groups.offsets import OFFSET_COMMIT, OFFSET_DELETE, OFFSET_FETCH, GroupOffsetRequests
 from logcluster.client.admin.group_descriptions import committed_offsets
 from logcluster.model.errors import (
     CoordinatorLoadInProgress,
@@ -278,8 +278,8 @@ async def test_offsets_are_deleted_where_nobody_reads(world: World) -> None:
 
 
 async def test_endless_lists_are_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("logcluster.api.kafka.group_offsets.OFFSETS_PER_REQUEST_MAX", 1)
-    monkeypatch.setattr("logcluster.api.kafka.group_offsets.GROUPS_PER_REQUEST_MAX", 0)
+    monkeypatch.setattr("logcluster.api.kafka.groups.offsets.OFFSETS_PER_REQUEST_MAX", 1)
+    monkeypatch.setattr("logcluster.api.kafka.groups.offsets.GROUPS_PER_REQUEST_MAX", 0)
     assert await world.commit(8, {"t-0": 1, "t-1": 1}) == dict.fromkeys(("t-0", "t-1"), InvalidRequest.code)
     assert await world.fetch(7, "t-0", "t-1") == (InvalidRequest.code, {})
     assert await world.fetch(8, "t-0") == (InvalidRequest.code, {})

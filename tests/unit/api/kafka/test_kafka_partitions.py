@@ -9,7 +9,7 @@ from kafka.protocol.admin import DescribeTopicPartitionsRequest, ElectLeadersReq
 from kafka_cluster import Cluster
 from kafka_messages import ask
 
-from logcluster.api.kafka.partitions import (
+from logcluster.api.kafka.admin.partitions import (
     DESCRIBE_TOPIC_PARTITIONS,
     ELECT_LEADERS,
     LIST_PARTITION_REASSIGNMENTS,

@@ -9,7 +9,7 @@ import pytest
 from kafka.protocol.admin import DescribeQuorumRequest
 from kafka_messages import ask
 
-from logcluster.api.kafka.quorum import DESCRIBE_QUORUM, METADATA_TOPIC, KafkaQuorumRequests
+from logcluster.api.kafka.admin.quorum import DESCRIBE_QUORUM, METADATA_TOPIC, KafkaQuorumRequests
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.metadata import QuorumRequests
 from logcluster.model.errors import BrokerNotAvailable

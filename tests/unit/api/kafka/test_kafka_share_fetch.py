@@ -12,7 +12,7 @@ from queue_requests import queue_requests
 
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import to_uuid
-from logcluster.api.kafka.share_fetch import SHARE_ACKNOWLEDGE, SHARE_FETCH, ShareFetchRequests
+from logcluster.api.kafka.share.fetch import SHARE_ACKNOWLEDGE, SHARE_FETCH, ShareFetchRequests
 from logcluster.model.errors import (
     InvalidQueueSessionEpoch,
     InvalidRecordState,

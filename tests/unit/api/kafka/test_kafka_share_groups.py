@@ -11,7 +11,7 @@ from kafka_messages import ask
 
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import to_uuid
-from logcluster.api.kafka.share_groups import (
+from logcluster.api.kafka.share.groups import (
     DESCRIBE_SHARE_GROUP_OFFSETS,
     SHARE_GROUP_DESCRIBE,
     SHARE_GROUP_HEARTBEAT,

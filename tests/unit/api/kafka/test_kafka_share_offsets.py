@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 from kafka_messages import ask
 
-from logcluster.api.kafka.share_offsets import (
+from logcluster.api.kafka.share.offsets import (
     ALTER_SHARE_GROUP_OFFSETS,
     DELETE_SHARE_GROUP_OFFSETS,
     ShareOffsetRequests,

@@ -15,8 +15,8 @@ from kafka.protocol.admin import (
 from kafka_cluster import Cluster
 from kafka_messages import Connection, ask
 
-from logcluster.api.kafka.config_entries import ConfigSource
-from logcluster.api.kafka.topics import (
+from logcluster.api.kafka.admin.config_entries import ConfigSource
+from logcluster.api.kafka.admin.topics import (
     CREATE_PARTITIONS,
     CREATE_TOPICS,
     DELETE_RECORDS,

@@ -9,7 +9,7 @@ import pytest
 from kafka_messages import ask
 from transaction_broker import TOPIC_ID, Broker
 
-from logcluster.api.kafka.transaction_admin import (
+from logcluster.api.kafka.transactions.admin import (
     DESCRIBE_PRODUCERS,
     DESCRIBE_TRANSACTIONS,
     LIST_TRANSACTIONS,

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 from kafka_messages import ask
 
-from logcluster.api.kafka import transactions
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.errors import produce_error_code
-from logcluster.api.kafka.transactional_offsets import TXN_OFFSET_COMMIT, TransactionalOffsetRequests
-from logcluster.api.kafka.transactions import (
+from logcluster.api.kafka.transactions import producers
+from logcluster.api.kafka.transactions.offsets import TXN_OFFSET_COMMIT, TransactionalOffsetRequests
+from logcluster.api.kafka.transactions.producers import (
     ADD_OFFSETS,
     ADD_PARTITIONS,
     END_TXN,
@@ -294,7 +294,7 @@ async def test_who_commits_offsets_is_told_what_it_knows(
 
 def test_nobody_waits_long_for_the_transaction_before() -> None:
     """Other requests of the connection wait behind it."""
-    assert transactions.ADD_TIMEOUT_MS < transactions.REQUEST_TIMEOUT_MS
+    assert producers.ADD_TIMEOUT_MS < producers.REQUEST_TIMEOUT_MS
 
 
 @pytest.mark.parametrize(

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
+from logcluster.api.kafka.admin.config_entries import OF_TOPICS, ConfigEntry
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi, from_uuid, to_uuid
-from logcluster.api.kafka.config_entries import OF_TOPICS, ConfigEntry
 from logcluster.api.kafka.errors import POLICY_VIOLATION, error_code, error_fields
 from logcluster.api.kafka.requests import Request, Served, slow_down
 from logcluster.broker.requests.admin import AdminRequests

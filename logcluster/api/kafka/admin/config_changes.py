@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from enum import IntEnum
 from typing import NamedTuple
 
-from logcluster.api.kafka.config_entries import ConfigType, SettingNames, type_of
+from logcluster.api.kafka.admin.config_entries import ConfigType, SettingNames, type_of
 from logcluster.model.errors import InvalidConfig, InvalidRequest
 
 

@@ -14,8 +14,8 @@ from logcluster.api.kafka.brokers import NO_BROKER_ID, KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi, from_uuid, to_uuid
 from logcluster.api.kafka.errors import error_code
 from logcluster.api.kafka.requests import Request, Served
-from logcluster.api.kafka.share_records import acknowledged, acquired_ranges, settlements
-from logcluster.api.kafka.share_sessions import FINAL_EPOCH, OPENING_EPOCH, ShareSession, ShareSessions
+from logcluster.api.kafka.share.records import acknowledged, acquired_ranges, settlements
+from logcluster.api.kafka.share.sessions import FINAL_EPOCH, OPENING_EPOCH, ShareSession, ShareSessions
 from logcluster.broker.queues.answers import AcquiredPart, Limits
 from logcluster.broker.requests.fetch import FetchPartition
 from logcluster.broker.requests.queues import Acquisition, QueueRequests, QueueWorker

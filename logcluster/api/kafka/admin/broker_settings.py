@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import msgspec
 
-from logcluster.api.kafka.config_entries import OF_TOPICS, ConfigEntry, ConfigSource, ConfigType
+from logcluster.api.kafka.admin.config_entries import OF_TOPICS, ConfigEntry, ConfigSource, ConfigType
 from logcluster.broker.requests.admin import ConfigValue
 from logcluster.config import NodeConfig
 from logcluster.core.controller.topics import REPLICATION_FACTOR_DEFAULT

@@ -8,10 +8,10 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import Any, Final
 
+from logcluster.api.kafka.admin.config_changes import Change, Edit, changes_of, replacing
+from logcluster.api.kafka.admin.config_entries import OF_GROUPS, OF_TOPICS, ConfigEntry, ConfigSource
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi
-from logcluster.api.kafka.config_changes import Change, Edit, changes_of, replacing
-from logcluster.api.kafka.config_entries import OF_GROUPS, OF_TOPICS, ConfigEntry, ConfigSource
 from logcluster.api.kafka.errors import error_fields
 from logcluster.api.kafka.requests import Request, Served
 from logcluster.broker.requests.admin import AdminRequests

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, Final
 
 from logcluster.api.kafka.codec.messages import MessageApi
-from logcluster.api.kafka.group_offsets import commit_each, committer_id, offset_error_code
+from logcluster.api.kafka.groups.offsets import commit_each, committer_id, offset_error_code
 from logcluster.api.kafka.requests import Served
 from logcluster.broker.requests.groups import GroupRequests
 from logcluster.core.coordinators.groups.requests import NO_MEMBER_EPOCH, CommitItem, CommitOffsets

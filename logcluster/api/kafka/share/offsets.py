@@ -7,7 +7,7 @@ from typing import Any, Final
 from logcluster.api.kafka.codec.messages import MessageApi, to_uuid
 from logcluster.api.kafka.errors import coordinator_error_code, error_fields
 from logcluster.api.kafka.requests import REQUEST_TIMEOUT_MS, Served
-from logcluster.api.kafka.share_groups import NO_TOPIC_ID
+from logcluster.api.kafka.share.groups import NO_TOPIC_ID
 from logcluster.broker.requests.groups import check_count
 from logcluster.broker.requests.share_offsets import ShareOffsetAdmin
 from logcluster.model.caller import Caller

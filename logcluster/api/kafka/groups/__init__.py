@@ -1,0 +1,1 @@
+"""Kafka's consumer group APIs: both membership protocols, committed offsets and group administration."""

@@ -1,0 +1,1 @@
+"""Kafka's share group APIs (KIP-932), which are served by queues."""

@@ -1,0 +1,1 @@
+"""Kafka's APIs for producer ids and transactions."""
