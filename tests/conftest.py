@@ -11,6 +11,8 @@ import pytest
 from hypothesis import HealthCheck, settings
 from second_try import FOLDERS, came_too_late, may_run_again
 
+pytest.register_assert_rewrite("support")
+
 settings.register_profile("shared-machine", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("shared-machine")
 

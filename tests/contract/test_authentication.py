@@ -6,13 +6,12 @@ import asyncio
 import contextlib
 import gc
 import random
-import sys
-from pathlib import Path
 
 import echo_pb2_grpc
 import grpc
 import pytest
 from echo_carriers import EchoRequest, EchoServicer
+from support.authentication.authentication_world import SECRET, World, user
 
 from logcluster.api import authentication_service
 from logcluster.api.authentication_service import AuthenticationServicer, judge_grpc_calls
@@ -31,10 +30,6 @@ from logcluster.runtime.clock import SystemClock
 from logcluster.sim.loopback import LoopbackNetwork
 from logcluster.wire.gen.logcluster.v1 import authentication_pb2, authentication_pb2_grpc
 from logcluster.wire.status import error_from_rpc
-
-sys.path.append(str(Path(__file__).parents[1] / "unit" / "authentication"))
-
-from authentication_world import SECRET, World, user
 
 
 class Noting(EchoServicer):

@@ -13,7 +13,7 @@ from typing import Any
 import echo_pb2_grpc
 import pytest
 from echo_carriers import Carrier, EchoRequest, tls_contexts
-from kafka_wire import WAITING, Wire, frame, until
+from support.kafka.kafka_wire import WAITING, Wire, frame, until
 
 from logcluster.api.kafka.listener import KafkaListener
 from logcluster.api.kafka.requests import Answer, Request, Served

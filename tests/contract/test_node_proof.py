@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import AsyncIterator
-from pathlib import Path
 from typing import Any
 
 import echo_pb2_grpc
 import pytest
 from echo_carriers import Carrier, EchoRequest, EchoResponse, EchoServicer
 from grpc.aio import AioRpcError
+from support.authentication.authentication_world import SECRET, World
 
 from logcluster.api.authentication_service import AuthenticationServicer
 from logcluster.model import errors
@@ -22,10 +21,6 @@ from logcluster.rpc.lane.connection_slots import NODES_ONLY
 from logcluster.rpc.lane.network import LaneOptions
 from logcluster.wire.gen.logcluster.v1.authentication_pb2_grpc import add_AuthenticationServiceServicer_to_server
 from logcluster.wire.status import error_from_rpc
-
-sys.path.append(str(Path(__file__).parents[1] / "unit" / "authentication"))
-
-from authentication_world import SECRET, World
 
 ANOTHER = "x" * 32
 

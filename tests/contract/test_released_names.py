@@ -15,9 +15,9 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-import public_names
 import pytest
-from recorded_releases import RELEASES, Release
+from compatibility import public_names
+from compatibility.recorded_releases import RELEASES, Release
 
 ROOT = Path(__file__).resolve().parents[2]
 POSITIONAL = {"POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD"}

@@ -7,7 +7,7 @@ import tomllib
 from pathlib import Path
 
 import pytest
-from recorded_releases import RELEASES, version_numbers
+from compatibility.recorded_releases import RELEASES, version_numbers
 
 import logcluster
 

@@ -7,11 +7,9 @@ import tarfile
 import time
 from pathlib import Path
 
-import json_shapes
 import pytest
-import stored_data
-import stored_state
-from recorded_releases import RELEASES, Release
+from compatibility import json_shapes, stored_data, stored_state
+from compatibility.recorded_releases import RELEASES, Release
 
 from chaos.releases import unpack
 from logcluster.client.client import Client

@@ -18,8 +18,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from compatibility.recorded_releases import RELEASES, Release
 from e2e_support import ROOT, run_cli
-from recorded_releases import RELEASES, Release
 
 from chaos.releases import for_release, take_release, why_no_release
 from logcluster.client.client import Client

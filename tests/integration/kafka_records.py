@@ -6,7 +6,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from data_plane_world import TOPIC_ID, World
-from kafka_wire import Client, Wire, frame
+from support.kafka.kafka_wire import Client, Wire, frame
 
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi, to_uuid

@@ -6,8 +6,8 @@ import asyncio
 from typing import Any
 
 import pytest
-from group_scene import Scene, play
-from test_queue_outcomes import HOSTILE
+from support.client.queue_outcomes import HOSTILE
+from support.cluster.group_scene import Scene, play
 
 from logcluster.model.errors import RequestTimedOut, ShuttingDown
 

@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 import pytest
-from group_scene import Scene, play
+from support.cluster.group_scene import Scene, play
 
 from logcluster.client.connections import call
 from logcluster.model.errors import InvalidTopic, NonEmptyGroup, PartitionNotAssigned

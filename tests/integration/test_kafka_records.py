@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from kafka_records import FETCH_MESSAGES, PRODUCE_MESSAGES, KafkaClient, KafkaWorld
-from kafka_wire import frame, until
+from support.kafka.kafka_wire import frame, until
 
 from logcluster.api.kafka.codec.primitives import unsigned
 from logcluster.api.kafka.fetch import FETCH_SESSION_ID_NOT_FOUND

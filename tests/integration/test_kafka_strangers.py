@@ -13,8 +13,8 @@ from typing import Any
 from uuid import UUID
 
 import pytest
-from kafka_wire import Client, frame
 from scramp import ScramClient
+from support.kafka.kafka_wire import Client, frame
 
 from logcluster.api.kafka.codec.messages import MessageApi, to_uuid
 from logcluster.config import load

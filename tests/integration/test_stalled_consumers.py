@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 import pytest
-from group_scene import Scene, play
+from support.cluster.group_scene import Scene, play
 
 from logcluster.model.errors import GroupMaxSizeReached, OffsetOutOfRange
 

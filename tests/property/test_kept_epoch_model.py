@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from hypothesis import given, settings, strategies as st
-from transaction_bench import Bench, parts
-from transaction_broker import Broker
+from support.broker.transaction_broker import Broker
+from support.core.transaction_bench import Bench, parts
 
 from logcluster.core.coordinators.transactions.records import ProducerKey
 from logcluster.model.errors import ConcurrentTransactions

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
 from judged_broker import JudgedBroker
+from support.sim.secured_cluster import ROOT, allow, play
 
 from logcluster.client.client import Client
-from logcluster.core.metadata.records import AclRecord, UserRecord
 from logcluster.model.errors import (
     ClusterAuthorizationFailed,
     GroupAuthorizationFailed,
@@ -17,38 +16,8 @@ from logcluster.model.errors import (
     TopicAuthorizationFailed,
     UnknownTopicOrPartition,
 )
-from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, QuotaKey, ResourceType, User
-from logcluster.sim.world import World, WorldOptions
-
-ROOT = UserRecord(user=User(name="root", is_super=True))
-
-
-def allow(
-    operation: AclOperation, name: str, kind: ResourceType = ResourceType.TOPIC, *, is_removed: bool = False
-) -> AclRecord:
-    """For everybody: these clients say nothing of themselves."""
-    acl = Acl("User:*", "*", Permission.ALLOW, operation, kind, PatternType.PREFIXED, name)
-    return AclRecord(acl=acl, is_removed=is_removed)
-
-
-def play(script: Callable[[World, Client, JudgedBroker], Awaitable[None]]) -> None:
-    """Run the script at a broker with some topics and a record in each."""
-    world = World(1, WorldOptions(brokers=1))
-
-    async def main() -> None:
-        await world.start()
-        node = world.nodes[0].node
-        assert node is not None
-        async with world.connect(world.driver) as client:
-            for topic in ("orders-eu", "orders-us", "payments"):
-                await client.admin.create_topic(topic, partitions=1)
-                async with client.producer() as producer:
-                    await producer.send(topic, topic.encode())
-        broker = JudgedBroker(node)
-        async with world.connect(world.driver) as client:
-            await script(world, client, broker)
-
-    world.run(main)
+from logcluster.model.rights import AclOperation, QuotaKey, ResourceType
+from logcluster.sim.world import World
 
 
 def test_a_producer_is_told_at_once_that_it_may_not() -> None:

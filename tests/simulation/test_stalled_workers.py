@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from test_rights_of_clients import ROOT, allow, play
+from support.sim.secured_cluster import ROOT, allow, play
 
 from logcluster.broker.queues import sessions
 from logcluster.model.errors import GroupAuthorizationFailed, GroupMaxSizeReached, TopicAuthorizationFailed

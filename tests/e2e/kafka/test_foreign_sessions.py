@@ -14,7 +14,7 @@ from aiokafka import AIOKafkaProducer
 from aiokafka.abc import AbstractTokenProvider
 from aiokafka.helpers import create_ssl_context
 from confluent_kafka import Producer
-from token_issuer import AUDIENCE, Issuer
+from support.authentication.token_issuer import AUDIENCE, Issuer
 
 import logcluster
 from logcluster.broker.authentication.tokens import LEEWAY_S

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 import trustme
-from authentication_world import SECRET, World, user
+from support.authentication.authentication_world import SECRET, World, user
 
 from logcluster.api.http_endpoint import HttpEndpoint, Visitor, json_page
 from logcluster.api.http_gate import HttpGate

@@ -3,8 +3,8 @@
 import asyncio
 
 import pytest
-from authentication_world import AWAY, AWAY_TLS, HERE, SECRET, World, user
 from scramp import ScramClient
+from support.authentication.authentication_world import AWAY, AWAY_TLS, HERE, SECRET, World, user
 
 from logcluster.broker.authentication.identity import Identity
 from logcluster.core.rights import scram

@@ -1,7 +1,7 @@
 """What `connect` takes for who somebody is, and what a client makes of it."""
 
 import pytest
-from authentication_world import HERE, World, user
+from support.authentication.authentication_world import HERE, World, user
 
 from logcluster.model import errors
 from logcluster.rpc.credentials import PasswordCredentials, TokenCredentials, credentials_of

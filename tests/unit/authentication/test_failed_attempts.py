@@ -1,7 +1,7 @@
 """Guessing is slow, neighbours are left alone, and a flood fills neither memory nor log."""
 
 import pytest
-from authentication_world import AWAY, World, user
+from support.authentication.authentication_world import AWAY, World, user
 
 from logcluster.broker.authentication import failed_attempts, failure_log
 from logcluster.broker.authentication.failed_attempts import FAILURES_MAX, FailedAttempts

@@ -1,6 +1,6 @@
 """When a node has its connections looked at again."""
 
-from authentication_world import World, user
+from support.authentication.authentication_world import World, user
 
 from logcluster.config import load
 from logcluster.core.metadata.rights_image import RightsImage

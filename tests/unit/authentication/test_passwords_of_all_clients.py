@@ -7,8 +7,8 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from authentication_world import HERE, World, user
 from scramp import ScramClient
+from support.authentication.authentication_world import HERE, World, user
 
 from logcluster.api.kafka.admin.scram_users import verifier_of
 from logcluster.cli.passwords import first_line

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from authentication_world import AWAY_TLS, SetClock, World
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from token_issuer import AUDIENCE, Issuer, public
+from support.authentication.authentication_world import AWAY_TLS, SetClock, World
+from support.authentication.token_issuer import AUDIENCE, Issuer, public
 
 from logcluster.broker.authentication import issuer_keys
 from logcluster.broker.authentication.identity import Identity

@@ -6,11 +6,10 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from support.broker.admin_node import MADE, ORDERS, REFUSED, TOPIC_ID, Node, Peer
 
 from logcluster.broker.controller.quorum_changes import ChangeVoter, VoterChange
 from logcluster.broker.requests import admin_messages
-from logcluster.broker.requests.access import Access
-from logcluster.broker.requests.admin import AdminRequests
 from logcluster.core.controller.requests import (
     AlterGroupConfig,
     AlterTopicConfig,
@@ -23,13 +22,11 @@ from logcluster.core.controller.requests import (
     ElectResult,
     NewTopic,
     NodeFeatureLevel,
-    TopicResult,
     UnregisterBroker,
     UpgradeCluster,
     UpgradeClusterResult,
 )
-from logcluster.core.metadata.image import EMPTY, MetadataImage
-from logcluster.core.metadata.records import ConfigRecord, GroupConfigRecord, PartitionRecord, TopicRecord
+from logcluster.core.metadata.image import EMPTY
 from logcluster.model.caller import NOBODY
 from logcluster.model.errors import (
     InvalidGroupId,
@@ -40,25 +37,8 @@ from logcluster.model.errors import (
     Overloaded,
     UnsupportedVersion,
 )
-from logcluster.model.ids import Endpoint, TopicId
+from logcluster.model.ids import Endpoint
 from logcluster.wire.gen.logcluster.v1 import admin_pb2 as pb
-
-TOPIC_ID = TopicId(b"orders-topic-id!")
-MADE = TopicResult(name="orders", topic_id=TOPIC_ID, partitions=2, replication_factor=1)
-REFUSED = TopicResult(name="__timers", error=InvalidTopic("no", topic="__timers"))
-ORDERS, _ = EMPTY.apply(
-    [
-        TopicRecord(name="orders", topic_id=TOPIC_ID),
-        ConfigRecord(topic="orders", key="retention.ms", value="5"),
-        GroupConfigRecord(group="jobs", key="queue.paused", value="true"),
-        *(
-            PartitionRecord(topic_id=TOPIC_ID, partition=index, replicas=(1,), in_sync_replicas=(1,), leader_id=1)
-            for index in range(2)
-        ),
-    ],
-    offset=1,
-    term=1,
-)
 
 PAIRS: list[tuple[Any, Any]] = [
     (
@@ -117,22 +97,6 @@ def _fields(value: Any) -> dict[str, Any]:
     return {name: getattr(value, name) for name in value.__slots__}
 
 
-class Peer:
-    """The active controller, as a channel shows it; answers each method with one message."""
-
-    def __init__(self, result: Any) -> None:
-        self.result = result
-        self.asked: list[tuple[Any, dict[str, Any]]] = []
-
-    def unary_unary(self, _path: str, **_codec: Any) -> Any:
-        async def call(message: Any, **options: Any) -> Any:
-            request = admin_messages.read_request(message)
-            self.asked.append((request, options))
-            return admin_messages.write_result(request, self.result)
-
-        return call
-
-
 @pytest.mark.parametrize(("request_", "result"), PAIRS)
 async def test_a_request_that_is_passed_on_and_its_answer_stay_what_they_are(request_: Any, result: Any) -> None:
     peer: Any = Peer(result)
@@ -148,49 +112,6 @@ async def test_a_request_that_is_passed_on_and_its_answer_stay_what_they_are(req
 def test_a_change_of_voters_that_makes_no_sense_is_refused(fields: Any, error: type[LogClusterError]) -> None:
     with pytest.raises(error):
         admin_messages.read_request(pb.ChangeVoterRequest(**fields))
-
-
-class Node:
-    """One node: its driver, what it knows of the controller, its metadata."""
-
-    def __init__(self, *, is_active: bool | None, image: MetadataImage = ORDERS, result: Any = (MADE,)) -> None:
-        self.is_active = is_active
-        self.leader_id: int | None = 3
-        self.controller_id = 3
-        self.result = result
-        self.peer = Peer(result)
-        self.image = image
-        self.made: list[Any] = []
-        self.noted: list[Any] = []
-        self.conditions: list[bool] = []
-        played: Any = self
-        self.requests = AdminRequests(
-            broker_id=1,
-            driver=None if is_active is None else played,
-            client=played,
-            loader=played,
-            replicas=played,
-            access=Access(),
-        )
-
-    async def submit(self, request: Any) -> Any:
-        if isinstance(self.result, LogClusterError):
-            raise self.result
-        self.made.append(request)
-        return self.result
-
-    create_user = submit
-
-    def note_failure(self, error: Any) -> None:
-        self.noted.append(error)
-
-    async def call(self, send: Any, *, timeout_ms: int, retry_unknown: bool) -> Any:
-        assert not retry_unknown, "a change whose outcome is unknown must not be made twice"
-        return await send(self.peer, timeout_ms / 1000)
-
-    async def wait_until(self, condition: Any, *, timeout_ms: int) -> bool:
-        self.conditions.append(condition(self.image))
-        return self.conditions[-1]
 
 
 CREATE = CreateTopics(topics=(NewTopic(name="orders"),))

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from test_admin_requests import MADE, REFUSED, Node
+from support.broker.admin_node import MADE, REFUSED, Node
 
 from logcluster.api.queue_service import QueueServicer
 from logcluster.api.transaction_service import TransactionServicer

@@ -8,7 +8,7 @@ from __future__ import annotations
 import random
 
 import pytest
-from transaction_broker import Broker
+from support.broker.transaction_broker import Broker
 
 from logcluster.core.compaction.plan import CompactionPolicy
 from logcluster.record.batch import decode_records

@@ -8,7 +8,7 @@ from itertools import pairwise
 from typing import Any
 
 import pytest
-from test_partition_rim import SETTINGS, FakeHost, append, make_log, registration, report
+from support.broker.partitions import SETTINGS, FakeHost, append, make_log, registration, report
 
 from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.replication.flusher import GROUP_MAX, Flusher

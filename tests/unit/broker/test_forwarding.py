@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import grpc
 import pytest
-from transaction_broker import CONTEXT, TOPIC_ID, Broker
+from support.broker.transaction_broker import CONTEXT, TOPIC_ID, Broker
 
 from logcluster.broker.forwarding import Forwarder
 from logcluster.model.errors import InvalidRecord, RequestTimedOut, UnknownTopicId

@@ -6,26 +6,18 @@ import asyncio
 from collections.abc import Callable
 
 import pytest
-from test_partition_rim import SETTINGS, make_partition, registration
+from support.broker.leaping_clock import LeapingClock
+from support.broker.partitions import SETTINGS, make_partition, registration
 
 from logcluster.broker.replication.isr_updates import IsrUpdates
 from logcluster.broker.replication.partition import Partition
 from logcluster.core.replication.in_sync import ProposalKind
 from logcluster.model.errors import Disconnected, IneligibleReplica
-from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2 as pb
 from logcluster.wire.status import error_detail
 
 Answer = Callable[[pb.AlterPartition, pb.AlterPartitionResult], None]
-
-
-class LeapingClock(SystemClock):
-    """Pauses take no time."""
-
-    async def sleep_ms(self, delay_ms: int) -> None:
-        del delay_ms
-        await asyncio.sleep(0)
 
 
 class ScriptedController:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from transaction_broker import Broker
+from support.broker.transaction_broker import Broker
 
 from logcluster.model.errors import (
     CoordinatorNotAvailable,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 
-from coordinator_bench import TOPIC_ID, GatedDisk, Roles, in_virtual_time, make_partition
+from support.broker.coordinator_bench import TOPIC_ID, GatedDisk, Roles, in_virtual_time, make_partition
 
 from logcluster.broker.replication.feed import HIGH_WATERMARK_DELAY_MS, PATIENCE_MS, ReplicaFeed
 from logcluster.broker.replication.partition import Partition

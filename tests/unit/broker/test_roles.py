@@ -6,8 +6,8 @@ import asyncio
 from dataclasses import replace
 
 import pytest
-from test_isr_updates import LeapingClock
-from test_partition_rim import (
+from support.broker.leaping_clock import LeapingClock
+from support.broker.partitions import (
     SETTINGS,
     FakeStream,
     append,

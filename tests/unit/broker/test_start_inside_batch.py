@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from test_partition_rim import (
+from support.broker.partitions import (
     SETTINGS,
     TOPIC_ID,
     FakeStream,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from transaction_broker import CONTEXT, OUTCOMES, TOPIC_ID, Broker
+from support.broker.transaction_broker import CONTEXT, OUTCOMES, TOPIC_ID, Broker
 
 from logcluster.broker.requests import produce, unverified_transactions
 from logcluster.model.errors import (

@@ -9,7 +9,7 @@ import sys
 from typing import Any, TextIO
 
 import pytest
-from fake_cluster import FakeCluster, ModelPartition
+from support.client.fake_cluster import FakeCluster, ModelPartition
 from typer.testing import CliRunner, Result
 
 from logcluster.cli.app import app

@@ -15,7 +15,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 import typer.main
-from public_names import choices, group_settings, node_settings, topic_settings
+from compatibility.public_names import choices, group_settings, node_settings, topic_settings
 from typer.testing import CliRunner
 
 from logcluster.cli.admin import brokers

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from fake_cluster import FakeCluster
+from support.client.fake_cluster import FakeCluster
 from typer.testing import CliRunner, Result
 
 from logcluster.cli.app import app

@@ -7,8 +7,8 @@ import time
 from contextlib import contextmanager
 
 import pytest
-from test_blocking import group_member
-from test_handlers import blocking_client, failures
+from support.client.blocking import group_member
+from support.client.handlers import blocking_client, failures
 
 from logcluster.client.queue import inbox
 from logcluster.model import errors

@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 import pytest
-from fake_cluster import FakeCluster, ModelPartition
+from support.client.fake_cluster import FakeCluster, ModelPartition
 
 from logcluster.client.metadata import Metadata
 from logcluster.client.metadata_cache import MetadataCache

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from fake_cluster import FakeCluster
-from transaction_cluster import TransactionCluster
+from support.client.fake_cluster import FakeCluster
+from support.client.transaction_cluster import TransactionCluster
 
 from logcluster import sync
 from logcluster.client.records import RecordsLost

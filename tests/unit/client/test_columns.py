@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fake_cluster import FakeCluster
+from support.client.fake_cluster import FakeCluster
 
 import logcluster
 from logcluster import sync

@@ -7,26 +7,14 @@ from datetime import UTC, datetime
 from typing import Any
 
 import pytest
-from fake_cluster import FakeCluster, ModelPartition, lost
+from support.client.consumers import fill, make
+from support.client.fake_cluster import FakeCluster, ModelPartition, lost
 
 from logcluster.client.records import Timestamp
 from logcluster.model import errors
 from logcluster.model.ids import TopicPartition
 from logcluster.record.builder import build_batch
 from logcluster.record.control import ControlType, build_control_batch
-
-
-def fill(partition: ModelPartition, count: int, *, first: int = 0, per_batch: int = 10) -> None:
-    for begin in range(first, first + count, per_batch):
-        end = min(begin + per_batch, first + count)
-        partition.append(build_batch([(1000 + index, None, b"%d" % index, ()) for index in range(begin, end)]))
-
-
-def make(partitions: int = 1, count: int = 100) -> FakeCluster:
-    cluster = FakeCluster()
-    for partition in cluster.add_topic("t", partitions):
-        fill(partition, count)
-    return cluster
 
 
 async def values(cluster: FakeCluster, **options: Any) -> list[int]:

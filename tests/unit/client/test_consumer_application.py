@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 import pytest
-from fake_cluster import FakeCluster
+from support.client.fake_cluster import FakeCluster
 
 from logcluster.client.consumer import Consumer
 from logcluster.client.loop_yield import LOOP_HELD_MS_MAX, RUN_RECORDS_MAX, LoopYield

@@ -7,7 +7,7 @@ from contextlib import aclosing
 from typing import Any
 
 import pytest
-from fake_cluster import FakeCluster, ModelPartition
+from support.client.fake_cluster import FakeCluster, ModelPartition
 
 from logcluster import sync
 from logcluster.client.consumer import Consumer

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 import pytest
-from made_columns import some_columns
+from support.client.made_columns import some_columns
 
 from logcluster.client.fetching.deliveries import Deliveries, SingleDeliveries
 from logcluster.client.fetching.subscription import PartitionState

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
-from fake_cluster import FakeCluster
+from support.client.fake_cluster import FakeCluster
 
 from logcluster.model import errors
 

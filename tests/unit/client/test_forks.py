@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import select
-import signal
 import subprocess
 import sys
-import warnings
 from collections.abc import Callable
 from typing import Any
 
 import pytest
-from fake_cluster import FakeCluster
+from support.client.fake_cluster import FakeCluster
+from support.client.forks import CHILD_MS_MAX, in_child
 
 import logcluster
 from logcluster import sync
@@ -23,31 +20,6 @@ from logcluster.rpc import grpc_carrier
 from logcluster.rpc.channels import ChannelPool
 from logcluster.runtime.clock import SystemClock
 from logcluster.sync.loop_thread import thread
-
-CHILD_MS_MAX = 60_000
-
-
-def in_child(act: Callable[[], Any]) -> str:
-    """What `act` returns in a forked process, or the error that it raises there."""
-    reading, writing = os.pipe()
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)  # of forking with threads, which is the point
-        process_id = os.fork()
-    if process_id == 0:
-        try:
-            text = str(act())
-        except BaseException as error:
-            text = f"{type(error).__name__}: {error}"
-        os.write(writing, text.encode() or b"-")
-        os._exit(0)
-    try:
-        is_there, _, _ = select.select([reading], [], [], CHILD_MS_MAX / 1000)
-        return os.read(reading, 10_000).decode() if is_there else "the child hangs"
-    finally:
-        os.kill(process_id, signal.SIGKILL)
-        os.waitpid(process_id, 0)
-        os.close(reading)
-        os.close(writing)
 
 
 def blocking(cluster: FakeCluster) -> Any:
@@ -182,8 +154,8 @@ async def test_grpc_is_refused_in_a_child_whose_parent_had_channels_open(monkeyp
 def test_a_child_that_ends_inside_of_its_parents_block_ends_in_silence() -> None:
     source = """
 import os, sys
-sys.path.insert(0, "tests/unit/client")
-from fake_cluster import FakeCluster
+sys.path.insert(0, "tests")
+from support.client.fake_cluster import FakeCluster
 from logcluster import sync
 with sync.Blocking(FakeCluster().client()) as client:
     client.admin.create_topic("t")

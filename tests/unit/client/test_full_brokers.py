@@ -7,7 +7,7 @@ import logging
 from typing import Any
 
 import pytest
-from fake_cluster import FakeCluster
+from support.client.fake_cluster import FakeCluster
 
 from logcluster.model import errors
 from logcluster.rpc.lane.server import no_place

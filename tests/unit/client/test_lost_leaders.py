@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from fake_cluster import FakeCluster
+from support.client.fake_cluster import FakeCluster
 
 from logcluster.model.ids import Endpoint
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from fake_cluster import FakeCluster
+from support.client.fake_cluster import FakeCluster
 
 import logcluster
 import logcluster.sync

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from fake_cluster import FakeCluster, lost
+from support.client.fake_cluster import FakeCluster, lost
 
 from logcluster.model import errors
 from logcluster.model.rights import Acl, QuotaKey, ResourceType

@@ -8,8 +8,8 @@ import random
 from typing import Any
 
 import pytest
-from fake_cluster import FakeCluster, FakeSource
-from virtual_time import in_virtual_time
+from support.client.fake_cluster import FakeCluster, FakeSource
+from support.client.virtual_time import in_virtual_time
 
 from logcluster.client.client import Client
 from logcluster.client.context import ClientOptions

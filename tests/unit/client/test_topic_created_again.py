@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 import pytest
-from fake_cluster import FakeCluster, ModelPartition, lost
+from support.client.fake_cluster import FakeCluster, ModelPartition, lost
 
 from logcluster.client.metadata_cache import Answer, Leader, MetadataCache, PartitionFacts, TopicFacts
 from logcluster.client.records import RecordsLost

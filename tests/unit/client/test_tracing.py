@@ -8,7 +8,6 @@ import sys
 from typing import Any, cast
 
 import pytest
-from fake_cluster import FakeCluster
 from opentelemetry import trace
 from opentelemetry.context import Context
 from opentelemetry.sdk.trace import ReadableSpan, SpanProcessor, TracerProvider
@@ -16,7 +15,8 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.semconv._incubating.attributes import messaging_attributes as conventions
 from opentelemetry.trace import SpanKind, StatusCode
-from trace_reading import (
+from support.client.fake_cluster import FakeCluster
+from support.client.trace_reading import (
     PARENT,
     SPAN_ID,
     TRACE_ID,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from controller_bench import Bench
+from support.core.controller_bench import Bench
 
 from logcluster.core.controller.requests import AlterTopicConfig, ElectLeaders, FailedReplica
 from logcluster.core.metadata.image import MetadataImage

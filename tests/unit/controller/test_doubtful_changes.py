@@ -6,7 +6,7 @@ The controller of these tests is brokers 0, 1 and 2; broker 0 leads, 2 has left 
 from __future__ import annotations
 
 import pytest
-from controller_bench import Bench
+from support.core.controller_bench import Bench
 
 from logcluster.core.controller.requests import AlterPartition, AlterPartitions, IsrMember
 from logcluster.core.replication.in_sync import AlterReaction, LeaderSettings, ProposalKind

@@ -1,7 +1,7 @@
 """Settings that endanger the state on an internal topic are refused, and have no effect where they are stored."""
 
 import pytest
-from controller_bench import Bench
+from support.core.controller_bench import Bench
 
 from logcluster.broker.coordinators.internal_topic import INTERNAL_TOPIC_CONFIG
 from logcluster.core.controller.requests import AlterTopicConfig, CreateTopics, NewTopic, UpgradeCluster

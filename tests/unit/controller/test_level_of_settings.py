@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from controller_bench import Bench
+from support.core.controller_bench import Bench
 
 from logcluster.core.controller.requests import AlterTopicConfig
 from logcluster.core.metadata import topic_config

@@ -5,7 +5,7 @@ from __future__ import annotations
 from time import process_time
 
 import pytest
-from controller_bench import Bench
+from support.core.controller_bench import Bench
 
 from logcluster.api.kafka.admin.quorum import METADATA_TOPIC
 from logcluster.core.controller.requests import (

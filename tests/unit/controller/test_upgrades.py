@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from controller_bench import CLUSTER_ID, Bench
+from support.core.controller_bench import CLUSTER_ID, Bench
 
 from logcluster.core.controller.requests import CreateTopics, NewTopic, RegisterBroker, UpgradeCluster
 from logcluster.core.controller.upgrades import VOTER_SILENCE_MS_MAX, Voters

@@ -1,7 +1,7 @@
 """What the active controller makes of the sizes that brokers tell: prefixes that are used up, as long as they are."""
 
 import pytest
-from controller_bench import Bench
+from support.core.controller_bench import Bench
 
 from logcluster.core.metadata.records import QuotaRecord
 from logcluster.model.rights import STORAGE_BYTES, QuotaKey

@@ -8,7 +8,7 @@ import tomllib
 from pathlib import Path
 
 import yaml
-from pod_support import ROOT, entry_point
+from support.cluster.pod_support import ROOT, entry_point
 
 from logcluster.config import load
 

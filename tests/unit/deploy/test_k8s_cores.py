@@ -8,7 +8,7 @@ from typing import Any
 
 import kubernetes_validate
 import pytest
-from pod_support import K8S, Pod, named, need_kubectl, of_kind, pods_of, render
+from support.cluster.pod_support import K8S, Pod, named, need_kubectl, of_kind, pods_of, render
 
 from logcluster.config import NodeConfig, load
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import kubernetes_validate
 import pytest
 import yaml
-from pod_support import K8S, OVERLAYS, ROOT
+from support.cluster.pod_support import K8S, OVERLAYS, ROOT
 
 import logcluster
 from logcluster.cli.generate.overlay import ADVERTISED_POSITION, ADVERTISED_VARIABLE

@@ -9,7 +9,7 @@ from pathlib import Path
 import kubernetes_validate
 import pytest
 import yaml
-from pod_support import OVERLAYS, Object, named, need_kubectl, of_kind, overlay, pods_of, render
+from support.cluster.pod_support import OVERLAYS, Object, named, need_kubectl, of_kind, overlay, pods_of, render
 from typer.testing import CliRunner, Result
 
 from logcluster.cli.app import app

@@ -10,7 +10,19 @@ from typing import Any, cast
 import kubernetes_validate
 import pytest
 import typer.main
-from pod_support import K8S, OVERLAYS, Object, Pod, command_of, named, need_kubectl, of_kind, overlay, pods_of, render
+from support.cluster.pod_support import (
+    K8S,
+    OVERLAYS,
+    Object,
+    Pod,
+    command_of,
+    named,
+    need_kubectl,
+    of_kind,
+    overlay,
+    pods_of,
+    render,
+)
 
 from logcluster import node
 from logcluster.api.node_observer import NodeObserver

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from pod_support import K8S, of_kind, pods_of, render
+from support.cluster.pod_support import K8S, of_kind, pods_of, render
 
 from logcluster.config import environment_variables
 from logcluster.model.ids import Endpoint

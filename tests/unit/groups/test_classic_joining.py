@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from classic_bench import DELAY_MS, REBALANCE_MS, SESSION_MS, ClassicBench, subscription
+from support.core.classic_bench import DELAY_MS, REBALANCE_MS, SESSION_MS, ClassicBench, subscription
 
 from logcluster.core.coordinators.groups.classic_joining import PROMISE_MS
 from logcluster.core.coordinators.groups.requests import GroupSettings

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from classic_bench import DELAY_MS, REBALANCE_MS, SESSION_MS, ClassicBench, assignment, subscription
+from support.core.classic_bench import DELAY_MS, REBALANCE_MS, SESSION_MS, ClassicBench, assignment, subscription
 
 from logcluster.core.coordinators.groups.classic_requests import LeavingMember
 from logcluster.model.errors import (

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from classic_bench import DELAY_MS, SESSION_MS, ClassicBench, subscription
+from support.core.classic_bench import DELAY_MS, SESSION_MS, ClassicBench, subscription
 
 from logcluster.core.coordinators.groups.requests import FetchOffsets
 from logcluster.model.errors import (

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from group_bench import Bench
+from support.core.group_bench import Bench
 
 from logcluster.core.coordinators.groups.requests import GroupListing, GroupSettings
 from logcluster.model.errors import GroupIdNotFound, InvalidRequest, NonEmptyGroup

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from group_bench import Bench
+from support.core.group_bench import Bench
 
 from logcluster.broker.coordinators.groups.topics import CurrentTopics
 from logcluster.core.coordinators.groups.records import MemberValue

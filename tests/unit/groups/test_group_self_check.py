@@ -6,7 +6,7 @@ from dataclasses import replace
 from itertools import permutations
 
 import pytest
-from group_bench import Bench
+from support.core.group_bench import Bench
 
 from logcluster.core.coordinators.groups.records import (
     CurrentRecord,

@@ -10,7 +10,16 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from test_partition_rim import SETTINGS, TOPIC_ID, FakeStream, append, flush, make_partition, registration, report
+from support.broker.partitions import (
+    SETTINGS,
+    TOPIC_ID,
+    FakeStream,
+    append,
+    flush,
+    make_partition,
+    registration,
+    report,
+)
 
 from logcluster.broker.replication.flusher import Flusher
 from logcluster.broker.replication.partition import Partition

@@ -9,8 +9,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from coordinator_bench import in_virtual_time
 from state_bench import change
+from support.broker.coordinator_bench import in_virtual_time
 
 from logcluster.broker.coordinators.queues.state_client import QueueStates
 from logcluster.core.metadata.feature_levels import QUEUES_LEVEL

@@ -7,9 +7,9 @@ from collections.abc import AsyncIterator, Awaitable
 from typing import Any, TypeVar
 
 import pytest
-from coordinator_bench import Roles, in_virtual_time, make_partition
-from coordinator_broker import Broker, running
 from state_bench import CODEC, RETENTION_MS, change, failed
+from support.broker.coordinator_bench import Roles, in_virtual_time, make_partition
+from support.broker.coordinator_broker import Broker, running
 
 from logcluster.broker.coordinators.queues import stored_queues
 from logcluster.broker.coordinators.queues.host import LocalQueueStates

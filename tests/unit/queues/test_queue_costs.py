@@ -5,7 +5,7 @@ import sys
 import tracemalloc
 
 import pytest
-from queue_bench import Bench
+from support.core.queue_bench import Bench
 
 from logcluster.core.queues.offset_set import OffsetSet
 from logcluster.model.ids import TopicId

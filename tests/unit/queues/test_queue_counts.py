@@ -1,6 +1,6 @@
 """Everything that happens to records is counted, once."""
 
-from queue_bench import Bench
+from support.core.queue_bench import Bench
 
 from logcluster.core.queues import counts
 from logcluster.core.queues.counts import CountBook

@@ -1,13 +1,13 @@
 """What becomes of records that fail: when they come again, and how they end."""
 
 import pytest
-from queue_bench import Bench
+from support.core.queue_batches import batch
+from support.core.queue_bench import Bench
 
 from logcluster.core.queues.retry import delay_after_failure
-from logcluster.model.ids import TopicId
 from logcluster.model.invariants import InvariantViolation
 from logcluster.model.limits import SEQUENCE_MAX
-from logcluster.model.queues import DeadLetterBatch, QueuePolicy
+from logcluster.model.queues import QueuePolicy
 
 
 def delays(policy, count, chance=0.0, error=""):
@@ -161,18 +161,6 @@ def test_the_limit_sends_a_record_to_the_dead_letters_once():
     [state] = bench.queue.archiving(10)
     assert (state.offset, state.delivery_count, state.failure_count, state.end_reason) == (0, 2, 2, "failed")
     assert (state.last_reason, state.first_delivered_ms) == ("Broken", 1_000_000)
-
-
-def batch(offsets, sequence=0):
-    return DeadLetterBatch(
-        producer_id=5,
-        producer_epoch=0,
-        base_sequence=sequence,
-        topic="dlq.g",
-        topic_id=TopicId(b"d" * 16),
-        partition=0,
-        offsets=offsets,
-    )
 
 
 def test_the_next_leader_sends_the_same_batch_to_the_dead_letters():

@@ -1,7 +1,7 @@
 """The first outcome of a delivery wins: an accept never overrules a release or a rejection."""
 
 import pytest
-from queue_bench import Bench
+from support.core.queue_bench import Bench
 
 from logcluster.model.transactions import TransactionIdentity
 

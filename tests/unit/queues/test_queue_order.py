@@ -1,7 +1,7 @@
 """With an order by key, a record is handed out when all earlier ones with its key are finished, and that is stored."""
 
 import pytest
-from queue_bench import Bench
+from support.core.queue_bench import Bench
 
 
 def test_one_record_of_each_key_is_in_flight():

@@ -1,6 +1,6 @@
 """Finished records that a redrive puts back into the queue."""
 
-from queue_bench import Bench
+from support.core.queue_bench import Bench
 
 from logcluster.core.queues import read_ahead
 

@@ -1,6 +1,6 @@
 """Sessions that end, and that come back to another leader with what they hold."""
 
-from queue_bench import Bench
+from support.core.queue_bench import Bench
 
 from logcluster.core.queues.acquisition_locks import AcquisitionLocks, Lock
 

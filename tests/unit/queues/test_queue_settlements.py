@@ -1,7 +1,7 @@
 """What workers can say of a delivery, and what they are told when they ask again."""
 
 import pytest
-from queue_bench import Bench
+from support.core.queue_bench import Bench
 
 from logcluster.core.queues.deliveries import Settlement
 

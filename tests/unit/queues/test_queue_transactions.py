@@ -1,7 +1,7 @@
 """Records that are accepted in a transaction: nobody gets them before it is known how that ends."""
 
 import pytest
-from queue_bench import Bench
+from support.core.queue_bench import Bench
 
 from logcluster.model.transactions import TransactionIdentity
 

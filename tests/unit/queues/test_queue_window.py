@@ -3,7 +3,7 @@
 from unittest.mock import patch
 
 import pytest
-from queue_bench import Bench
+from support.core.queue_bench import Bench
 
 from logcluster.core.queues import read_ahead
 from logcluster.model.queues import QueuePolicy

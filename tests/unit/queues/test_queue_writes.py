@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from queue_bench import Bench
-from test_queue_failures import batch
+from support.core.queue_batches import batch
+from support.core.queue_bench import Bench
 
 from logcluster.model.queues import QueueRecordState
 

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Sequence
 
-from coordinator_bench import GatedDisk, Roles, make_partition
+from support.broker.coordinator_bench import GatedDisk, Roles, make_partition
 
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.schedules.dispatcher import ScheduleDispatcher

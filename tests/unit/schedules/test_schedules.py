@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from coordinator_bench import in_virtual_time
 from schedule_bench import playing
+from support.broker.coordinator_bench import in_virtual_time
 
 from logcluster.broker.coordinators.schedules import dispatcher as keeper_module
 from logcluster.core.coordinators.schedules.coordinator import END_REMEMBERED_MS

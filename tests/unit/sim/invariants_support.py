@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from ablations_support import FakeHost, make_partition
+from support.sim.ablations_support import FakeHost, make_partition
 
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition

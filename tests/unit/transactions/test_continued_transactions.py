@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from transaction_bench import Bench, parts
+from support.core.transaction_bench import Bench, parts
 
 from logcluster.core.coordinators.transactions.records import ProducerKey
 from logcluster.model.errors import ConcurrentTransactions, InvalidProducerEpoch, ProducerFenced

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from transaction_bench import Bench
+from support.core.transaction_bench import Bench
 
 from logcluster.core.coordinators.transactions.records import ProducerKey
 from logcluster.model.errors import (

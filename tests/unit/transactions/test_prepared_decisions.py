@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from transaction_bench import SETTINGS, Bench
+from support.core.transaction_bench import SETTINGS, Bench
 
 from logcluster.core.coordinators.transactions.prepared import PreparedTransactions, check_token, next_question_ms
 from logcluster.core.coordinators.transactions.records import PreparedValue

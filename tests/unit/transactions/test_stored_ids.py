@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from transaction_bench import parts
+from support.core.transaction_bench import parts
 
 from logcluster.broker.coordinators.transactions import stored_ids
 from logcluster.broker.coordinators.transactions.stored_ids import StoredIds

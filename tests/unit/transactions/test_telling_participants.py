@@ -10,8 +10,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from coordinator_bench import in_virtual_time
-from transaction_bench import parts
+from support.broker.coordinator_bench import in_virtual_time
+from support.core.transaction_bench import parts
 
 from logcluster.broker.coordinators.transactions.marker_sender import LONG_MS, Marker, MarkerSender, PendingMarkers
 from logcluster.core.coordinators.transactions.records import OpenValue, ProducerKey

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from transaction_bench import NAME, Bench, parts
+from support.core.transaction_bench import NAME, Bench, parts
 
 from logcluster.core.coordinators.transactions.requests import TransactionSettings
 from logcluster.model.errors import (

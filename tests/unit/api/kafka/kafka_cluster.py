@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from controller_bench import Bench
+from support.core.controller_bench import Bench
 
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.broker.requests.access import Access

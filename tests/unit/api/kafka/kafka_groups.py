@@ -5,8 +5,8 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from classic_bench import ClassicBench
 from kafka_messages import CALLER
+from support.core.classic_bench import ClassicBench
 
 from logcluster.api.group_service import GroupServicer
 from logcluster.broker.requests.access import Access

@@ -6,7 +6,7 @@ import random
 import ssl
 
 import pytest
-from kafka_wire import DIRECT, SIZE, WAITING, Wire, frame, until
+from support.kafka.kafka_wire import DIRECT, SIZE, WAITING, Wire, frame, until
 
 from logcluster.api.kafka.api_versions import API_VERSIONS, REBOOTSTRAP_REQUIRED
 from logcluster.api.kafka.codec.frames import FRAME_SIZE_BYTES_MAX

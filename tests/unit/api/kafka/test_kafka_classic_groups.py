@@ -6,9 +6,9 @@ import asyncio
 from typing import Any, cast
 
 import pytest
-from classic_broker import Scene, begin, scene
-from coordinator_bench import in_virtual_time
 from kafka_messages import ask
+from support.broker.classic_broker import Scene, begin, scene
+from support.broker.coordinator_bench import in_virtual_time
 
 from logcluster.api.kafka.groups.classic import (
     HEARTBEAT,

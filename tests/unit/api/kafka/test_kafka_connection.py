@@ -9,7 +9,7 @@ from typing import Any
 
 import grpc
 import pytest
-from kafka_wire import DIRECT, PROMPT, WAITING, Wire, frame, until
+from support.kafka.kafka_wire import DIRECT, PROMPT, WAITING, Wire, frame, until
 
 from logcluster.api.kafka import connection as module
 from logcluster.api.kafka.codec.frames import SPACE_SIZE_BYTES

@@ -8,9 +8,9 @@ from typing import Any
 
 import grpc
 import pytest
-from classic_bench import DELAY_MS
 from kafka_groups import Groups
 from kafka_messages import CALLER, ask
+from support.core.classic_bench import DELAY_MS
 
 from logcluster.api.kafka.groups.classic import LEAVE_GROUP, ClassicGroupRequests
 from logcluster.api.kafka.groups.consumer import CONSUMER_GROUP_HEARTBEAT, ConsumerGroupRequests

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from classic_bench import assignment, subscription
 from kafka.protocol.consumer.metadata import ConsumerProtocolAssignment, ConsumerProtocolSubscription
 from kafka_groups import Groups
 from kafka_messages import ask
+from support.core.classic_bench import assignment, subscription
 
 from logcluster.api.kafka.groups.admin import DELETE_GROUPS, DESCRIBE_GROUPS, LIST_GROUPS, GroupAdminRequests
 from logcluster.broker.requests.access import Access, Operation

@@ -6,9 +6,9 @@ from typing import Any
 from uuid import UUID
 
 import pytest
-from group_bench import FakeTopics
 from kafka_groups import Groups
 from kafka_messages import ask
+from support.core.group_bench import FakeTopics
 
 from logcluster.api.kafka.codec.messages import to_uuid
 from logcluster.api.kafka.groups.offsets import OFFSET_COMMIT, OFFSET_DELETE, OFFSET_FETCH, GroupOffsetRequests

@@ -1,7 +1,7 @@
 """What requests of Kafka's clients may take of the node's memory budget."""
 
 import pytest
-from kafka_wire import DIRECT, WAITING, Wire, frame, until
+from support.kafka.kafka_wire import DIRECT, WAITING, Wire, frame, until
 
 from logcluster.model.limits import KIB, MIB
 from logcluster.rpc import request_budget

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from kafka_wire import DIRECT, Client, Wire, frame, until
+from support.kafka.kafka_wire import DIRECT, Client, Wire, frame, until
 
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.sasl import FAILURE_DELAY_MS, SASL_AUTHENTICATE, SASL_HANDSHAKE

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any, Self
 
 import pytest
-from coordinator_bench import TOPIC_ID, in_virtual_time
 from kafka_messages import Connection, ask
-from queue_broker import QueueBroker, values_of_batches
-from queue_requests import queue_requests
+from support.broker.coordinator_bench import TOPIC_ID, in_virtual_time
+from support.broker.queue_broker import QueueBroker, values_of_batches
+from support.broker.queue_requests import queue_requests
 
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import to_uuid

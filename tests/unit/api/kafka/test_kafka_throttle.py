@@ -7,7 +7,7 @@ from struct import Struct
 from typing import Any
 
 import pytest
-from kafka_wire import Wire, frame, until
+from support.kafka.kafka_wire import Wire, frame, until
 
 from logcluster.api.kafka.codec.fetch import FETCH
 from logcluster.api.kafka.codec.produce import PRODUCE

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import trustme
 from cryptography import x509
-from kafka_wire import DIRECT, Wire, frame, until
+from support.kafka.kafka_wire import DIRECT, Wire, frame, until
 
 from logcluster.config.sections import TlsSection
 from logcluster.core.rights.principal_rules import PrincipalRules

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from kafka_messages import ask
-from transaction_broker import TOPIC_ID, Broker
+from support.broker.transaction_broker import TOPIC_ID, Broker
 
 from logcluster.api.kafka.transactions.admin import (
     DESCRIBE_PRODUCERS,

@@ -1,0 +1,1 @@
+"""Fakes, fixtures and small worlds that tests of several folders share."""

@@ -1,0 +1,1 @@
+"""Parts of a broker with fakes around them."""

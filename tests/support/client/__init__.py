@@ -1,0 +1,1 @@
+"""Fake clusters for tests of the client."""

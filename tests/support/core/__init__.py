@@ -1,0 +1,1 @@
+"""Test benches for the pure state machines."""

@@ -1,0 +1,1 @@
+"""Clients and messages of the Kafka protocol."""

@@ -1,0 +1,206 @@
+"""Retention and queues: unfinished records become dead letters before they are deleted, and nobody waits for ever."""
+
+from __future__ import annotations
+
+import pytest
+from support.broker.coordinator_bench import in_virtual_time
+from support.broker.queue_broker import QueueBroker
+
+from logcluster.broker.queues import retention
+from logcluster.broker.queues.group_queues import IDLE_MS
+from logcluster.broker.queues.retention import HOLD_MS_MAX, RetentionGuard
+from logcluster.broker.replication.partition import Partition
+from logcluster.core.queues.idleness import IDLE_MS_MAX
+from logcluster.model.errors import NotEnoughReplicas
+from logcluster.record.dead_letters import read_history
+from logcluster.runtime.scope import TaskScope
+
+
+class Retention:
+    """Deletes records of the bench's partition, as the upkeep of replicas does."""
+
+    def __init__(self, bench: QueueBroker, scope: TaskScope, *, has_queues: bool = True) -> None:
+        self.bench = bench
+        self.guard = RetentionGuard(
+            bench.queues, states=bench.keeper, has_queues=lambda: has_queues, clock=bench.clock, scope=scope
+        )
+        self.guard.on_release = self._on_release
+        self.end_offset = 0
+
+    def delete(self, end_offset: int) -> int:
+        """Records below are to go; returns the log start after the first try."""
+        self.end_offset = end_offset
+        self._on_release(self.bench.partition)
+        return self.log_start
+
+    def _on_release(self, partition: Partition) -> None:
+        released = self.guard.release(partition, self.end_offset)
+        if released > self.log_start:
+            partition.log.advance_log_start(released)
+
+    @property
+    def log_start(self) -> int:
+        return self.bench.partition.log.log_start_offset
+
+
+def letters(bench: QueueBroker) -> list[tuple[int, str]]:
+    """Where letters come from, and why."""
+    found = [read_history(record.headers) for record in bench.letters.read()]
+    return [(history.offset, history.reason) for history in found if history is not None]
+
+
+@in_virtual_time
+async def test_unfinished_records_become_letters_before_they_are_deleted() -> None:
+    async with QueueBroker() as bench, TaskScope("test") as scope:
+        for number in range(6):
+            bench.produce(b"%d" % number)
+        await bench.join()
+        await bench.take(count_max=3)
+        await bench.settle("w1", 0)
+        await bench.settle("w1", 1, kind="reject")
+        await bench.settle("w1", 2, kind="release", delay_ms=10_000_000)
+        bench.queues.end_session("g", "w1")
+        kept = Retention(bench, scope)
+        assert kept.delete(5) == 0
+        await bench.pass_time(10_000)
+        assert kept.log_start == 5
+        assert letters(bench) == [(1, "rejected"), (2, "expired"), (3, "expired"), (4, "expired")]
+        await bench.join()
+        assert await bench.values(wait_ms=2_000) == [b"5"]
+
+
+@in_virtual_time
+async def test_a_record_in_a_workers_hands_is_waited_for() -> None:
+    async with QueueBroker() as bench, TaskScope("test") as scope:
+        bench.produce(b"a")
+        await bench.join()
+        await bench.take()
+        kept = Retention(bench, scope)
+        kept.delete(1)
+        await bench.pass_time(20_000)
+        assert kept.log_start == 0
+        await bench.settle("w1", 0)
+        await bench.pass_time(2_000)
+        assert kept.log_start == 1 and letters(bench) == []
+
+
+@in_virtual_time
+async def test_the_policy_may_drop_what_has_expired() -> None:
+    async with QueueBroker(expired_action="drop") as bench, TaskScope("test") as scope:
+        bench.produce(b"a", b"b")
+        await bench.join()
+        bench.queues.end_session("g", "w1")
+        kept = Retention(bench, scope)
+        kept.delete(2)
+        await bench.pass_time(5_000)
+        assert kept.log_start == 2 and letters(bench) == []
+
+
+@in_virtual_time
+async def test_letters_that_cannot_be_written_hold_retention_back_for_an_hour() -> None:
+    async with QueueBroker() as bench, TaskScope("test") as scope:
+        bench.produce(b"a")
+        await bench.join()
+        bench.letters.failures = [NotEnoughReplicas()] * 10_000
+        kept = Retention(bench, scope)
+        kept.delete(1)
+        await bench.pass_time(HOLD_MS_MAX - 10_000)
+        assert kept.log_start == 0
+        await bench.pass_time(20_000)
+        assert kept.log_start == 1
+
+
+@in_virtual_time
+async def test_nobody_waits_where_no_group_has_worked() -> None:
+    async with QueueBroker() as bench, TaskScope("test") as scope:
+        bench.produce(b"a", b"b")
+        assert Retention(bench, scope, has_queues=False).delete(1) == 1
+        kept = Retention(bench, scope)
+        assert kept.delete(2) == 1
+        await bench.pass_time(100)
+        assert kept.log_start == 2
+
+
+@in_virtual_time
+async def test_a_follower_waits_for_the_log_start_of_its_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with QueueBroker() as bench, TaskScope("test") as scope:
+        bench.produce(b"a", b"b")
+        await bench.join()
+        bench.lead(2)
+        kept = Retention(bench, scope)
+        assert kept.delete(1) == 0
+        await bench.pass_time(60_000)
+        assert kept.log_start == 0 and letters(bench) == []
+        bench.partition.log.advance_log_start(1)
+        await bench.pass_time(retention.PAUSE_MS * 2)
+        assert not kept.guard._holds
+
+
+@in_virtual_time
+async def test_more_records_than_a_queue_holds_at_once_become_letters() -> None:
+    async with QueueBroker(in_flight_count_max=100) as bench, TaskScope("test") as scope:
+        for begin in range(0, 5_000, 500):
+            bench.produce(*[b"%d" % number for number in range(begin, begin + 500)])
+        await bench.join()
+        bench.queues.end_session("g", "w1")
+        kept = Retention(bench, scope)
+        kept.delete(4_000)
+        await bench.pass_time(120_000)
+        assert kept.log_start == 4_000
+        assert letters(bench) == [(number, "expired") for number in range(4_000)]
+
+
+async def expire_some(bench: QueueBroker, kept: Retention, count: int) -> None:
+    """Write records and let retention delete them; the queue is unloaded afterwards."""
+    end_offset = bench.produce(*[b"job"] * count) + count
+    kept.delete(end_offset)
+    await bench.pass_time(3 * IDLE_MS)
+    assert kept.log_start == end_offset
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+@in_virtual_time
+async def test_an_idle_queue_copies_a_bounded_number_of_records(
+    is_paused: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with QueueBroker(idle_expired_count_max=5, is_paused=is_paused) as bench, TaskScope("test") as scope:
+        await bench.join()
+        if not is_paused:
+            bench.queues.end_session("g", "w1")
+        kept = Retention(bench, scope)
+        for _ in range(3):
+            await expire_some(bench, kept, 4)
+        assert letters(bench) == [(offset, "expired") for offset in range(5)]
+        assert "queue_abandoned" in caplog.text
+
+
+@in_virtual_time
+async def test_a_worker_that_returns_ends_the_abandonment() -> None:
+    async with QueueBroker(idle_expired_count_max=2) as bench, TaskScope("test") as scope:
+        kept = Retention(bench, scope)
+        for _ in range(2):
+            await bench.join()
+            bench.queues.end_session("g", "w1")
+            await expire_some(bench, kept, 4)
+        assert [offset for offset, _ in letters(bench)] == [0, 1, 4, 5]
+
+
+@in_virtual_time
+async def test_a_queue_with_workers_copies_everything_that_expires() -> None:
+    async with QueueBroker(idle_expired_count_max=0) as bench, TaskScope("test") as scope:
+        await bench.join()
+        await expire_some(bench, Retention(bench, scope), 4)
+        assert len(letters(bench)) == 4
+
+
+@in_virtual_time
+async def test_a_queue_that_has_been_idle_for_long_copies_only_records_that_failed() -> None:
+    async with QueueBroker() as bench, TaskScope("test") as scope:
+        bench.produce(b"fails", b"untouched")
+        await bench.join()
+        await bench.take(count_max=1)
+        await bench.settle("w1", 0, kind="release", delay_ms=2 * IDLE_MS_MAX)
+        bench.queues.end_session("g", "w1")
+        await bench.pass_time(IDLE_MS_MAX)
+        await expire_some(bench, Retention(bench, scope), 4)
+        assert letters(bench) == [(0, "expired")]

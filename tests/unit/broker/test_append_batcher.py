@@ -1,0 +1,170 @@
+"""Batches of one turn of the event loop are appended together, and each is answered as if it had come alone."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from support.broker.produce_broker import NOW_MS, Broker, batch
+
+from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.append_batcher import TOGETHER_SIZE_BYTES_MAX
+from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.model.caller import NOBODY
+from logcluster.model.errors import (
+    LogClusterError,
+    NotEnoughReplicas,
+    OutOfOrderSequenceNumber,
+    StorageFailure,
+    UnknownServerError,
+)
+from logcluster.record.builder import build_batch
+from logcluster.runtime.disk import InlineDisk
+from logcluster.sim.disk import SimulatedFile
+
+ASYNC = {"flush.mode": "async"}
+Outcome = int | type[LogClusterError]
+"""Base offset, or the error."""
+
+
+def batch_count(data: bytes) -> int:
+    count = position = 0
+    while position < len(data):
+        position += 12 + int.from_bytes(data[position + 8 : position + 12])
+        count += 1
+    return count
+
+
+class Appends:
+    """How many batches each write to a log had."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.sizes: list[int] = []
+        write_at = SimulatedFile.write_at
+
+        def noted(file: SimulatedFile, position: int, data: bytes) -> None:
+            if file.path.endswith(".log"):
+                self.sizes.append(batch_count(data))
+            write_at(file, position, data)
+
+        monkeypatch.setattr(SimulatedFile, "write_at", noted)
+
+
+@pytest.fixture
+def appends(monkeypatch: pytest.MonkeyPatch) -> Appends:
+    return Appends(monkeypatch)
+
+
+async def produce_together(broker: Broker, *batches: bytes, acks_all: list[bool] | None = None) -> list[Outcome]:
+    """Each batch in a request of its own, all in one turn."""
+    outcomes: dict[int, Outcome] = {}
+    unanswered = asyncio.Semaphore(0)
+
+    def report(number: int, produced: Any, error: LogClusterError | None) -> None:
+        outcomes[number] = produced.base_offset if error is None else type(error)
+
+    for number, sent in enumerate(batches):
+        wants_all = True if acks_all is None else acks_all[number]
+        call = broker.handler.open(NOBODY, report, unanswered.release, acks_all=wants_all)
+        item: Any = SimpleNamespace(topic="orders", partition=0, topic_id=b"")
+        call.append(item, sent, number)
+        call.end()
+    for _ in batches:
+        await asyncio.wait_for(unanswered.acquire(), 5)
+    return [outcomes[number] for number in range(len(batches))]
+
+
+def sequence(first: int, *, count: int = 1, epoch: int = 0, producer_id: int = 7) -> bytes:
+    return batch(*[NOW_MS] * count, producer_id=producer_id, producer_epoch=epoch, base_sequence=first)
+
+
+async def test_batches_of_one_turn_are_written_at_once(appends: Appends) -> None:
+    broker = Broker(orders=ASYNC)
+    assert await produce_together(broker, batch(NOW_MS), batch(NOW_MS, NOW_MS), batch(NOW_MS)) == [0, 1, 3]
+    assert await produce_together(broker, batch(NOW_MS)) == [4]
+    assert appends.sizes == [3, 1]
+
+
+async def test_followers_are_sent_all_of_them_in_the_same_turn() -> None:
+    """Once: when the last partition has its batches."""
+    written: list[int] = []
+    broker = Broker(orders=ASYNC, others=ASYNC)
+    broker.handler = ProduceHandler(
+        broker,
+        clock=broker.clock,
+        disk=InlineDisk(),
+        end_turn=lambda: written.append(sum(one.log.log_end_offset for one in broker.partitions.values())),
+        access=Access(),
+    )
+    unanswered = asyncio.Semaphore(0)
+    for topic in ("orders", "others", "orders"):
+        call = broker.handler.open(NOBODY, lambda *_: None, unanswered.release, acks_all=True)
+        item: Any = SimpleNamespace(topic=topic, partition=0, topic_id=b"")
+        call.append(item, batch(NOW_MS), None)
+        call.end()
+    for _ in range(3):
+        await asyncio.wait_for(unanswered.acquire(), 5)
+    assert written == [3]
+
+
+async def test_so_are_those_of_one_producer(appends: Appends) -> None:
+    broker = Broker(orders=ASYNC)
+    sent = [sequence(0, count=2), sequence(2), sequence(0, producer_id=8), sequence(3)]
+    assert await produce_together(broker, *sent) == [0, 2, 3, 4]
+    assert appends.sizes == [4]
+
+
+async def test_a_retry_in_the_same_turn_gets_the_place_of_its_original() -> None:
+    broker = Broker(orders=ASYNC)
+    sent = [sequence(0), sequence(1), sequence(0), sequence(1), sequence(2)]
+    assert await produce_together(broker, *sent) == [0, 1, 0, 1, 2]
+
+
+async def test_a_gap_refuses_its_own_batch_only() -> None:
+    broker = Broker(orders=ASYNC)
+    sent = [sequence(0), sequence(5), batch(NOW_MS), sequence(1), sequence(0, epoch=1), sequence(2)]
+    outcomes = await produce_together(broker, *sent)
+    assert outcomes[:5] == [0, OutOfOrderSequenceNumber, 1, 2, 3]
+    assert isinstance(outcomes[5], type), "the producer has a newer epoch"
+
+
+async def test_who_waits_for_the_leader_only_is_not_refused_with_the_others() -> None:
+    broker = Broker(orders=ASYNC)
+    state = broker.partitions["orders"].require_leader().state
+    state.replicas, state.min_in_sync_replicas = (1, 2), 2
+    sent = [batch(NOW_MS)] * 4
+    outcomes = await produce_together(broker, *sent, acks_all=[True, False, False, True])
+    assert outcomes == [NotEnoughReplicas, 0, 1, NotEnoughReplicas]
+
+
+async def test_large_batches_are_written_one_by_one(appends: Appends) -> None:
+    broker = Broker(orders=ASYNC)
+    large = build_batch([(NOW_MS, None, bytes(TOGETHER_SIZE_BYTES_MAX * 2 // 3), [])])
+    assert await produce_together(broker, large, large, batch(NOW_MS)) == [0, 1, 2]
+    assert appends.sizes == [1, 2]
+
+
+async def test_a_failed_write_is_told_to_all_whose_batches_were_in_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    broker = Broker(orders=ASYNC)
+
+    def fail(*_: object) -> None:
+        raise OSError(errno.EIO, "the disk is gone")
+
+    monkeypatch.setattr(SimulatedFile, "write_at", fail)
+    assert await produce_together(broker, batch(NOW_MS), batch(NOW_MS)) == [StorageFailure, StorageFailure]
+
+
+async def test_a_bug_that_one_batch_meets_is_told_to_its_client_only(monkeypatch: pytest.MonkeyPatch) -> None:
+    broker, seen = Broker(orders={**ASYNC, "cleanup.policy": "compact"}), list[object]()
+    keyed = build_batch([(NOW_MS, b"key", None, [])])
+
+    def fail_once(*arguments: Any) -> None:
+        seen.append(arguments)
+        if len(seen) == 1:
+            raise ZeroDivisionError
+
+    monkeypatch.setattr("logcluster.broker.requests.append_batcher.check_keys", fail_once)
+    assert await produce_together(broker, keyed, keyed) == [UnknownServerError, 0]
