@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import re
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,6 +15,7 @@ PACKAGE = ROOT / "logcluster"
 GENERATED = PACKAGE / "wire" / "gen"
 FILE_LINES_MAX = 600
 FUNCTION_LINES_MAX = 70
+FOLDER_MODULES_MAX = 40
 LONG_FILE_LINES_MAX = 900
 LONG_FILES = {
     "broker/controller/driver.py": "one loop orders every change of the active controller",
@@ -158,15 +160,31 @@ def test_no_unfinished_marker_is_left() -> None:
     assert not found
 
 
-@pytest.mark.parametrize(
-    "folders", [("unit", "property", "golden", "contract"), ("simulation",), ("integration", "e2e")]
-)
-def test_modules_that_are_collected_together_have_names_of_their_own(folders: tuple[str, ...]) -> None:
-    modules = [path for folder in folders for path in sorted((ROOT / "tests" / folder).rglob("test_*.py"))]
-    by_name: dict[str, list[str]] = {}
-    for path in modules:
-        by_name.setdefault(path.name, []).append(path.relative_to(ROOT).as_posix())
-    assert modules and [paths for paths in by_name.values() if len(paths) > 1] == []
+def test_names_of_test_modules_are_unique() -> None:
+    """pytest cannot collect two modules of the same name."""
+    names = Counter(path.name for path in (ROOT / "tests").rglob("test_*.py"))
+    assert names and [name for name, count in names.items() if count > 1] == []
+
+
+def test_no_test_imports_another_test() -> None:
+    found = [
+        f"{path.relative_to(ROOT)}:{line}: {module}"
+        for path in sorted((ROOT / "tests").rglob("*.py"))
+        if "test_" in (text := path.read_text(encoding="utf-8"))
+        for line, module in enumerate(text.splitlines(), start=1)
+        if re.match(r"\s*(from|import) +([\w.]+\.)?test_\w+", module)
+    ]
+    assert not found, "move what they share to tests/support"
+
+
+def test_no_folder_is_crowded() -> None:
+    folders = Counter(
+        path.parent.relative_to(ROOT).as_posix()
+        for top in ("logcluster", "chaos", "bench", "tests")
+        for path in (ROOT / top).rglob("*.py")
+        if not {"gen", "node_modules"} & set(path.parts)
+    )
+    assert {folder: count for folder, count in folders.items() if count > FOLDER_MODULES_MAX} == {}
 
 
 def markdown_files() -> list[Path]:
