@@ -15,10 +15,14 @@ import logcluster.sync
 PAGES = {
     "README.md": "own",
     "docs/certificates.md": "pending",
-    "docs/client.md": "pending",
+    "docs/client.md": "shared",
+    "docs/groups.md": "shared",
     "docs/kafka.md": "pending",
     "docs/kubernetes.md": "pending",
-    "docs/tracing.md": "pending",
+    "docs/queues.md": "fresh",
+    "docs/tracing.md": "shared",
+    "docs/transactions.md": "shared",
+    "docs/tutorial.md": "own",
 }
 """How each page gets its cluster.
 
@@ -71,7 +75,7 @@ def test_a_page_works_with_its_own_cluster(page: str, tmp_path: Path) -> None:
 
 @pytest.mark.cluster
 @pytest.mark.long
-@pytest.mark.parametrize("page", ["README.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/tutorial.md"])
 def test_a_page_works_with_its_own_installation(page: str, tmp_path: Path) -> None:
     """Needs a package index."""
     clone = tmp_path / "clone"

@@ -19,36 +19,23 @@ PAGES = [
     *sorted((ROOT / "docs" / "reference").glob("*.md")),
 ]
 PREAMBLE = "import asyncio\nimport signal\nimport logcluster\nimport logcluster.sync\nimport logcluster.testing\n"
-GIVEN = {
-    "book": "Callable[[logcluster.ConsumerRecord], Awaitable[None]]",
-    "client": "logcluster.Client",
-    "consumer": "logcluster.Consumer",
-    "decide": "Callable[[str], bool | None]",
-    "handle": "Callable[[logcluster.ConsumerRecord], Awaitable[None]]",
-    "order": "bytes",
-    "place_order": "Callable[[bytes, str], None]",
-    "producer": "logcluster.Producer",
-    "queue": "logcluster.Queue",
-    "record": "logcluster.ConsumerRecord",
-}
-"""What a part of a program may take for granted."""
+GIVEN = {"client": "logcluster.Client"}
+"""The names that a fragment may use without defining them, with their types."""
 
 
 def program_of(block: str) -> str:
-    """A block as a whole program: one that awaits outside of a function is the body of one."""
+    """A block as a complete program. A fragment that awaits at the top level becomes the body of a coroutine."""
     try:
         compile(block, "block", "exec")
     except SyntaxError:
         names = [node for node in ast.walk(ast.parse(block)) if isinstance(node, ast.Name)]
         bound = {node.id for node in names if isinstance(node.ctx, ast.Store)}
+        bound |= {node.name for node in ast.walk(ast.parse(block)) if isinstance(node, ast.ExceptHandler)}
         given = sorted({node.id for node in names} - bound - set(dir(builtins)) - {"asyncio", "signal", "logcluster"})
         unknown = set(given) - GIVEN.keys()
-        assert not unknown, f"a part of a program uses {unknown}: say in GIVEN what that is"
+        assert not unknown, f"a fragment uses undefined names: {unknown}"
         parameters = ", ".join(f"{name}: {GIVEN[name]}" for name in given)
-        return (
-            f"from collections.abc import Awaitable, Callable\n{PREAMBLE}\nasync def part({parameters}) -> None:\n"
-            + textwrap.indent(block, "    ")
-        )
+        return f"{PREAMBLE}\nasync def part({parameters}) -> None:\n" + textwrap.indent(block, "    ")
     return block
 
 
@@ -57,14 +44,14 @@ def programs(folder: Path) -> list[Path]:
     found = []
     for page in PAGES:
         for index, block in enumerate(re.findall(r"```python\n(.*?)```", page.read_text(encoding="utf-8"), re.DOTALL)):
-            path = folder / f"{page.stem.lower()}_{index}.py"
-            path.write_text(program_of(block), encoding="utf-8")
+            path = folder / f"{page.parent.name}_{page.stem}_{index}.py".lower().replace("-", "_")
+            path.write_text(program_of(textwrap.dedent(block)), encoding="utf-8")
             found.append(path)
     return found
 
 
 def check(paths: list[Path]) -> str:
-    """What mypy has to say; nothing is best."""
+    """The output of mypy, which is empty if it finds no error."""
     done = subprocess.run(
         [sys.executable, "-m", "mypy", "--strict", "--no-error-summary", *paths],
         cwd=ROOT,

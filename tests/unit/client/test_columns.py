@@ -234,7 +234,7 @@ def test_the_blocking_consumer_has_columns() -> None:
 
 
 async def test_the_manuals_example_reads_a_topic_into_an_array() -> None:
-    manual = (Path(__file__).parents[3] / "docs" / "client.md").read_text(encoding="utf-8")
+    manual = (Path(__file__).parents[3] / "docs" / "reference" / "client.md").read_text(encoding="utf-8")
     (program,) = [block for block in re.findall(r"```python\n(.*?)```", manual, re.DOTALL) if "numpy" in block]
     names: dict[str, Any] = {}
     exec(program, names)
