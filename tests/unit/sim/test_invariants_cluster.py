@@ -10,7 +10,7 @@ import invariants_support
 import pytest
 from invariants_support import Scene, found
 
-from logcluster.broker.controller.driver import Reign
+from logcluster.broker.controller.driver import ActiveTerm
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.records import (
     BrokerChangeRecord,
@@ -236,7 +236,7 @@ def test_two_active_controllers_in_one_term() -> None:
         assert reign is not None
         driver = scene.node(scene.standbys[0]).controller
         assert driver is not None
-        driver._reign = Reign(reign.controller, term=reign.term, first_index=1)
+        driver._reign = ActiveTerm(reign.controller, term=reign.term, first_index=1)
         scene.look(scene.standbys[0])
 
     assert found(act) == ["split-brain"]
