@@ -1,4 +1,4 @@
-"""The root of all errors and its families; the tree is drawn in `errors`, where everybody imports it from."""
+"""The base class of all errors, and the error families. Import them from `errors`, which describes the whole tree."""
 
 from __future__ import annotations
 
@@ -7,26 +7,36 @@ from typing import ClassVar, Final
 from logcluster.model.abbreviation import abbreviated
 
 _MESSAGE_LENGTH_MAX: Final = 8_000
-"""Messages quote what callers send, which can have megabytes."""
+"""Messages quote input from callers, which can be megabytes long."""
 
 
 class LogClusterError(Exception):
-    """Root of everything that logcluster raises on purpose.
+    """The base class of all errors that logcluster raises.
 
     Args:
-        message: what went wrong; by default the class's own description.
-        hint: what to do next; by default the class's own.
-        facts: typed details (`partition=3`, `leader_id=1`), kept in `.facts` and sent over the wire as text.
+        message: What went wrong. Defaults to the description of the class.
+        hint: What to do next. Defaults to `default_hint`.
+        **facts: Details for programs, such as `partition=3`.
+
+    Attributes:
+        message: What went wrong, for people. The wording may change between releases.
+        hint: What to do next, or an empty string. Tracebacks show it below the message.
+        facts: Details for programs, by name. Values received from a broker are strings.
     """
 
     code: ClassVar[int] = -1
+    """The numeric error code. It equals Kafka's code where Kafka has the same error."""
     retriable: ClassVar[bool] = False
+    """Whether the same request may succeed later."""
     definite: ClassVar[bool] = False
+    """Whether the request is certain to have had no effect. If false, it may have been applied."""
     refresh_metadata: ClassVar[bool] = False
+    """Whether a client must refresh its metadata before it retries."""
     default_hint: ClassVar[str] = ""
+    """The hint of errors that are raised without a more specific one."""
 
     def __init__(self, message: str | None = None, *, hint: str | None = None, **facts: object) -> None:
-        self.message = message if message is not None else (type(self).__doc__ or "").strip()
+        self.message = message if message is not None else (type(self).__doc__ or "").partition("\n\n")[0].strip()
         if isinstance(message, str):
             self.message = abbreviated(message, _MESSAGE_LENGTH_MAX)
         self.hint = self.default_hint if hint is None else hint
@@ -35,7 +45,7 @@ class LogClusterError(Exception):
         self._note_hint()
 
     def _note_hint(self) -> None:
-        """Let tracebacks show the hint, below the message; `str` stays the message alone, which programs compare."""
+        """Show the hint in tracebacks, below the message. `str(error)` remains the message alone."""
         if self.hint:
             self.add_note(f"next: {self.hint}")
 
@@ -48,39 +58,39 @@ def _rebuild(error_type: type[LogClusterError], message: str, hint: str, facts: 
 
 
 class RequestError(LogClusterError):
-    """The request can never succeed as it is."""
+    """The request is invalid or not permitted, or it names a resource that does not exist."""
 
     definite = True
 
 
 class StaleEpochError(LogClusterError):
-    """The sender's knowledge is old."""
+    """The request is based on outdated metadata, such as an old leader or epoch."""
 
     definite = True
 
 
 class FencedError(LogClusterError):
-    """A newer instance took over, or an identity is wrong."""
+    """A newer instance has replaced the caller, or the identity of the caller is not valid."""
 
     definite = True
 
 
 class UnavailableError(LogClusterError):
-    """Not now; the same request may succeed later."""
+    """The request cannot be served at the moment."""
 
     retriable = True
 
 
 class OverloadedError(LogClusterError):
-    """A limit or quota refused the request before anything was done."""
+    """A limit or quota was reached, and the request was rejected before it had any effect."""
 
     retriable = True
     definite = True
 
 
 class CorruptionError(LogClusterError):
-    """Damaged bytes, on the wire or on disk."""
+    """Data is corrupt, in transit or on disk, or a disk has failed."""
 
 
 class InternalError(LogClusterError):
-    """A bug: the request's outcome is unknown."""
+    """An unexpected error occurred, probably a bug. The outcome of the request is unknown."""

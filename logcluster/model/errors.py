@@ -1,18 +1,19 @@
-"""The one tree of errors that brokers and clients share.
+"""The error tree that brokers and clients share.
 
     LogClusterError
-    |- RequestError       the request can never succeed as it is
-    |- StaleEpochError    the sender's knowledge is old: refresh and try the right place
-    |- FencedError        a newer instance took over, or an identity is wrong
-    |- UnavailableError   not now; the same request may succeed later
-    |- OverloadedError    a limit or quota refused the request
-    |- CorruptionError    damaged bytes, on the wire or on disk
+    |- RequestError       the request is invalid or not permitted
+    |- StaleEpochError    the sender's metadata is outdated: refresh it and retry
+    |- FencedError        a newer instance has taken over, or an identity is invalid
+    |- UnavailableError   temporary; the same request may succeed later
+    |- OverloadedError    a limit or quota was reached
+    |- CorruptionError    corrupt data, in transit or on disk
     `- InternalError      a bug
 
-Each class carries Kafka's number where Kafka has one (ours start at 1001), and three facts that decide what a
-client does: `retriable` (the same request may succeed later), `definite` (certainly not applied, promise P9) and
-`refresh_metadata` (look up the leader again first). `hint` says what to do next. Instances carry facts, not prose
-to parse.
+Each class has Kafka's error code where one exists; other codes start at 1001. Three flags determine how a client
+reacts: `retriable`, `definite` (promise P9) and `refresh_metadata`. Programs read `facts` and never parse the message.
+
+The first paragraph of a class docstring is the default message. The docstrings and default hints are also the source
+of docs/reference/errors.md.
 """
 
 from __future__ import annotations
@@ -87,54 +88,54 @@ from logcluster.model.transaction_errors import (
 
 
 class UnknownTopicOrPartition(RequestError):
-    """The topic or partition does not exist on this cluster, or not yet in the metadata of the broker asked."""
+    """The topic or partition does not exist, or the broker has not yet learned that it was created."""
 
     code = 3
     retriable = True
     definite = True
     refresh_metadata = True
-    default_hint = "create it with `logcluster topic create NAME`, or check the name with `logcluster topic ls`"
+    default_hint = "create the topic with `logcluster topic create NAME`, or check the name with `logcluster topic ls`"
 
 
 class UnknownTopicId(RequestError):
-    """No topic has this id: it was deleted, perhaps created again under its name."""
+    """No topic has this id. The topic was deleted, and may have been recreated with the same name."""
 
     code = 100
     retriable = True
     definite = True
     refresh_metadata = True
-    default_hint = "refresh the metadata"
+    default_hint = "refresh the metadata to get the current topic id"
 
 
 class InvalidTopic(RequestError):
-    """The topic name is not allowed."""
+    """The topic name is invalid or reserved."""
 
     code = 17
     retriable = False
     definite = True
-    default_hint = "use 1 to 249 of the characters a-z A-Z 0-9 . _ - and neither `.` nor `..`"
+    default_hint = "use 1 to 249 characters from a-z A-Z 0-9 . _ - (the names `.` and `..` are not allowed)"
 
 
 class TopicAlreadyExists(RequestError):
-    """A topic of this name exists."""
+    """A topic with this name already exists."""
 
     code = 36
     retriable = False
     definite = True
-    default_hint = "choose another name, or `logcluster topic describe NAME` to see what is there"
+    default_hint = "choose another name, or inspect the existing topic with `logcluster topic describe NAME`"
 
 
 class InvalidPartitions(RequestError):
-    """The number of partitions is impossible."""
+    """The number of partitions is invalid."""
 
     code = 37
     retriable = False
     definite = True
-    default_hint = "use at least 1 partition; the count can grow but never shrink"
+    default_hint = "use at least 1 partition; the partition count can be increased but not decreased"
 
 
 class InvalidReplicationFactor(RequestError):
-    """The replication factor is not between 1 and the number of usable brokers."""
+    """The replication factor is less than 1 or greater than the number of available brokers."""
 
     code = 38
     retriable = False
@@ -143,25 +144,25 @@ class InvalidReplicationFactor(RequestError):
 
 
 class InvalidReplicaAssignment(RequestError):
-    """The replica assignment names unknown or repeated brokers."""
+    """The replica assignment contains an unknown or duplicate broker."""
 
     code = 39
     retriable = False
     definite = True
-    default_hint = "name each broker once"
+    default_hint = "list each broker at most once per partition; `logcluster broker ls` shows the broker ids"
 
 
 class InvalidConfig(RequestError):
-    """A configuration key is unknown or its value is not allowed."""
+    """A setting or option is unknown, or its value is invalid."""
 
     code = 40
     retriable = False
     definite = True
-    default_hint = "see docs/reference/settings.md for keys and ranges"
+    default_hint = "see docs/reference/settings.md for valid settings and values"
 
 
 class InvalidRequest(RequestError):
-    """The request contradicts itself or lacks something."""
+    """The request or call is malformed, incomplete or not allowed in the current state."""
 
     code = 42
     retriable = False
@@ -169,15 +170,16 @@ class InvalidRequest(RequestError):
 
 
 class InvalidRecord(RequestError):
-    """A record breaks a rule of its batch or topic."""
+    """A record is malformed or violates a requirement of its topic, such as a key for a compacted topic."""
 
     code = 87
     retriable = False
     definite = True
+    default_hint = "correct the record before sending it again"
 
 
 class InvalidTimestamp(RequestError):
-    """A record's timestamp is outside what the topic accepts."""
+    """The timestamp of a record is outside the range that the topic accepts."""
 
     code = 32
     retriable = False
@@ -186,15 +188,16 @@ class InvalidTimestamp(RequestError):
 
 
 class InvalidRequiredAcks(RequestError):
-    """The acks value is none of all, 1 and 0."""
+    """The value of `acks` is invalid."""
 
     code = 21
     retriable = False
     definite = True
+    default_hint = "set `acks` to all, 1 or 0"
 
 
 class UnsupportedCompression(RequestError):
-    """The batch names a compression codec that is not supported."""
+    """The compression codec is not supported."""
 
     code = 76
     retriable = False
@@ -203,34 +206,34 @@ class UnsupportedCompression(RequestError):
 
 
 class UnsupportedVersion(RequestError):
-    """The peer speaks another version of the protocol or record format."""
+    """The peer does not support this request, protocol version or record format."""
 
     code = 35
     retriable = False
     definite = True
-    default_hint = "upgrade the older side"
+    default_hint = "upgrade the client or node that runs the older version"
 
 
 class MessageTooLarge(RequestError):
-    """A batch or record is larger than the topic or the broker accepts."""
+    """A record or batch exceeds the size limit of the topic or the broker."""
 
     code = 10
     retriable = False
     definite = True
-    default_hint = "raise `max.message.bytes` of the topic, or send smaller records"
+    default_hint = "increase `max.message.bytes` of the topic, or send smaller records"
 
 
 class OffsetOutOfRange(RequestError):
-    """The offset is below the log start or beyond the log end."""
+    """The offset is before the start of the log or after its end."""
 
     code = 1
     retriable = False
     definite = True
-    default_hint = "start from `earliest` or `latest`, or ask for the offset of a time"
+    default_hint = "start from `earliest`, `latest` or a timestamp"
 
 
 class NotFound(RequestError):
-    """The thing named in the request does not exist."""
+    """The broker, voter or other resource named in the request does not exist."""
 
     code = 1004
     retriable = False
@@ -238,79 +241,86 @@ class NotFound(RequestError):
 
 
 class NotLeaderOrFollower(StaleEpochError):
-    """The broker asked does not lead the partition (any more)."""
+    """The broker is not the leader of the partition."""
 
     code = 6
     retriable = True
     definite = True
     refresh_metadata = True
+    default_hint = "retry on the current leader; `logcluster partition ls` shows the leaders"
 
 
 class FencedLeaderEpoch(StaleEpochError):
-    """The leader epoch in the request is older than the partition's."""
+    """The leader epoch in the request is older than the current epoch of the partition."""
 
     code = 74
     retriable = True
     definite = True
     refresh_metadata = True
+    default_hint = "refresh the metadata and retry"
 
 
 class UnknownLeaderEpoch(StaleEpochError):
-    """The leader epoch in the request is newer than this broker knows yet."""
+    """The leader epoch in the request is newer than the latest epoch that the broker knows."""
 
     code = 75
     retriable = True
     definite = True
     refresh_metadata = True
+    default_hint = "retry after the broker has caught up with the cluster metadata"
 
 
 class StaleBrokerEpoch(StaleEpochError):
-    """The broker epoch belongs to an earlier registration."""
+    """The broker epoch belongs to an earlier registration of the broker."""
 
     code = 77
     retriable = False
     definite = True
-    default_hint = "the broker registers again by itself"
+    default_hint = "no action is needed: the broker registers again automatically"
 
 
 class InvalidUpdateVersion(StaleEpochError):
-    """The partition epoch in the request is older than the partition's."""
+    """The partition epoch in an ISR change is older than the current epoch of the partition."""
 
     code = 95
     retriable = False
     definite = True
     refresh_metadata = True
+    default_hint = "no action is needed: the leader retries with current metadata"
 
 
 class IneligibleReplica(StaleEpochError):
-    """A proposed in-sync replica is fenced, shutting down or of another broker epoch."""
+    """A replica proposed for the ISR is fenced, is shutting down or has an outdated broker epoch."""
 
     code = 107
     retriable = False
     definite = True
     refresh_metadata = True
+    default_hint = "no action is needed: the replica joins the ISR when it is eligible"
 
 
 class NewLeaderElected(StaleEpochError):
-    """The change was applied and made another broker the leader."""
+    """The ISR change was applied and made another broker the leader."""
 
     code = 108
     retriable = False
     definite = True
     refresh_metadata = True
+    default_hint = "no action is needed: the broker becomes a follower"
 
 
 class NotController(StaleEpochError):
-    """This node is not the active controller."""
+    """The node is not the active controller."""
 
     code = 41
     retriable = True
     definite = True
     refresh_metadata = True
+    default_hint = "retry; `logcluster cluster quorum` shows the active controller"
 
 
 class InvalidProducerEpoch(FencedError):
-    """A newer instance of this producer has taken over."""
+    """The producer epoch is outdated: a newer instance of the producer has replaced this one."""
 
     code = 47
     retriable = False
@@ -319,23 +329,25 @@ class InvalidProducerEpoch(FencedError):
 
 
 class OutOfOrderSequenceNumber(FencedError):
-    """A batch's sequence number does not follow the last one accepted from this producer."""
+    """The sequence number of a batch does not follow the last one accepted from the producer."""
 
     code = 45
     retriable = False
     definite = True
+    default_hint = "send the records again with a new producer id or epoch"
 
 
 class UnknownProducerId(FencedError):
-    """The partition holds no state of this producer any more."""
+    """The partition no longer has any state for the producer id."""
 
     code = 59
     retriable = False
     definite = True
+    default_hint = "send the records again with a new producer id or epoch"
 
 
 class DuplicateBrokerRegistration(FencedError):
-    """Another live process is registered under this broker id."""
+    """Another running process is registered with this broker id."""
 
     code = 101
     retriable = False
@@ -344,124 +356,137 @@ class DuplicateBrokerRegistration(FencedError):
 
 
 class InconsistentClusterId(FencedError):
-    """The node's data directory belongs to another cluster."""
+    """The data directory of the node belongs to a different cluster."""
 
     code = 104
     retriable = False
     definite = True
-    default_hint = "point `data.dir` at this cluster's directory, or at an empty one"
+    default_hint = "set `data.dir` to a directory of this cluster, or to an empty directory"
 
 
 class BrokerIdNotRegistered(FencedError):
-    """The broker has not registered."""
+    """The broker is not registered with the controller."""
 
     code = 102
     retriable = True
     definite = True
+    default_hint = "a running broker registers automatically; `logcluster broker ls` lists the registered brokers"
 
 
 class InconsistentVoterSet(FencedError):
-    """The node is not the voter that the quorum knows under this id."""
+    """The node does not match the voter that the metadata quorum has recorded for this id."""
 
     code = 1005
     retriable = False
     definite = True
+    default_hint = "compare `node.id` and `quorum.voters` with the output of `logcluster cluster quorum`"
 
 
 class LeaderNotAvailable(UnavailableError):
-    """The partition has no leader at the moment."""
+    """The partition currently has no leader."""
 
     code = 5
     retriable = True
     definite = True
     refresh_metadata = True
-    default_hint = "wait; `logcluster partition ls` shows which replicas are missing"
+    default_hint = "retry later; `logcluster partition ls` shows which replicas are offline"
 
 
 class NotEnoughReplicas(UnavailableError):
-    """Fewer replicas are in sync than `min.insync.replicas` asks for; nothing was written."""
+    """The partition has fewer in-sync replicas than `min.insync.replicas`. Nothing was written."""
 
     code = 19
     retriable = True
     definite = True
-    default_hint = "start the missing brokers; `logcluster cluster health` names them"
+    default_hint = "start the missing brokers; `logcluster cluster health` lists them"
 
 
 class NotEnoughReplicasAfterAppend(UnavailableError):
-    """The record was written, but fewer replicas than `min.insync.replicas` were in sync before it was committed."""
+    """The record was written, but the ISR shrank below `min.insync.replicas` before it was committed."""
 
     code = 20
     retriable = True
     definite = False
+    default_hint = "start the missing brokers; `logcluster cluster health` lists them"
 
 
 class DiskFull(UnavailableError):
-    """A disk has no room for more records; nothing was written.
+    """The disk of the broker is full. Nothing was written.
 
-    It is for people to make room, so it is said at once. While another replica can take over, `LeaderNotAvailable` is.
+    Clients do not retry this error, because an operator must free space. While another replica can take over, the
+    broker returns `LeaderNotAvailable` instead.
     """
 
     code = 1010
     retriable = False
     definite = True
-    default_hint = "delete topics, shorten `retention.ms` or grow the disk; `logcluster broker ls` shows which is full"
+    default_hint = (
+        "delete topics, shorten `retention.ms` or grow the disk; `logcluster broker ls` shows which disk is full"
+    )
 
 
 class OffsetNotAvailable(UnavailableError):
-    """The new leader has not yet proved where the log ends."""
+    """The partition has a new leader, which has not yet established the high watermark."""
 
     code = 78
     retriable = True
     definite = True
+    default_hint = "retry shortly"
 
 
 class RequestTimedOut(UnavailableError):
-    """The answer did not come within the deadline; the request may or may not have been applied."""
+    """No response arrived before the timeout. The request may or may not have been applied."""
 
     code = 7
     retriable = True
     definite = False
+    default_hint = "check the cluster with `logcluster cluster health`"
 
 
 class Disconnected(UnavailableError):
-    """The connection ended before the answer came; the request may or may not have been applied."""
+    """The connection closed before the response arrived. The request may or may not have been applied."""
 
     code = 13
     retriable = True
     definite = False
     refresh_metadata = True
+    default_hint = "check the cluster with `logcluster cluster health`"
 
 
 class BrokerNotAvailable(UnavailableError):
-    """The broker cannot be reached; the request was not sent."""
+    """The broker is unreachable. The request was not sent."""
 
     code = 8
     retriable = True
     definite = True
     refresh_metadata = True
-    default_hint = "check the address and that the broker runs: `logcluster doctor`"
+    default_hint = "check the address and that the broker is running: `logcluster doctor`"
 
 
 class TlsHandshakeFailed(BrokerNotAvailable):
-    """No connection, for want of trust or of a common language: TLS on one side only, or a refused certificate.
+    """The TLS handshake failed: only one side uses TLS, or a certificate was rejected.
 
-    Nothing was sent. It goes on as soon as the certificates fit again, so calls retry it; `connect` does not.
+    The request was not sent. An open client retries, because certificates can be replaced while it runs. `connect`
+    fails immediately.
     """
 
     code = 1008
     retriable = True
     definite = True
     refresh_metadata = True
-    default_hint = "both sides need TLS, or neither; each must trust the other's certificate (docs/certificates.md)"
+    default_hint = (
+        "enable TLS on both sides or on neither; each side must trust the other's certificate (docs/certificates.md)"
+    )
 
 
 class ShuttingDown(UnavailableError):
-    """The broker is shutting down."""
+    """The broker is shutting down, or the client object is closed."""
 
     code = 1001
     retriable = True
     definite = True
     refresh_metadata = True
+    default_hint = "retry on another broker, or with a client that is open"
 
 
 class NotReady(UnavailableError):
@@ -470,80 +495,87 @@ class NotReady(UnavailableError):
     code = 1002
     retriable = True
     definite = True
+    default_hint = "retry shortly; `logcluster cluster wait` waits until the cluster is ready"
 
 
 class PreferredLeaderNotAvailable(UnavailableError):
-    """The preferred leader is not alive and in sync."""
+    """The preferred leader is offline or not in sync."""
 
     code = 80
     retriable = True
     definite = True
+    default_hint = "retry when the preferred replica is in sync; see `logcluster partition ls`"
 
 
 class ElectionNotNeeded(UnavailableError):
-    """The partition already has the leader that was asked for."""
+    """The partition already has the requested leader."""
 
     code = 84
     retriable = False
     definite = True
+    default_hint = "no action is needed"
 
 
 class Overloaded(OverloadedError):
-    """A queue or quota of the broker is full; the request was refused before anything was done."""
+    """The broker rejected the request because a limit or quota was reached. Nothing was applied."""
 
     code = 89
     retriable = True
     definite = True
-    default_hint = "slow down; retry after a pause"
+    default_hint = "reduce the request rate, and retry after a pause"
 
 
 class BufferFull(OverloadedError):
-    """The producer's buffer is full: records arrive faster than the cluster acknowledges them."""
+    """The buffer of the producer is full: records are sent faster than the cluster acknowledges them."""
 
     code = 1003
     retriable = True
     definite = True
-    default_hint = "await `send()`, or raise `buffer_size_bytes`"
+    default_hint = "use `await send()`, which waits for space, or increase `buffer_size_bytes`"
 
 
 class CorruptMessage(CorruptionError):
-    """The batch fails its checksum or its structure is broken."""
+    """A record batch failed its checksum or is malformed."""
 
     code = 2
     retriable = False
     definite = True
+    default_hint = "check the producer, the network and the broker logs for the source of the corruption"
 
 
 class CorruptLog(CorruptionError):
-    """Stored data is damaged and the replica has stepped aside."""
+    """The stored data of a replica is corrupt, and the replica has gone offline."""
 
     code = 1006
     retriable = True
     definite = False
     refresh_metadata = True
+    default_hint = "see LogClusterReplicasDamaged in docs/reference/runbooks.md"
 
 
 class StorageFailure(CorruptionError):
-    """The disk failed; the log directory has stopped."""
+    """A disk operation failed, and the log directory has gone offline."""
 
     code = 56
     retriable = True
     definite = False
     refresh_metadata = True
+    default_hint = "see LogClusterLogDirectoryFailed in docs/reference/runbooks.md"
 
 
 class UnknownServerError(InternalError):
-    """Something failed in the server that should not; the incident id finds it in the broker's log."""
+    """An unexpected error occurred. If the error has an incident id, the broker's log has the details."""
 
     code = -1
     retriable = False
     definite = False
+    default_hint = "check the broker logs; `logcluster debug bundle` collects the data for a bug report"
 
 
 def _concrete(error_type: type[LogClusterError]) -> list[type[LogClusterError]]:
     found: list[type[LogClusterError]] = []
     for child in error_type.__subclasses__():
-        if "code" in vars(child):  # A family has no number of its own.
+        if "code" in vars(child):  # A family has no code of its own.
             found.append(child)
         found.extend(_concrete(child))
     return found
@@ -552,13 +584,13 @@ def _concrete(error_type: type[LogClusterError]) -> list[type[LogClusterError]]:
 ERRORS_BY_CODE: dict[int, type[LogClusterError]] = {
     error_type.code: error_type for error_type in _concrete(LogClusterError)
 }
-"""Every concrete error by its number; numbers are unique (checked by a test)."""
+"""Every concrete error class by its code. A test checks that the codes are unique."""
 
 
 def error_from_code(
     code: int, message: str, *, hint: str | None = None, facts: dict[str, str] | None = None
 ) -> LogClusterError:
-    """Build the error that a number received from a peer stands for; an unknown number gives `UnknownServerError`."""
+    """Build the error for a code received from a peer. An unknown code gives `UnknownServerError`."""
     error_type = ERRORS_BY_CODE.get(code, UnknownServerError)
     error = error_type(message, hint=hint)
     error.facts = dict(facts or {})

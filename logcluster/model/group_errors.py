@@ -1,4 +1,4 @@
-"""Errors of coordinators and consumer groups; part of the tree in `errors`, where everybody imports them from."""
+"""Errors of coordinators and consumer groups. Import them from `errors`, which describes the whole tree."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from logcluster.model.error_families import (
 
 
 class InvalidGroupId(RequestError):
-    """The group name is not allowed."""
+    """The group name is invalid."""
 
     code = 24
     retriable = False
@@ -21,34 +21,34 @@ class InvalidGroupId(RequestError):
 
 
 class GroupIdNotFound(RequestError):
-    """No group of this name has members or committed offsets."""
+    """The group does not exist: it has no members and no committed offsets."""
 
     code = 69
     retriable = False
     definite = True
-    default_hint = "see `logcluster group ls`"
+    default_hint = "check the name with `logcluster group ls`"
 
 
 class NonEmptyGroup(RequestError):
-    """The group has members, and what was asked for needs one without."""
+    """The operation requires an empty group, but the group has members."""
 
     code = 68
     retriable = False
     definite = True
-    default_hint = "stop its members first; `logcluster group describe NAME` names them"
+    default_hint = "stop the members first; `logcluster group describe NAME` lists them"
 
 
 class GroupSubscribedToTopic(RequestError):
-    """Members of the group read the topic."""
+    """Members of the group are subscribed to the topic."""
 
     code = 86
     retriable = False
     definite = True
-    default_hint = "stop its members first"
+    default_hint = "stop the members of the group first"
 
 
 class UnsupportedAssignor(RequestError):
-    """There is no assignor of this name."""
+    """The partition assignor is unknown."""
 
     code = 112
     retriable = False
@@ -57,113 +57,116 @@ class UnsupportedAssignor(RequestError):
 
 
 class InvalidRegularExpression(RequestError):
-    """The regular expression of a subscription cannot be used."""
+    """The regular expression of a subscription is invalid."""
 
     code = 128
     retriable = False
     definite = True
-    default_hint = "RE2 syntax: no look-around and no back references; see docs/protocol/groups.md"
+    default_hint = "use RE2 syntax, which has no look-around and no backreferences; see docs/protocol/groups.md"
 
 
 class OffsetMetadataTooLarge(RequestError):
-    """The text committed with an offset is too long."""
+    """The metadata committed with an offset is too long."""
 
     code = 12
     retriable = False
     definite = True
-    default_hint = "keep it below `groups.offset_metadata_bytes_max`"
+    default_hint = "shorten the metadata, or increase `groups.offset_metadata_bytes_max`"
 
 
 class PartitionNotAssigned(RequestError):
-    """A member committed an offset of a partition that it does not have."""
+    """A member committed an offset for a partition that is not assigned to it."""
 
     code = 1007
     retriable = False
     definite = True
-    default_hint = "commit only partitions of the consumer's assignment; after a rebalance they may be another member's"
+    default_hint = "commit only assigned partitions; a rebalance may have moved the partition to another member"
 
 
 class InconsistentGroupProtocol(RequestError):
-    """The member speaks no protocol that all others speak, or the group is one of another kind."""
+    """The member has no protocol in common with the other members, or the group is of another type."""
 
     code = 23
     retriable = False
     definite = True
-    default_hint = "give all members of a group the same kind of protocol and a common assignor"
+    default_hint = "configure all members of a group with the same group protocol and a common assignor"
 
 
 class InvalidSessionTimeout(RequestError):
-    """The session timeout is not within what the cluster allows."""
+    """The session timeout is outside the range that the cluster allows."""
 
     code = 26
     retriable = False
     definite = True
-    default_hint = "see `groups.session_timeout_min_ms` and `groups.session_timeout_max_ms`"
+    default_hint = "use a value between `groups.session_timeout_min_ms` and `groups.session_timeout_max_ms`"
 
 
 class MemberIdRequired(RequestError):
-    """A newcomer joins a classic group with the member id that this error gives it."""
+    """A new member of a classic group must join with a member id that the coordinator assigns."""
 
     code = 79
     retriable = False
     definite = True
+    default_hint = "join again with the member id from this response"
 
 
 class NotCoordinator(StaleEpochError):
-    """The broker asked does not coordinate the group (any more)."""
+    """The broker is not the coordinator of this group, transactional id or other key."""
 
     code = 16
     retriable = True
     definite = True
     refresh_metadata = True
+    default_hint = "look up the coordinator again and retry"
 
 
 class UnknownMemberId(FencedError):
-    """The group has no such member: it was evicted, or left."""
+    """The group has no member with this id: the member left or was evicted."""
 
     code = 25
     retriable = False
     definite = True
-    default_hint = "join again with member epoch 0"
+    default_hint = "rejoin the group with member epoch 0"
 
 
 class FencedMemberEpoch(FencedError):
-    """The member epoch is not the one the coordinator knows; the member must drop its partitions and join again."""
+    """The member epoch does not match the epoch that the coordinator has for the member."""
 
     code = 110
     retriable = False
     definite = True
-    default_hint = "give up all partitions and join again with member epoch 0"
+    default_hint = "give up all partitions and rejoin the group with member epoch 0"
 
 
 class StaleMemberEpoch(FencedError):
-    """The member epoch of a commit is older than the assignment of the partition."""
+    """The member epoch of an offset commit is older than the assignment of the partition."""
 
     code = 113
     retriable = False
     definite = True
-    default_hint = "send a heartbeat first, and commit with the epoch it returns"
+    default_hint = "send a heartbeat first, and commit with the epoch that it returns"
 
 
 class UnreleasedInstanceId(FencedError):
-    """Another live member has this instance id."""
+    """Another active member of the group uses this instance id."""
 
     code = 111
     retriable = False
     definite = True
-    default_hint = "give each instance its own id, or wait until the other one's session is over"
+    default_hint = "give each instance its own id, or wait until the session of the other member expires"
 
 
 class IllegalGeneration(FencedError):
-    """The classic group has another generation by now; the member has to join again."""
+    """The generation in the request is not the current generation of the classic group."""
 
     code = 22
     retriable = False
     definite = True
+    default_hint = "rejoin the group"
 
 
 class FencedInstanceId(FencedError):
-    """Another member with this instance id has taken the place of this one."""
+    """Another member with the same instance id has replaced this member."""
 
     code = 82
     retriable = False
@@ -172,35 +175,37 @@ class FencedInstanceId(FencedError):
 
 
 class RebalanceInProgress(UnavailableError):
-    """The members of a classic group are coming together; this one has to join again."""
+    """The classic group is rebalancing."""
 
     code = 27
     retriable = False
     definite = True
+    default_hint = "rejoin the group"
 
 
 class CoordinatorNotAvailable(UnavailableError):
-    """No broker coordinates the group at the moment."""
+    """The coordinator is currently unavailable."""
 
     code = 15
     retriable = True
     definite = True
     refresh_metadata = True
-    default_hint = "wait; `logcluster partition ls` shows whether `__consumer_offsets` is online"
+    default_hint = "retry later; `logcluster partition ls` shows whether `__consumer_offsets` is online"
 
 
 class CoordinatorLoadInProgress(UnavailableError):
-    """The coordinator has just taken over and does not know yet what was committed last."""
+    """The coordinator has just taken over and is still loading its state."""
 
     code = 14
     retriable = True
     definite = True
+    default_hint = "retry shortly"
 
 
 class GroupMaxSizeReached(OverloadedError):
-    """The group has as many members as it may have."""
+    """The group has reached its maximum number of members."""
 
     code = 81
     retriable = False
     definite = True
-    default_hint = "raise `groups.members_max`, or use fewer consumers"
+    default_hint = "increase `groups.members_max`, or use fewer consumers"

@@ -1,4 +1,4 @@
-"""Errors of queues and schedules; part of the tree in `errors`, where everybody imports them from."""
+"""Errors of queues and schedules. Import them from `errors`, which describes the whole tree."""
 
 from __future__ import annotations
 
@@ -6,67 +6,75 @@ from logcluster.model.error_families import FencedError, RequestError, StaleEpoc
 
 
 class InvalidRecordState(RequestError):
-    """The record is not in the hands of this worker any more, or ended otherwise."""
+    """The worker no longer holds the record, or the record was already settled with another outcome."""
 
     code = 121
     retriable = False
     definite = True
-    default_hint = "renew what takes longer than the lock; another worker may have it by now"
+    default_hint = "another worker may have the record; renew deliveries that take longer than their lock"
 
 
 class QueueSessionNotFound(FencedError):
-    """The session is over; what it held went back to the queue."""
+    """The queue session has expired or was closed. Its records were returned to the queue."""
 
     code = 122
     retriable = False
     definite = True
+    default_hint = "open a new session"
 
 
 class InvalidQueueSessionEpoch(StaleEpochError):
-    """A request of a session came out of turn: one before it was lost, or it comes twice. Begin a new session."""
+    """A request of a queue session arrived out of order: an earlier one was lost, or it is a duplicate."""
 
     code = 123
     retriable = False
     definite = True
+    default_hint = "open a new session"
 
 
 class FencedQueueState(StaleEpochError):
-    """The queue's state is not what this leader knows: a later one has read it, or it was deleted. Read it again."""
+    """The leader's copy of the queue state is outdated: a newer leader loaded it, or it was deleted."""
 
     code = 124
     retriable = False
     definite = True
+    default_hint = "no action is needed: the leader reloads the state"
 
 
 class InconsistentQueueOrder(RequestError):
-    """Other workers of the queue want another order."""
+    """Other workers of the queue use a different ordering mode."""
 
     code = 1011
     retriable = False
     definite = True
-    default_hint = "give all workers of a group the same `ordered`"
+    default_hint = "use the same value of `ordered` for all workers of a group"
 
 
 class QueueNotFound(RequestError):
-    """No worker of this group has taken records of the topic."""
+    """The queue does not exist: no worker of the group has received records from the topic."""
 
     code = 1012
     retriable = False
     definite = True
-    default_hint = "see `logcluster queue ls`"
+    default_hint = "check the group and topic with `logcluster queue ls`"
 
 
 class QueueStalled(UnavailableError):
-    """A limit or a fault on the broker keeps a queue from making progress in a partition. It recovers by itself."""
+    """A limit or a broker fault prevents a queue partition from making progress.
+
+    The queue resumes automatically when the cause is resolved.
+    """
 
     code = 1015
     retriable = True
     definite = True
+    default_hint = "`logcluster queue describe GROUP` shows the cause"
 
 
 class ScheduleNotFound(RequestError):
-    """Nothing is scheduled under this id: it was delivered or cancelled, or never there."""
+    """No record is scheduled with this id: it was delivered or cancelled, or it never existed."""
 
     code = 1013
     retriable = False
     definite = True
+    default_hint = "`logcluster schedule ls TOPIC` lists the scheduled records"

@@ -1,4 +1,4 @@
-"""Errors of users and rights; part of the tree in `errors`, where everybody imports them from."""
+"""Errors of authentication, authorization and quotas. Import them from `errors`, which describes the whole tree."""
 
 from __future__ import annotations
 
@@ -6,12 +6,14 @@ from logcluster.model.error_families import OverloadedError, RequestError
 
 
 def check_hint(operation: str, option: str, name: str = "NAME") -> str:
-    """The hint with the command that explains a refusal; `option` selects the type of resource."""
-    return f"`logcluster acl check --operation {operation} {option} {name}` says which rule decides; docs/security.md"
+    """The hint that names the command to explain a denial. `option` selects the resource type."""
+    return (
+        f"`logcluster acl check --operation {operation} {option} {name}` shows which ACL applies; see docs/security.md"
+    )
 
 
 class TopicAuthorizationFailed(RequestError):
-    """The caller may not do that with the topic."""
+    """The caller is not authorized to perform this operation on the topic."""
 
     code = 29
     retriable = False
@@ -20,7 +22,7 @@ class TopicAuthorizationFailed(RequestError):
 
 
 class GroupAuthorizationFailed(RequestError):
-    """The caller may not do that with the group."""
+    """The caller is not authorized to perform this operation on the group."""
 
     code = 30
     retriable = False
@@ -29,16 +31,18 @@ class GroupAuthorizationFailed(RequestError):
 
 
 class ClusterAuthorizationFailed(RequestError):
-    """The caller may not do that in this cluster."""
+    """The caller is not authorized to perform this operation on the cluster."""
 
     code = 31
     retriable = False
     definite = True
-    default_hint = "call as another user, or let a super user allow it with `logcluster acl add`: docs/security.md"
+    default_hint = (
+        "connect as another user, or have a super user grant access with `logcluster acl add`; see docs/security.md"
+    )
 
 
 class TransactionalIdAuthorizationFailed(RequestError):
-    """The caller may not use the transactional id."""
+    """The caller is not authorized to use the transactional id."""
 
     code = 53
     retriable = False
@@ -47,7 +51,7 @@ class TransactionalIdAuthorizationFailed(RequestError):
 
 
 class UnsupportedSaslMechanism(RequestError):
-    """There is no such way to authenticate here."""
+    """The SASL mechanism is not supported."""
 
     code = 33
     retriable = False
@@ -56,52 +60,54 @@ class UnsupportedSaslMechanism(RequestError):
 
 
 class IllegalSaslState(RequestError):
-    """The request does not fit to where the authentication stands."""
+    """The request is not valid at this step of the SASL exchange."""
 
     code = 34
     retriable = False
     definite = True
+    default_hint = "reconnect and authenticate from the start"
 
 
 class AuthenticationFailed(RequestError):
-    """Who calls did not prove to be who it says, or said nothing."""
+    """Authentication failed: the credentials are missing, wrong or expired."""
 
     code = 58
     retriable = False
     definite = True
-    default_hint = "are user and password right? `logcluster user passwd NAME` sets a new one"
+    default_hint = "check the user name and password; `logcluster user passwd NAME` sets a new password"
 
 
 class UserNotFound(RequestError):
-    """There is no user of this name."""
+    """The user does not exist."""
 
     code = 91
     retriable = False
     definite = True
-    default_hint = "see `logcluster user ls`"
+    default_hint = "check the name with `logcluster user ls`"
 
 
 class UserExists(RequestError):
-    """There is a user of this name already."""
+    """A user with this name already exists."""
 
     code = 92
     retriable = False
     definite = True
-    default_hint = "`logcluster user passwd NAME` changes a password"
+    default_hint = "choose another name, or change the password with `logcluster user passwd NAME`"
 
 
 class UnacceptableCredential(RequestError):
-    """The name, the password or its verifier cannot be used."""
+    """The user name, password or password verifier is invalid."""
 
     code = 93
     retriable = False
     definite = True
+    default_hint = "choose another user name or password"
 
 
 class StorageQuotaExceeded(OverloadedError):
-    """What these topics may take of the disks is taken."""
+    """The topics with this prefix have reached their storage quota."""
 
     code = 1014
     retriable = True
     definite = True
-    default_hint = "delete records, shorten `retention.ms`, or raise the quota: `logcluster quota ls`"
+    default_hint = "delete records, shorten `retention.ms`, or increase the quota; see `logcluster quota ls`"

@@ -1,4 +1,4 @@
-"""Errors of transactions; part of the tree in `errors`, where everybody imports them from."""
+"""Errors of transactions. Import them from `errors`, which describes the whole tree."""
 
 from __future__ import annotations
 
@@ -6,64 +6,68 @@ from logcluster.model.error_families import FencedError, RequestError, StaleEpoc
 
 
 class InvalidTransactionState(RequestError):
-    """The transaction is not in a state in which this can be asked."""
+    """The operation is not allowed in the current state of the transaction."""
 
     code = 48
     retriable = False
     definite = True
+    default_hint = "`logcluster txn describe ID` shows the state of the transaction"
 
 
 class InvalidTransactionTimeout(RequestError):
-    """The timeout is out of range."""
+    """The transaction timeout is out of range."""
 
     code = 50
     retriable = False
     definite = True
-    default_hint = "ask for less, or raise `transactions.timeout_max_ms` on the brokers"
+    default_hint = "use a shorter timeout, or increase `transactions.timeout_max_ms` on the brokers"
 
 
 class TransactionalIdNotFound(RequestError):
-    """No producer has used this transactional id, or none for so long that it was forgotten."""
+    """The transactional id is unknown: it was never used, or it has expired."""
 
     code = 105
     retriable = False
     definite = True
-    default_hint = "see `logcluster txn ls`"
+    default_hint = "check the id with `logcluster txn ls`"
 
 
 class ConcurrentTransactions(UnavailableError):
-    """The transaction before it is still being ended."""
+    """An earlier transaction has not completed yet."""
 
     code = 51
     definite = True
+    default_hint = "retry shortly; `logcluster txn ls` lists the open transactions"
 
 
 class UnstableOffsetCommit(UnavailableError):
-    """Offsets of the partition wait for the end of a transaction."""
+    """An open transaction has pending offsets for the partition."""
 
     code = 88
     definite = True
+    default_hint = "retry after the transaction has completed"
 
 
 class TransactionCoordinatorFenced(StaleEpochError):
-    """The transactional id has another coordinator."""
+    """A newer coordinator has taken over the transactional id."""
 
     code = 52
     retriable = False
     definite = True
+    default_hint = "no action is needed: the new coordinator completes the transaction"
 
 
 class ProducerFenced(FencedError):
-    """Another producer with the same transactional id has begun since."""
+    """A newer producer with the same transactional id has fenced this producer."""
 
     code = 90
     retriable = False
     definite = True
-    default_hint = "close this producer; one transactional id serves one producer at a time"
+    default_hint = "close this producer; only one producer at a time may use a transactional id"
 
 
 class TransactionAborted(FencedError):
-    """Nothing of the transaction counts; the producer can begin another one."""
+    """The transaction was aborted and has no effect. The producer can start another one."""
 
     code = 120
     retriable = False
