@@ -129,7 +129,7 @@ def _hint_for(errors: Sequence[LogClusterError]) -> str:
     hints = list(dict.fromkeys(error.hint for error in errors if error.hint))[:3]
     if any(not error.definite for error in errors):
         hints.append("some may have been written, so send them again only if duplicates are acceptable")
-    elif not hints and all(error.retriable for error in errors):
+    elif all(error.retriable for error in errors):
         hints.append("send them again, or raise `delivery_timeout_ms`")
     return "; ".join(hints)
 

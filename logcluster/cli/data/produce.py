@@ -282,7 +282,7 @@ def _report(settings: Settings, options: ProduceOptions, tally: Tally, *, second
         doubt = f", {tally.unknown} of them with an unknown outcome" if tally.unknown else ""
         why, hint = error.message, error.hint
         if isinstance(error, RequestTimedOut):
-            why, hint = "no acknowledgement in time", hint or _SILENCE_HINT
+            why, hint = "no acknowledgement in time", _SILENCE_HINT if hint in {"", error.default_hint} else hint
         raise CommandFailed(
             f"{tally.failed} of {tally.sent} records failed{doubt}; the first, line {tally.first_failed_line}: {why}",
             exit_code=max(ExitCode.FAILED, exit_code_of(error)),

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.record_columns import NO_COLUMNS, RecordColumns
 from logcluster.client.records import Headers
-from logcluster.model.errors import LogClusterError
+from logcluster.model.errors import CorruptMessage, LogClusterError
 from logcluster.record.columns import decode_columns
 from logcluster.record.committed import AbortedFilter
 from logcluster.record.compression import Buffer
@@ -24,10 +24,10 @@ AbortedTransactions = Sequence[tuple[int, int]]
 
 
 def placed(error: LogClusterError, state: PartitionState, offset: int, *, hint: str) -> LogClusterError:
-    """The same error, which says what cannot be read."""
+    """A copy of the error that names the partition and offset. `hint` replaces the generic hint for corrupt data."""
     text = f"topic {state.topic!r}, partition {state.partition}, from offset {offset}: {error.message}"
     facts = {**error.facts, "topic": state.topic, "partition": state.partition, "offset": offset}
-    return type(error)(text, hint=error.hint or hint, **facts)
+    return type(error)(text, hint=hint if error.hint in {"", CorruptMessage.default_hint} else error.hint, **facts)
 
 
 class Chunk:
