@@ -1,22 +1,23 @@
-"""Passes on what members say when they leave, and what they commit, if their group has another coordinator by now.
+"""Forwards leave requests and offset commits to a group's new coordinator.
 
-Members of Kafka's clients say goodbye once, to the coordinator that they know. Unheard, they would keep their
-partitions until their session is over, and every further change of the coordinator begins that anew.
+Kafka clients send a leave request only once, to the coordinator that they know. If that request is lost, the member
+keeps its partitions until its session expires, and every further change of coordinator restarts the session timeout.
 
-kafkajs looks for no other coordinator until the one that it knows is back. What it has processed meanwhile comes again
-if it cannot commit it before it joins the group anew.
+kafkajs does not look for another coordinator until the known one is back. It processes records twice if it cannot
+commit them before it rejoins the group.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, Protocol, TypeVar
+from collections.abc import Sequence
+from functools import partial
+from typing import Final, Protocol
 
 import grpc
-from google.protobuf.message import Message
 
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.metadata.controller_client import Channels
+from logcluster.broker.peers import Peers, RetryPolicy
 from logcluster.core.coordinators.groups.classic_requests import LeaveGroup, LeaveResult
 from logcluster.core.coordinators.groups.requests import (
     LEAVE_EPOCH,
@@ -26,131 +27,116 @@ from logcluster.core.coordinators.groups.requests import (
     HeartbeatResult,
 )
 from logcluster.model.errors import LogClusterError
-from logcluster.model.ids import Endpoint
 from logcluster.model.probes import probe
 from logcluster.runtime.clock import Clock
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb, groups_pb2_grpc
 from logcluster.wire.group_messages import commit_from_response, commit_to_request
-from logcluster.wire.status import error_from_rpc
 
-Answer = TypeVar("Answer")
-PATIENCE_MS: Final = 3_000
-"""A new coordinator reads its groups first; a member that leaves does not wait for long."""
-PAUSE_MS: Final = 50
+LEAVE_TIMEOUT_MS: Final = 3_000
+"""Long enough for a new coordinator to load its groups, and short enough for a member that is shutting down."""
+RETRY_POLICY: Final = RetryPolicy(backoff_ms=50)
 
 
 class Groups(Protocol):
-    """What is used of the groups on this broker."""
+    """The part of this broker's group host that the forwarder uses."""
 
     async def locate(self, groups: Sequence[str]) -> list[CoordinatorAddress | LogClusterError]:
-        """Who coordinates these groups."""
+        """Return the coordinator of each group."""
         ...
 
     async def heartbeat(self, request: Heartbeat, *, timeout_ms: int) -> HeartbeatResult:
-        """Let a member leave."""
+        """Handle the heartbeat with which a member leaves."""
         ...
 
     async def commit(self, request: CommitOffsets, *, timeout_ms: int) -> CommitResult:
-        """Keep offsets."""
+        """Commit offsets."""
         ...
 
 
 class GroupForwarder:
-    """See the top of the file.
+    """Sends a member's request to the current coordinator of its group.
 
     Args:
-        broker_id: this one; it may be the coordinator again.
+        broker_id: the ID of this broker, which may have become the coordinator again.
     """
 
     def __init__(self, groups: Groups, channels: Channels, *, broker_id: int, clock: Clock) -> None:
         self._groups = groups
-        self._channels = channels
-        self._broker_id = broker_id
-        self._clock = clock
+        self._peers = Peers(channels, broker_id=broker_id, clock=clock)
 
     async def pass_on(self, request: Heartbeat) -> HeartbeatResult:
-        """Have a member leave, wherever its group is.
+        """Remove a member from its group.
 
         Raises:
-            LogClusterError: what the coordinator says, or why none was found.
+            LogClusterError: the coordinator rejected the request, or no coordinator was found.
         Cancellation: the member may have left.
         """
-        deadline_ms = self._clock.monotonic_ms() + PATIENCE_MS
-        while True:
-            try:
-                return await self._send(request, timeout_ms=max(1, deadline_ms - self._clock.monotonic_ms()))
-            except LogClusterError as error:
-                if not error.retriable or self._clock.monotonic_ms() + PAUSE_MS >= deadline_ms:
-                    raise
-            await self._clock.sleep_ms(PAUSE_MS)
+        return await self._peers.call(
+            partial(self._find_coordinator, request.group),
+            local=lambda attempt_ms: self._groups.heartbeat(request, timeout_ms=attempt_ms),
+            remote=partial(_leave_remotely, request),
+            policy=RETRY_POLICY,
+            timeout_ms=LEAVE_TIMEOUT_MS,
+        )
 
     async def pass_on_classic(self, request: LeaveGroup) -> LeaveResult:
-        """The same for members of a classic group; errors are theirs."""
+        """Remove members from a classic group. The result has one error or None per member."""
         errors: list[LogClusterError | None] = []
         for member in request.members:
-            asked = Heartbeat(
+            heartbeat = Heartbeat(
                 group=request.group,
                 member_id=member.member_id,
                 member_epoch=LEAVE_EPOCH,
                 instance_id=member.instance_id,
             )
             try:
-                await self.pass_on(asked)
+                await self.pass_on(heartbeat)
                 errors.append(None)
             except LogClusterError as error:
                 errors.append(error)
         return LeaveResult(errors=tuple(errors))
 
     async def commit(self, request: CommitOffsets, *, timeout_ms: int) -> CommitResult:
-        """Keep a member's offsets, wherever its group is. Tried once: a later commit must not be overtaken.
+        """Commit a member's offsets. There is only one attempt, because a retry could overwrite a later commit.
 
         Raises:
-            LogClusterError: what the coordinator says, or why none was found.
-        Cancellation: they may be kept.
+            LogClusterError: the coordinator rejected the request, or no coordinator was found.
+        Cancellation: the offsets may have been committed.
         """
-        stub = await self._find(request.group)
-        if stub is None:
-            return await self._groups.commit(request, timeout_ms=timeout_ms)
-        probe("groups.commit_passed_on")
-        answer = await _ask(stub.CommitOffsets, commit_to_request(request), timeout_ms=timeout_ms)
-        return commit_from_response(answer)
-
-    async def _find(self, group: str) -> groups_pb2_grpc.GroupServiceAsyncStub | None:
-        """The coordinator; None: this broker.
-
-        Raises:
-            LogClusterError: there is none, or it is not known.
-        """
-        (place,) = await self._groups.locate([group])
-        if isinstance(place, LogClusterError):
-            raise place
-        if place.broker_id == self._broker_id:
-            return None
-        return groups_pb2_grpc.GroupServiceStub(self._channels.channel(Endpoint(place.host, place.lane_port)))
-
-    async def _send(self, request: Heartbeat, *, timeout_ms: int) -> HeartbeatResult:
-        stub = await self._find(request.group)
-        if stub is None:
-            return await self._groups.heartbeat(request, timeout_ms=timeout_ms)
-        probe("groups.farewell_passed_on")
-        message = pb.HeartbeatRequest(
-            group=request.group,
-            member_id=request.member_id,
-            member_epoch=request.member_epoch,
-            instance_id=request.instance_id or "",
-        )
-        answer = await _ask(stub.Heartbeat, message, timeout_ms=timeout_ms)
-        return HeartbeatResult(
-            member_epoch=answer.member_epoch,
-            heartbeat_interval_ms=answer.heartbeat_interval_ms,
-            session_timeout_ms=answer.session_timeout_ms,
-            group_epoch=answer.group_epoch,
-            is_settled=answer.is_settled,
+        return await self._peers.call_once(
+            await self._find_coordinator(request.group),
+            local=lambda attempt_ms: self._groups.commit(request, timeout_ms=attempt_ms),
+            remote=partial(_commit_remotely, request),
+            timeout_ms=timeout_ms,
         )
 
+    async def _find_coordinator(self, group: str) -> CoordinatorAddress:
+        (found,) = await self._groups.locate([group])
+        if isinstance(found, LogClusterError):
+            raise found
+        return found
 
-async def _ask(call: Callable[..., Awaitable[Answer]], message: Message, *, timeout_ms: int) -> Answer:
-    try:
-        return await call(message, timeout=timeout_ms / 1000)
-    except grpc.aio.AioRpcError as error:
-        raise error_from_rpc(error) from error
+
+async def _commit_remotely(request: CommitOffsets, channel: grpc.aio.Channel, timeout_ms: int) -> CommitResult:
+    stub: groups_pb2_grpc.GroupServiceAsyncStub = groups_pb2_grpc.GroupServiceStub(channel)
+    probe("groups.commit_passed_on")
+    return commit_from_response(await stub.CommitOffsets(commit_to_request(request), timeout=timeout_ms / 1000))
+
+
+async def _leave_remotely(request: Heartbeat, channel: grpc.aio.Channel, timeout_ms: int) -> HeartbeatResult:
+    stub: groups_pb2_grpc.GroupServiceAsyncStub = groups_pb2_grpc.GroupServiceStub(channel)
+    probe("groups.farewell_passed_on")
+    message = pb.HeartbeatRequest(
+        group=request.group,
+        member_id=request.member_id,
+        member_epoch=request.member_epoch,
+        instance_id=request.instance_id or "",
+    )
+    response = await stub.Heartbeat(message, timeout=timeout_ms / 1000)
+    return HeartbeatResult(
+        member_epoch=response.member_epoch,
+        heartbeat_interval_ms=response.heartbeat_interval_ms,
+        session_timeout_ms=response.session_timeout_ms,
+        group_epoch=response.group_epoch,
+        is_settled=response.is_settled,
+    )

@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeAlias, TypeVar
 
-import grpc
-
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, InternalTopic
 from logcluster.broker.coordinators.queues.host import LocalQueueStates
 from logcluster.broker.metadata.controller_client import Channels
+from logcluster.broker.peers import LocalCall, Peers, RetryPolicy
 from logcluster.core.coordinators.queues.parts import Part, split_change
 from logcluster.core.coordinators.queues.queue_state import name_of, partition_prefix
 from logcluster.core.metadata.feature_levels import QUEUES_LEVEL
@@ -19,7 +18,7 @@ from logcluster.model.errors import (
     FencedQueueState,
     LogClusterError,
 )
-from logcluster.model.ids import Endpoint, TopicId, TopicIdPartition
+from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.queues import QueuePartitionKey, QueueProgress, QueueStateChange, StoredQueue
 from logcluster.runtime.clock import Clock
 from logcluster.wire.gen.logcluster.internal.v1 import queues_pb2 as pb, queues_pb2_grpc
@@ -29,14 +28,12 @@ from logcluster.wire.queue_records import (
     progress_from_message,
     progress_to_message,
 )
-from logcluster.wire.status import error_from_rpc
 
-PAUSE_MS: Final = 20
-ATTEMPT_MS: Final = 2_000
-"""A broker that does not answer for so long is asked again, or another one that has taken over; each time it gets twice
-as long."""
+RETRY_POLICY: Final = RetryPolicy(
+    backoff_ms=20, attempt_timeout_ms=2_000, attempt_timeout_multiplier=2, unknown_outcome=Disconnected
+)
 
-Answer = TypeVar("Answer")
+Response = TypeVar("Response")
 Stub: TypeAlias = "queues_pb2_grpc.QueueStateServiceAsyncStub"
 
 
@@ -63,8 +60,7 @@ class QueueStates:
         self._topic = topic
         self._local = local
         self._image = image
-        self._broker_id = broker_id
-        self._channels = channels
+        self._peers = Peers(channels, broker_id=broker_id, clock=clock)
         self._clock = clock
 
     async def locate(self, queues: Sequence[QueuePartitionKey]) -> list[CoordinatorAddress | LogClusterError]:
@@ -93,21 +89,21 @@ class QueueStates:
         self._image().check_feature_level(QUEUES_LEVEL, "queues")
         await self._topic.ensure()
 
-        async def ask(stub: Stub, attempt_ms: int) -> StoredQueue:
+        async def remote(stub: Stub, attempt_ms: int) -> StoredQueue:
             request = pb.ReadQueueStateRequest(queue=_queue(queue), leader_epoch=leader_epoch)
-            answer = await stub.ReadQueueState(request, timeout=attempt_ms / 1000)
-            records = [*map(history_from_message, answer.records)]
-            progress = progress_from_message(answer.progress) if answer.HasField("progress") else None
-            while answer.has_more:
-                request.version, request.from_offset = answer.version, records[-1].offset + 1
-                answer = await stub.ReadQueueState(request, timeout=attempt_ms / 1000)
-                records += map(history_from_message, answer.records)
-            return StoredQueue(version=answer.version, progress=progress, records=tuple(records))
+            response = await stub.ReadQueueState(request, timeout=attempt_ms / 1000)
+            records = [*map(history_from_message, response.records)]
+            progress = progress_from_message(response.progress) if response.HasField("progress") else None
+            while response.has_more:
+                request.version, request.from_offset = response.version, records[-1].offset + 1
+                response = await stub.ReadQueueState(request, timeout=attempt_ms / 1000)
+                records += map(history_from_message, response.records)
+            return StoredQueue(version=response.version, progress=progress, records=tuple(records))
 
-        async def ask_here(attempt_ms: int) -> StoredQueue:
+        async def local(attempt_ms: int) -> StoredQueue:
             return await self._local.read(queue, leader_epoch, timeout_ms=attempt_ms)
 
-        return await self._ask(name_of(queue), ask_here, ask, timeout_ms=timeout_ms)
+        return await self._call(name_of(queue), local, remote, timeout_ms=timeout_ms)
 
     async def write(
         self, queue: QueuePartitionKey, leader_epoch: int, version: int, change: QueueStateChange, *, timeout_ms: int
@@ -140,7 +136,7 @@ class QueueStates:
         change: QueueStateChange | Part,
         deadline_ms: int,
     ) -> None:
-        async def ask(stub: Stub, attempt_ms: int) -> None:
+        async def remote(stub: Stub, attempt_ms: int) -> None:
             request = pb.WriteQueueStateRequest(
                 queue=_queue(queue),
                 leader_epoch=leader_epoch,
@@ -151,14 +147,14 @@ class QueueStates:
             )
             await stub.WriteQueueState(request, timeout=attempt_ms / 1000)
 
-        async def ask_here(attempt_ms: int) -> None:
+        async def local(attempt_ms: int) -> None:
             if isinstance(change, Part):
                 await self._local.write_ahead(queue, leader_epoch, version, change, timeout_ms=attempt_ms)
             else:
                 await self._local.write(queue, leader_epoch, version, change, timeout_ms=attempt_ms)
 
         timeout_ms = max(1, deadline_ms - self._clock.monotonic_ms())
-        await self._ask(name_of(queue), ask_here, ask, timeout_ms=timeout_ms)
+        await self._call(name_of(queue), local, remote, timeout_ms=timeout_ms)
 
     async def groups_of(self, topic_id: TopicId, partition: int, *, timeout_ms: int) -> list[str]:
         """Groups that have a queue in a partition, by name; all that were there before the call.
@@ -172,14 +168,14 @@ class QueueStates:
             return []  # a leader makes the topic before the first queue begins, and the next leader knows of it
         key = TopicIdPartition(topic_id, partition)
 
-        async def ask(stub: Stub, attempt_ms: int) -> list[str]:
+        async def remote(stub: Stub, attempt_ms: int) -> list[str]:
             request = pb.ListPartitionQueuesRequest(topic_id=topic_id, partition=partition)
             return list((await stub.ListPartitionQueues(request, timeout=attempt_ms / 1000)).groups)
 
-        async def ask_here(attempt_ms: int) -> list[str]:
+        async def local(attempt_ms: int) -> list[str]:
             return await self._local.groups_of(key, timeout_ms=attempt_ms)
 
-        return await self._ask(partition_prefix(key), ask_here, ask, timeout_ms=timeout_ms)
+        return await self._call(partition_prefix(key), local, remote, timeout_ms=timeout_ms)
 
     async def progress_of(self, queue: QueuePartitionKey, *, timeout_ms: int) -> QueueProgress | None:
         """The progress of a queue that any broker may lead; needs `QUEUE_BEGINNINGS_LEVEL`.
@@ -189,48 +185,36 @@ class QueueStates:
         Cancellation: atomic.
         """
 
-        async def ask(stub: Stub, attempt_ms: int) -> QueueProgress | None:
+        async def remote(stub: Stub, attempt_ms: int) -> QueueProgress | None:
             request = pb.PeekQueueProgressRequest(queue=_queue(queue))
             response = await stub.PeekQueueProgress(request, timeout=attempt_ms / 1000)
             return progress_from_message(response.progress) if response.HasField("progress") else None
 
-        async def ask_here(attempt_ms: int) -> QueueProgress | None:
+        async def local(attempt_ms: int) -> QueueProgress | None:
             return await self._local.progress_of(queue, timeout_ms=attempt_ms)
 
-        return await self._ask(name_of(queue), ask_here, ask, timeout_ms=timeout_ms)
+        return await self._call(name_of(queue), local, remote, timeout_ms=timeout_ms)
 
-    async def _ask(
+    async def _call(
         self,
         name: str,
-        ask_here: Callable[[int], Awaitable[Answer]],
-        ask: Callable[[Stub, int], Awaitable[Answer]],
+        local: LocalCall[Response],
+        remote: Callable[[Stub, int], Awaitable[Response]],
         *,
         timeout_ms: int,
-    ) -> Answer:
-        """Ask who has the shard of `name`, until there is an answer that another try would not change."""
-        deadline_ms = self._clock.monotonic_ms() + timeout_ms
-        is_in_doubt, attempt_ms_max = False, ATTEMPT_MS
-        while True:
-            attempt_ms = min(max(1, deadline_ms - self._clock.monotonic_ms()), attempt_ms_max)
-            attempt_ms_max *= 2
-            try:
-                place = self._topic.coordinator_of(name)
-                if place.broker_id == self._broker_id:
-                    return await ask_here(attempt_ms)
-                channel = self._channels.channel(Endpoint(place.host, place.lane_port))
-                stub: Stub = queues_pb2_grpc.QueueStateServiceStub(channel)
-                try:
-                    return await ask(stub, attempt_ms)
-                except grpc.aio.AioRpcError as error:
-                    raise error_from_rpc(error) from error
-            except LogClusterError as error:
-                if not error.retriable or self._clock.monotonic_ms() + PAUSE_MS >= deadline_ms:
-                    if is_in_doubt and error.definite:
-                        # This try was refused, an earlier one may have been carried out.
-                        raise Disconnected(f"asked again, and refused: {error.message}") from error
-                    raise
-                is_in_doubt = is_in_doubt or not error.definite
-            await self._clock.sleep_ms(PAUSE_MS)
+    ) -> Response:
+        """Send a request to the coordinator of the shard that holds `name`."""
+
+        async def locate() -> CoordinatorAddress:
+            return self._topic.coordinator_of(name)
+
+        return await self._peers.call(
+            locate,
+            local=local,
+            remote=lambda channel, attempt_ms: remote(queues_pb2_grpc.QueueStateServiceStub(channel), attempt_ms),
+            policy=RETRY_POLICY,
+            timeout_ms=timeout_ms,
+        )
 
 
 def _queue(queue: QueuePartitionKey) -> pb.QueuePartition:

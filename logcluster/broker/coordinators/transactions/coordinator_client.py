@@ -1,4 +1,4 @@
-"""Asks the coordinator of a transaction, wherever it is, to add participants: an `AddToTransaction`."""
+"""Requests a transaction's coordinator to add partitions, groups and queues to the transaction."""
 
 from __future__ import annotations
 
@@ -9,22 +9,21 @@ import grpc
 
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, InternalTopic
 from logcluster.broker.metadata.controller_client import Channels
-from logcluster.model.errors import LogClusterError
-from logcluster.model.ids import Endpoint, TopicIdPartition
+from logcluster.broker.peers import Peers, RetryPolicy
+from logcluster.model.ids import TopicIdPartition
 from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import AddToTransaction, TransactionIdentity
 from logcluster.runtime.clock import Clock
 from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2 as pb, transactions_pb2_grpc
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as public_pb
-from logcluster.wire.status import error_from_rpc
 from logcluster.wire.transaction_identity import transaction_to_message
 from logcluster.wire.transaction_records import queue_to_message
 
-PAUSE_MS: Final = 20
+RETRY_POLICY: Final = RetryPolicy(backoff_ms=20)
 
 
 class CoordinatorClient:
-    """See the top of the file.
+    """An `AddToTransaction` that reaches the coordinator on any broker.
 
     Args:
         local: the coordinator on this broker.
@@ -41,9 +40,7 @@ class CoordinatorClient:
     ) -> None:
         self._topic = topic
         self._local = local
-        self._broker_id = broker_id
-        self._channels = channels
-        self._clock = clock
+        self._peers = Peers(channels, broker_id=broker_id, clock=clock)
 
     async def __call__(
         self,
@@ -55,43 +52,36 @@ class CoordinatorClient:
         is_announced: bool = False,
         timeout_ms: int,
     ) -> int:
-        """Ask until there is an answer that another try would not change, or the time is over."""
-        deadline_ms = self._clock.monotonic_ms() + timeout_ms
-        request = pb.AddToTransactionRequest(
-            transaction=transaction_to_message(transaction),
-            partitions=[
-                public_pb.TransactionPartition(topic_id=partition.topic_id, partition=partition.partition)
-                for partition in partitions
-            ],
-            groups=groups,
-            queues=map(queue_to_message, queues),
-            announced=is_announced,
-        )
-        while True:
-            remaining_ms = max(1, deadline_ms - self._clock.monotonic_ms())
-            try:
-                place = self._topic.coordinator_of(transaction.transactional_id)
-                if place.broker_id == self._broker_id:
-                    return await self._local(
-                        transaction,
-                        partitions=partitions,
-                        groups=groups,
-                        queues=queues,
-                        is_announced=is_announced,
-                        timeout_ms=remaining_ms,
-                    )
-                return await self._send(place, request, timeout_ms=remaining_ms)
-            except LogClusterError as error:
-                if not error.retriable or self._clock.monotonic_ms() + PAUSE_MS >= deadline_ms:
-                    raise
-            await self._clock.sleep_ms(PAUSE_MS)
+        """See `AddToTransaction`. Retriable errors are retried until the timeout expires."""
 
-    async def _send(self, place: CoordinatorAddress, request: pb.AddToTransactionRequest, *, timeout_ms: int) -> int:
-        channel = self._channels.channel(Endpoint(place.host, place.lane_port))
-        stub: transactions_pb2_grpc.TransactionCoordinatorServiceAsyncStub
-        stub = transactions_pb2_grpc.TransactionCoordinatorServiceStub(channel)
-        try:
-            response = await stub.AddToTransaction(request, timeout=timeout_ms / 1000)
-        except grpc.aio.AioRpcError as error:
-            raise error_from_rpc(error) from error
-        return response.number
+        async def locate() -> CoordinatorAddress:
+            return self._topic.coordinator_of(transaction.transactional_id)
+
+        async def add_locally(attempt_ms: int) -> int:
+            return await self._local(
+                transaction,
+                partitions=partitions,
+                groups=groups,
+                queues=queues,
+                is_announced=is_announced,
+                timeout_ms=attempt_ms,
+            )
+
+        async def add_remotely(channel: grpc.aio.Channel, attempt_ms: int) -> int:
+            request = pb.AddToTransactionRequest(
+                transaction=transaction_to_message(transaction),
+                partitions=[
+                    public_pb.TransactionPartition(topic_id=partition.topic_id, partition=partition.partition)
+                    for partition in partitions
+                ],
+                groups=groups,
+                queues=map(queue_to_message, queues),
+                announced=is_announced,
+            )
+            stub: transactions_pb2_grpc.TransactionCoordinatorServiceAsyncStub
+            stub = transactions_pb2_grpc.TransactionCoordinatorServiceStub(channel)
+            return (await stub.AddToTransaction(request, timeout=attempt_ms / 1000)).number
+
+        return await self._peers.call(
+            locate, local=add_locally, remote=add_remotely, policy=RETRY_POLICY, timeout_ms=timeout_ms
+        )

@@ -15,7 +15,7 @@ from support.core.classic_bench import DELAY_MS
 from logcluster.api.kafka.groups.classic import LEAVE_GROUP, ClassicGroupRequests
 from logcluster.api.kafka.groups.consumer import CONSUMER_GROUP_HEARTBEAT, ConsumerGroupRequests
 from logcluster.api.kafka.groups.offsets import OFFSET_COMMIT, GroupOffsetRequests
-from logcluster.broker.coordinators.groups.forwarder import PATIENCE_MS, GroupForwarder
+from logcluster.broker.coordinators.groups.forwarder import LEAVE_TIMEOUT_MS, GroupForwarder
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.groups import GroupRequests
@@ -185,7 +185,7 @@ async def test_it_waits_until_the_new_coordinator_is_known_and_has_read_its_grou
 async def test_it_does_not_wait_for_ever(brokers: Brokers) -> None:
     brokers.places = [CoordinatorNotAvailable("nobody leads")] * 1_000
     assert await brokers.beat("gone", -1) == CoordinatorNotAvailable.code
-    assert 0 < brokers.now_ms <= PATIENCE_MS
+    assert 0 < brokers.now_ms <= LEAVE_TIMEOUT_MS
 
 
 async def test_a_member_of_a_classic_group_can_still_commit(brokers: Brokers) -> None:

@@ -1,0 +1,138 @@
+"""Sends a request to the broker that leads a partition or a coordinator shard, and retries it until a deadline.
+
+The leader is looked up again for every attempt. If this broker is the leader, the request is handled without an RPC.
+
+Invariant: an error is definite only if no attempt can have been applied. If one attempt has an unknown outcome, a
+later rejection proves nothing about it, so the caller receives an error that is not definite.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Protocol, TypeAlias, TypeVar
+
+import grpc
+
+from logcluster.broker.metadata.controller_client import Channels
+from logcluster.model.errors import Disconnected, LogClusterError, RequestTimedOut
+from logcluster.model.ids import Endpoint
+from logcluster.runtime.clock import Clock
+from logcluster.wire.status import error_from_rpc
+
+Response = TypeVar("Response")
+LocalCall: TypeAlias = Callable[[int], Awaitable[Response]]
+"""Handles one attempt on this broker, given its timeout in milliseconds."""
+RemoteCall: TypeAlias = Callable[[grpc.aio.Channel, int], Awaitable[Response]]
+"""Sends one attempt over a channel, given its timeout in milliseconds. It may raise `AioRpcError`."""
+
+
+class BrokerAddress(Protocol):
+    """The ID and lane address of a broker."""
+
+    @property
+    def broker_id(self) -> int: ...
+
+    @property
+    def host(self) -> str: ...
+
+    @property
+    def lane_port(self) -> int: ...
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RetryPolicy:
+    """How one kind of request is retried.
+
+    Attributes:
+        backoff_ms: the pause between attempts.
+        attempt_timeout_ms: the timeout of the first attempt, so that an unresponsive leader that has been replaced does
+            not use up the deadline. With None, only the deadline limits an attempt.
+        attempt_timeout_multiplier: the factor by which that timeout grows with every attempt.
+        unknown_outcome: raised instead of a definite error if an earlier attempt may have been applied.
+    """
+
+    backoff_ms: int
+    attempt_timeout_ms: int | None = None
+    attempt_timeout_multiplier: int = 1
+    unknown_outcome: type[RequestTimedOut | Disconnected] = RequestTimedOut
+
+
+class Peers:
+    """Routes requests to this broker or to another one. It keeps no state between requests.
+
+    Args:
+        broker_id: the ID of this broker.
+    """
+
+    def __init__(self, channels: Channels, *, broker_id: int, clock: Clock) -> None:
+        self._channels = channels
+        self._broker_id = broker_id
+        self._clock = clock
+
+    async def call(
+        self,
+        locate: Callable[[], Awaitable[BrokerAddress]],
+        *,
+        local: LocalCall[Response] | None,
+        remote: RemoteCall[Response],
+        policy: RetryPolicy,
+        timeout_ms: int,
+        is_retriable: Callable[[LogClusterError], bool] = lambda error: error.retriable,
+        on_retry: Callable[[], None] = lambda: None,
+    ) -> Response:
+        """Send a request until it succeeds, fails permanently or times out. The request must be safe to repeat.
+
+        Args:
+            locate: returns the current leader. Its errors count as failed attempts.
+            local, remote: see `call_once`.
+            on_retry: called before every pause between attempts.
+
+        Raises:
+            LogClusterError: the error of the last attempt, or `policy.unknown_outcome` if that error is definite and
+                an earlier one was not.
+        Cancellation: the request may have been applied.
+        """
+        deadline_ms = self._clock.monotonic_ms() + timeout_ms
+        attempt_ms_max = timeout_ms if policy.attempt_timeout_ms is None else policy.attempt_timeout_ms
+        may_be_applied = False
+        while True:
+            attempt_ms = max(1, min(deadline_ms - self._clock.monotonic_ms(), attempt_ms_max))
+            try:
+                return await self.call_once(await locate(), local=local, remote=remote, timeout_ms=attempt_ms)
+            except LogClusterError as error:
+                if not is_retriable(error) or self._clock.monotonic_ms() + policy.backoff_ms >= deadline_ms:
+                    if may_be_applied and error.definite:
+                        raise policy.unknown_outcome(
+                            f"an earlier attempt may have been applied; the last attempt failed: {error.message}"
+                        ) from error
+                    raise
+                may_be_applied = may_be_applied or not error.definite
+            attempt_ms_max *= policy.attempt_timeout_multiplier
+            on_retry()
+            await self._clock.sleep_ms(policy.backoff_ms)
+
+    async def call_once(
+        self,
+        broker: BrokerAddress,
+        *,
+        local: LocalCall[Response] | None,
+        remote: RemoteCall[Response],
+        timeout_ms: int,
+    ) -> Response:
+        """Send a request to a broker once.
+
+        Args:
+            local: used if `broker` is this broker. With None, this broker is also called by RPC.
+            remote: used for any other broker.
+
+        Raises:
+            LogClusterError: the broker rejected the request or did not respond.
+        Cancellation: the request may have been applied.
+        """
+        if broker.broker_id == self._broker_id and local is not None:
+            return await local(timeout_ms)
+        try:
+            return await remote(self._channels.channel(Endpoint(broker.host, broker.lane_port)), timeout_ms)
+        except grpc.aio.AioRpcError as error:
+            raise error_from_rpc(error) from error
