@@ -1,1 +1,1 @@
-"""Small programs that use logcluster as anybody would; scripts/demo runs `flights_demo`."""
+"""Example programs for the logcluster client. scripts/demo runs `flights_demo`."""

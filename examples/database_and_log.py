@@ -1,11 +1,12 @@
-"""An order is in the database exactly if it is in the log, however often this program is killed.
+"""Write each order to both a database and a topic, or to neither, even if this program is killed.
 
 logcluster dev up -n 3 --detach
 python -m examples.database_and_log 127.0.0.1:7070 orders.db                         # SQLite
 python -m examples.database_and_log 127.0.0.1:7070 postgresql://127.0.0.1/postgres   # pip install 'psycopg[binary]'
 
-The record is prepared first. Its token goes into the database in the transaction that writes the order: so the database
-decides whether the record exists. If this program dies in between, the cluster asks any other one that runs.
+The program prepares the record first. It then stores the token in the database transaction that writes the order, so
+the database decides whether the record is published. If the program crashes before it commits the token, the cluster
+checks back with any running instance.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ TABLES = (
 
 
 class Database:
-    """Orders, and for every token how its transaction has ended: the first to write that down decides."""
+    """A database of orders and of each token's outcome. The first outcome that is inserted for a token is final."""
 
     def __init__(self, address: str) -> None:
         if address.startswith("postgresql://"):
@@ -43,15 +44,15 @@ class Database:
                 connection.execute(table)
 
     def place(self, order: str, token: str) -> None:
-        """Write an order, and that its record is to be committed. Fails if somebody has decided to abort it."""
+        """Insert an order and the outcome "commit". Fails if a check-back has already aborted the token."""
         with closing(self.connect()) as connection, connection:
             connection.execute(f"INSERT INTO outcomes VALUES ({self._mark}, 'commit')", (token,))
             connection.execute(f"INSERT INTO orders VALUES ({self._mark})", (order,))
 
     def decide(self, token: str) -> bool:
-        """Whether a record is to be committed. If nobody has decided so far, it never will be.
+        """Return whether to commit a token. A token without an outcome is aborted permanently.
 
-        The database lets this wait for a transaction that is writing the token at this moment.
+        If another transaction is inserting the same token, the database makes this call wait for it.
         """
         with closing(self.connect()) as connection, connection:
             connection.execute(f"INSERT INTO outcomes VALUES ({self._mark}, 'abort') ON CONFLICT DO NOTHING", (token,))
@@ -69,7 +70,7 @@ async def place(order: str, database: Database, producer: logcluster.Producer, c
 
 
 async def main(bootstrap: str, address: str, shop: str = "shop-1", count: int = 10) -> None:
-    """Place orders, and answer for those of programs that were killed."""
+    """Place orders, and respond to check-backs for the orders of crashed instances."""
     database = Database(address)
     async with logcluster.connect(bootstrap) as client:
         await client.admin.create_topic(TOPIC, partitions=3, exist_ok=True)

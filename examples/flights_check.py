@@ -1,4 +1,4 @@
-"""What was sent against what was read: nothing lost, nothing twice, order kept per key, bytes unchanged."""
+"""Compare the records that were read with the source, to find lost, duplicated, reordered or changed records."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from examples.flights_data import Row
 
 @dataclass(slots=True)
 class ReadBack:
-    """Fed every record read; compares with the source as it goes, and adds up the arrival delays."""
+    """A checker that compares each record with the source and sums the arrival delays."""
 
     source: Sequence[Row]
     read: int = 0
@@ -27,7 +27,7 @@ class ReadBack:
         self._seen = bytearray(len(self.source))
 
     def add(self, key: bytes | None, value: bytes | None) -> None:
-        """Count one record; it is `changed` when the source has no such row or another content."""
+        """Check one record. It counts as `changed` if the source lacks its row or has different content."""
         self.read += 1
         try:
             flight = json.loads(value or b"")
@@ -54,15 +54,15 @@ class ReadBack:
 
     @property
     def lost(self) -> int:
-        """Rows of the source that were not read."""
+        """The number of source rows that were not read."""
         return self._seen.count(0)
 
     @property
     def is_perfect(self) -> bool:
-        """Every row exactly once, in order, unchanged."""
+        """Whether every row was read exactly once, in order and unchanged."""
         return not (self.lost or self.duplicated or self.out_of_order or self.changed)
 
     def worst_carriers(self, count: int = 3) -> list[tuple[str, float]]:
-        """Carriers with the highest mean arrival delay, in minutes."""
+        """Return the airlines with the highest mean arrival delay, in minutes."""
         means = [(key.decode(), total / flights) for key, (total, flights) in self._delays.items()]
         return sorted(means, key=lambda item: -item[1])[:count]

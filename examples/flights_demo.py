@@ -1,9 +1,9 @@
-"""The demo: real data, three brokers, the busiest leader killed half-way, and proof that nothing was lost.
+"""The demo: write real data to three brokers, kill the busiest leader halfway through, and verify the result.
 
-All departures from New York City in 2013 go as JSON, keyed by carrier, into a topic of 6 partitions with 3 replicas.
-When half are sent, the broker that leads most partitions is killed (kill -9); sending goes on. The broker is started
-again, every in-sync replica set gets full, everything is read back and compared with the source: count, content,
-order per key. Exit code 0 only if nothing was lost, doubled, changed or out of order.
+All departures from New York City in 2013 are sent as JSON, keyed by airline, to a topic with 6 partitions and 3
+replicas. After half of them, the broker that leads the most partitions is killed with SIGKILL, and sending continues.
+The broker is then restarted. When all replicas are in sync again, the demo reads the topic and compares it with the
+source. The exit code is 0 only if no record was lost, duplicated, changed or reordered within its key.
 
     scripts/demo                              # or, with everything installed: python -m examples.flights_demo
 """
@@ -40,9 +40,9 @@ Advance = Callable[[int], None]
 
 @dataclass(slots=True)
 class Sending:
-    """Records on their way and what became of them.
+    """The records in flight, and counts of their outcomes.
 
-    A key's records are acknowledged in order, so only the oldest of each key is looked at.
+    Records with the same key are acknowledged in order, so only the oldest record of each key is checked.
     """
 
     sent: int = 0
@@ -50,14 +50,14 @@ class Sending:
     failed: int = 0
     pending: dict[bytes, deque[RecordFuture]] = field(default_factory=lambda: defaultdict(deque))
     last_ack_s: dict[int, float] = field(default_factory=dict)
-    """By partition."""
+    """The time of the last acknowledgement, by partition."""
     watched: frozenset[int] = frozenset()
     """Partitions that the killed broker led."""
     write_gap_s: float = 0.0
-    """Longest time between two acknowledgements of one of these partitions, from the kill on."""
+    """The longest interval between two acknowledgements in one of these partitions since the kill."""
 
     def collect(self) -> None:
-        """Take the outcomes that are known."""
+        """Count the records that have been acknowledged or have failed."""
         now_s = time.perf_counter()
         for futures in self.pending.values():
             partition = -1
@@ -75,12 +75,12 @@ class Sending:
 
     @property
     def is_settled(self) -> bool:
-        """Every record has its outcome."""
+        """Whether every record has been acknowledged or has failed."""
         return not any(self.pending.values())
 
 
 async def send_rows(producer: Producer, rows: Sequence[Row], sending: Sending, advance: Advance) -> None:
-    """Send in the order of the source; waits while the producer's buffer is full."""
+    """Send the rows in order, waiting while the producer's buffer is full."""
     for row in rows:
         while True:
             try:
@@ -98,7 +98,7 @@ async def send_rows(producer: Producer, rows: Sequence[Row], sending: Sending, a
 
 
 async def settle(sending: Sending, advance: Advance) -> None:
-    """Wait until every record has its outcome."""
+    """Wait until every record has been acknowledged or has failed."""
     while not sending.is_settled:
         await asyncio.sleep(0.005)
         sending.collect()
@@ -106,7 +106,7 @@ async def settle(sending: Sending, advance: Advance) -> None:
 
 
 async def kill_busiest(cluster: Cluster, client: Client, sending: Sending) -> int:
-    """Kill -9 the broker that leads most partitions; its id is returned."""
+    """Kill the broker that leads the most partitions, and return its ID."""
     topic = await client.admin.describe_topic(TOPIC)
     leaders = {partition.partition: partition.leader_id for partition in topic.partitions}
     counts = Counter(leader for leader in leaders.values() if leader is not None)
@@ -118,19 +118,19 @@ async def kill_busiest(cluster: Cluster, client: Client, sending: Sending) -> in
 
 
 async def wait_full_isr(client: Client) -> float:
-    """Wait until every replica of every partition is in sync; returns the seconds it took."""
+    """Wait until every replica of every partition is in sync, and return the elapsed seconds."""
     start_s = time.perf_counter()
     while True:
         topic = await client.admin.describe_topic(TOPIC)
         if all(len(partition.in_sync_replicas) == REPLICAS for partition in topic.partitions):
             return time.perf_counter() - start_s
         if time.perf_counter() - start_s > FULL_ISR_TIMEOUT_S:
-            raise SystemExit(f"not every replica is back in sync after {FULL_ISR_TIMEOUT_S:g} s")
+            raise SystemExit(f"some replicas are still out of sync after {FULL_ISR_TIMEOUT_S:g} s")
         await asyncio.sleep(0.05)
 
 
 async def read_back(client: Client, check: ReadBack, advance: Advance) -> None:
-    """Read the topic from its beginning to its present end."""
+    """Read the topic from its start to its current end."""
     async with client.consumer(TOPIC, start="earliest", until="latest") as consumer:
         async for record in consumer:
             check.add(record.key, record.value)
@@ -141,7 +141,7 @@ async def read_back(client: Client, check: ReadBack, advance: Advance) -> None:
 
 @dataclass(slots=True)
 class Figures:
-    """What the summary tells beside the counts."""
+    """The timings and the killed broker, for the summary."""
 
     send_s: float = 0.0
     read_s: float = 0.0
@@ -150,7 +150,7 @@ class Figures:
 
 
 async def run_job(rows: Sequence[Row], display: Progress) -> tuple[Sending, ReadBack, Figures]:
-    """Send, kill, restart, read back."""
+    """Send the rows while a broker is killed and restarted, then read them back."""
     sending, check, figures = Sending(), ReadBack(rows), Figures()
     send_task = display.add_task("sending", total=len(rows))
     read_task = display.add_task("reading back", total=len(rows), start=False)
@@ -176,7 +176,7 @@ async def run_job(rows: Sequence[Row], display: Progress) -> tuple[Sending, Read
             await producer.flush()
             await settle(sending, acked)
         figures.send_s = time.perf_counter() - start_s
-        display.update(send_task, description="sent, waiting for full replica sets")
+        display.update(send_task, description="sent, waiting for replicas to catch up")
         await cluster.wait_ready()
         figures.isr_s = await wait_full_isr(client)
         display.update(send_task, description="sent")
@@ -188,25 +188,25 @@ async def run_job(rows: Sequence[Row], display: Progress) -> tuple[Sending, Read
 
 
 def summary(rows: Sequence[Row], sending: Sending, check: ReadBack, figures: Figures) -> str:
-    """The one text that the demo ends with."""
+    """Format the final report."""
     worst = ", ".join(f"{carrier} {minutes:.1f} min" for carrier, minutes in check.worst_carriers())
     return "\n".join(
         [
             f"rows sent {sending.sent:,}   acked {sending.acked:,}   failed {sending.failed:,}   read {check.read:,}",
             f"lost={check.lost} duplicated={check.duplicated} out_of_order={check.out_of_order}"
             f"   changed={check.changed}",
-            f"broker {figures.victim} killed with kill -9 at half; longest write gap of its partitions: "
-            f"{sending.write_gap_s * 1000:,.0f} ms; all replicas back in sync {figures.isr_s:.1f} s after the end",
-            f"written {len(rows) / figures.send_s:,.0f} records/s (acks=all, fsync on every replica, kill included), "
+            f"broker {figures.victim} killed halfway through; longest write pause in its partitions: "
+            f"{sending.write_gap_s * 1000:,.0f} ms; all replicas in sync {figures.isr_s:.1f} s after the last write",
+            f"wrote {len(rows) / figures.send_s:,.0f} records/s (acks=all, fsync on every replica, kill included), "
             f"read {check.read / figures.read_s:,.0f} records/s",
-            f"worst mean arrival delay, from what was read: {worst}",
+            f"airlines with the highest mean arrival delay: {worst}",
         ]
     )
 
 
 def main() -> int:
-    """Run the demo; 0 only if everything came back exactly once, in order and unchanged."""
-    parser = argparse.ArgumentParser(description="Send real data through a cluster, kill a leader, lose nothing.")
+    """Run the demo. Return 0 only if every record was read exactly once, in order and unchanged."""
+    parser = argparse.ArgumentParser(description="Write real data, kill a leader, and verify that nothing is lost.")
     parser.add_argument("--rows", type=int, default=None, help="use only the first ROWS rows")
     arguments = parser.parse_args()
     console = Console(stderr=True)
@@ -222,7 +222,7 @@ def main() -> int:
             return 1
     print(summary(rows, sending, check, figures))
     is_good = check.is_perfect and not sending.failed and sending.acked == len(rows)
-    print("everything came back exactly once, in order" if is_good else "THIS IS NOT WHAT WAS PROMISED")
+    print("every record was read exactly once, in order" if is_good else "FAILED: the topic differs from the source")
     return 0 if is_good else 1
 
 

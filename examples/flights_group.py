@@ -1,8 +1,9 @@
-"""A consumer group at work: three processes share the flights, one is killed, and then the group's coordinator.
+"""Three members of a consumer group process flights while one member and then the coordinator are killed.
 
 python -m examples.flights_group [--rows 20000]
 
-Every row is handled at least once, committed offsets never go back, and the group tells what happened to it.
+The program checks that every row is processed at least once and that committed offsets never decrease. It also prints
+the group's events.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ MEMBERS = 3
 
 
 async def be_member(bootstrap: str) -> None:
-    """What one of the processes does: print each row it handles, until it is told to stop."""
+    """Run one member, which prints the position of each record, until it receives SIGTERM."""
     async with (
         logcluster.connect(bootstrap) as client,
         client.consumer(TOPIC, group=GROUP) as consumer,
@@ -43,7 +44,7 @@ async def be_member(bootstrap: str) -> None:
 
 
 class Members:
-    """The processes, and what they have handled."""
+    """The member processes and the records that they have processed."""
 
     def __init__(self, bootstrap: str) -> None:
         self.handled: Counter[tuple[int, int]] = Counter()
@@ -52,7 +53,7 @@ class Members:
         self._bootstrap = bootstrap
 
     async def start(self, readers: asyncio.TaskGroup) -> None:
-        """Start one more."""
+        """Start one member process."""
         process = await asyncio.create_subprocess_exec(
             sys.executable, "-m", "examples.flights_group", "--member", self._bootstrap, stdout=subprocess.PIPE
         )
@@ -62,13 +63,13 @@ class Members:
     async def _read(self, process: asyncio.subprocess.Process) -> None:
         assert process.stdout is not None
         async for line in process.stdout:
-            if line.endswith(b"\n"):  # the last line of a killed process may be torn
+            if line.endswith(b"\n"):  # the last line of a killed process may be incomplete
                 partition, offset = map(int, line.split())
                 self.handled[partition, offset] += 1
                 self.by_member[process.pid] += 1
 
     async def stop(self) -> None:
-        """End them all, and wait."""
+        """Stop all members and wait for them to exit."""
         for process in self.processes:
             if process.returncode is None:
                 process.terminate()
@@ -76,7 +77,7 @@ class Members:
 
 
 async def watch_offsets(client: Client, stop: asyncio.Event) -> list[str]:
-    """Look at the committed offsets again and again; returns each that went back."""
+    """Poll the committed offsets until `stop` is set, and return every decrease."""
     seen: dict[object, int] = {}
     backwards: list[str] = []
     while not stop.is_set():
@@ -89,16 +90,16 @@ async def watch_offsets(client: Client, stop: asyncio.Event) -> list[str]:
 
 
 async def until(count: int, members: Members, what: str) -> None:
-    """Wait until so many rows were handled."""
+    """Wait until `count` rows are processed, then print the next step."""
     async with asyncio.timeout(120):
         while len(members.handled) < count:
             await asyncio.sleep(0.02)
-    print(f"{len(members.handled):,} rows handled: {what}")
+    print(f"{len(members.handled):,} rows processed: {what}")
 
 
 @asynccontextmanager
 async def flights(rows: int) -> AsyncIterator[tuple[Cluster, Client, int]]:
-    """Three brokers with the topic, and how many rows are in it."""
+    """Start three brokers and fill the topic. Yields the cluster, a client and the number of rows."""
     async with Cluster(brokers=3) as cluster, cluster.client() as client:
         await client.admin.create_topic(TOPIC, partitions=PARTITIONS, replication_factor=3)
         count = 0
@@ -112,7 +113,7 @@ async def flights(rows: int) -> AsyncIterator[tuple[Cluster, Client, int]]:
 
 
 async def main(rows: int) -> bool:
-    """Tell the story; returns whether nothing was lost and nothing went back."""
+    """Run the scenario, and return whether every row was processed and committed, and no offset decreased."""
     async with flights(rows) as (cluster, client, count):
         print(f"{count:,} flights in {PARTITIONS} partitions on 3 brokers; {MEMBERS} processes in group {GROUP!r}")
         members = Members(cluster.bootstrap)
@@ -120,14 +121,14 @@ async def main(rows: int) -> bool:
         async with asyncio.TaskGroup() as tasks:
             for _ in range(MEMBERS):
                 await members.start(tasks)
-            await until(count // 4, members, "kill -9 one member")
+            await until(count // 4, members, "killing one member")
             watching = tasks.create_task(watch_offsets(client, stop))
             os.kill(members.processes[0].pid, signal.SIGKILL)
-            await until(count // 2, members, "kill -9 the group's coordinator")
+            await until(count // 2, members, "killing the group's coordinator")
             coordinator = (await client.admin.groups.describe(GROUP))[0].coordinator_id
             await cluster.kill(coordinator)
-            await until(count, members, "all of them")
-            await asyncio.sleep(2)  # for the last commits
+            await until(count, members, "finished")
+            await asyncio.sleep(2)  # wait for the last commits
             lags = await client.admin.groups.lag(GROUP)
             (facts,) = await client.admin.groups.describe(GROUP)
             events = await client.admin.groups.events(GROUP)
@@ -147,7 +148,7 @@ async def main(rows: int) -> bool:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", type=int, default=20_000, help="how many flights to read (default: 20000)")
-    parser.add_argument("--member", metavar="BOOTSTRAP", help="be one of the members; used by the example itself")
+    parser.add_argument("--member", metavar="BOOTSTRAP", help="run as a member (used internally)")
     options = parser.parse_args()
     if options.member is not None:
         try:

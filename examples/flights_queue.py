@@ -1,8 +1,8 @@
-"""Workers that share jobs: three processes work off the flights, the work fails at times, one worker and a broker die.
+"""Three queue workers process flights while some jobs fail, and one worker and one broker are killed.
 
 python -m examples.flights_queue [--rows 20000]
 
-Each flight is a job that is settled on its own, so every job ends, whatever becomes of the others.
+Each flight is a job that is acknowledged individually, so a failing job does not block the others.
 """
 
 from __future__ import annotations
@@ -24,31 +24,31 @@ TOPIC = "flights"
 GROUP = "billing"
 PARTITIONS = 2
 WORKERS = 3
-"""More than there are partitions: they share them."""
+"""A queue can have more workers than partitions."""
 
 
 class TowerBusyError(Exception):
-    """The service that a job needs does not answer at the moment."""
+    """A service that the job needs is temporarily unavailable."""
 
 
 async def bill(delivery: logcluster.Delivery) -> None:
-    """Do one job; every two-hundredth fails the first time."""
+    """Process one job. One job in 200 fails on its first attempt."""
     flight = json.loads(delivery.value or b"{}")
-    await asyncio.sleep(0.002)  # somebody else's service
+    await asyncio.sleep(0.002)  # stands for a call to another service
     if flight["row"] % 200 == 0 and delivery.failure_count == 0:
-        raise TowerBusyError(f"{flight['origin']} does not answer")
+        raise TowerBusyError(f"{flight['origin']} is not responding")
     print(flight["row"], delivery.failure_count, flush=True)
 
 
 async def be_worker(bootstrap: str) -> None:
-    """What one of the processes does, until it is told to stop."""
+    """Run one worker until it receives SIGTERM."""
     async with logcluster.connect(bootstrap) as client, client.queue(TOPIC, group=GROUP) as queue:
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, queue.stop)
         await queue.process(bill, concurrency=20)
 
 
 class Workers:
-    """The processes, and which jobs they have done."""
+    """The worker processes and the jobs that they have completed."""
 
     def __init__(self, bootstrap: str) -> None:
         self.done: Counter[int] = Counter()
@@ -57,7 +57,7 @@ class Workers:
         self._bootstrap = bootstrap
 
     async def start(self, readers: asyncio.TaskGroup) -> None:
-        """Start one more."""
+        """Start one worker process."""
         process = await asyncio.create_subprocess_exec(
             sys.executable,
             *("-m", "examples.flights_queue", "--worker", self._bootstrap),
@@ -70,20 +70,20 @@ class Workers:
     async def _read(self, process: asyncio.subprocess.Process) -> None:
         assert process.stdout is not None
         async for line in process.stdout:
-            if line.endswith(b"\n"):  # the last line of a killed process may be torn
+            if line.endswith(b"\n"):  # the last line of a killed process may be incomplete
                 row, failure_count = map(int, line.split())
                 self.done[row] += 1
                 self.tried_again += failure_count > 0
 
     async def until(self, count: int, what: str) -> None:
-        """Wait until so many jobs are done."""
+        """Wait until `count` jobs are done, then print the next step."""
         async with asyncio.timeout(120):
             while len(self.done) < count:
                 await asyncio.sleep(0.02)
         print(f"{len(self.done):,} jobs done: {what}")
 
     async def stop(self) -> None:
-        """End them all, and wait."""
+        """Stop all workers and wait for them to exit."""
         for process in self.processes:
             if process.returncode is None:
                 process.terminate()
@@ -91,7 +91,7 @@ class Workers:
 
 
 async def main(rows: int) -> bool:
-    """Tell the story; returns whether every job was done, and nothing is left."""
+    """Run the scenario, and return whether every job was done and the queue is empty."""
     async with Cluster(brokers=3) as cluster, cluster.client() as client:
         await client.admin.create_topic(TOPIC, partitions=PARTITIONS, replication_factor=3)
         async with client.producer() as producer:
@@ -101,11 +101,11 @@ async def main(rows: int) -> bool:
         async with asyncio.TaskGroup() as tasks:
             for _ in range(WORKERS):
                 await workers.start(tasks)
-            await workers.until(count // 4, "kill -9 one worker")
+            await workers.until(count // 4, "killing one worker")
             os.kill(workers.processes[0].pid, signal.SIGKILL)
-            await workers.until(count // 2, "kill -9 the broker that leads a partition")
+            await workers.until(count // 2, "killing the leader of a partition")
             await cluster.kill(await cluster.leader_of(TOPIC, 0))
-            await workers.until(count, "all of them")
+            await workers.until(count, "finished")
             await workers.stop()
         async with client.queue(TOPIC, group=GROUP) as queue:
             left = len(await queue.read(count, timeout_ms=2_000))
@@ -117,7 +117,7 @@ async def main(rows: int) -> bool:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", type=int, default=20_000, help="how many flights to read (default: 20000)")
-    parser.add_argument("--worker", metavar="BOOTSTRAP", help="be one of the workers; used by the example itself")
+    parser.add_argument("--worker", metavar="BOOTSTRAP", help="run as a worker (used internally)")
     options = parser.parse_args()
     if options.worker is not None:
         asyncio.run(be_worker(options.worker))

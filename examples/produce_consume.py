@@ -1,4 +1,4 @@
-"""Write ten records, read them back.
+"""Write ten records and read them back.
 
 logcluster dev up -n 3 --detach
 python -m examples.produce_consume 127.0.0.1:7070
@@ -13,7 +13,7 @@ import logcluster
 
 
 async def main(bootstrap: str) -> None:
-    """Send with acknowledgement, then read from the beginning to the present end."""
+    """Wait for each acknowledgement, then read the topic from its start to its current end."""
     async with logcluster.connect(bootstrap) as client:
         await client.admin.create_topic("example-orders", partitions=3, exist_ok=True)
         async with client.producer() as producer:

@@ -1,4 +1,4 @@
-"""Running totals that stay right: orders are read, added up and committed in transactions, while the work fails.
+"""Compute running totals exactly once: transactions keep them correct although the processing fails twice.
 
 logcluster dev up -n 3 --detach
 python -m examples.running_totals 127.0.0.1:7070
@@ -16,28 +16,28 @@ ORDERS, TOTALS = "example-paid-orders", "example-totals"
 
 
 async def keep_totals(client: logcluster.Client, *, fail_after: int) -> Counter[bytes]:
-    """Write each customer's new total for every order; begins where it ended, whatever became of it."""
+    """Write the customer's new total for each order, resuming from the last committed transaction."""
     totals: Counter[bytes] = Counter()
-    async with client.producer(transactional_id="example-totals") as producer:  # ends what a predecessor left open
+    async with client.producer(transactional_id="example-totals") as producer:  # fences the previous producer
         async with client.consumer(TOTALS, start="earliest", until="end", isolation="read_committed") as written:
             async for record in written:
                 totals[record.key or b""] = int(record.value or 0)
         async with client.consumer(ORDERS, group="example-totals", isolation="read_committed") as orders:
             while records := await orders.read(100, timeout_ms=2_000):
                 changed = totals.copy()
-                async with producer.transaction(orders) as txn:  # totals and offsets count together
+                async with producer.transaction(orders) as txn:  # commits totals and offsets atomically
                     for record in records:
                         changed[record.key or b""] += int(record.value or 0)
                         txn.send_nowait(TOTALS, b"%d" % changed[record.key or b""], key=record.key)
                     fail_after -= len(records)
                     if fail_after < 0:
-                        raise RuntimeError("the power is gone")
+                        raise RuntimeError("simulated crash")
                 totals = changed
     return totals
 
 
 async def main(bootstrap: str) -> bool:
-    """Pay 1,000 orders, add them up in three attempts; returns whether the totals are right."""
+    """Send 1,000 orders, add them up in three attempts, and return whether the totals are correct."""
     async with logcluster.connect(bootstrap) as client:
         for topic in (ORDERS, TOTALS):
             await client.admin.create_topic(topic, partitions=3, exist_ok=True)
@@ -49,7 +49,7 @@ async def main(bootstrap: str) -> bool:
             try:
                 await keep_totals(client, fail_after=fail_after)
             except RuntimeError as error:
-                print(f"{error}; again")
+                print(f"{error}; restarting")
         totals = await keep_totals(client, fail_after=1_000_000)
         expected: Counter[bytes] = Counter()
         async with client.consumer(ORDERS, start="earliest", until="end") as orders:

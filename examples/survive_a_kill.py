@@ -1,4 +1,4 @@
-"""A test as you would write it: three real brokers, the leader killed between two writes, nothing lost.
+"""An application test with three real brokers: no record is lost when the leader is killed between two writes.
 
 python -m examples.survive_a_kill
 """
@@ -11,7 +11,7 @@ from logcluster.testing import Cluster
 
 
 async def main() -> None:
-    """Write, kill -9 the leader, write on, read everything."""
+    """Write a record, kill the leader, write another record, and read both."""
     async with Cluster(brokers=3) as cluster, cluster.client() as client:
         await client.admin.create_topic("orders", partitions=1, replication_factor=3)
         async with client.producer() as producer:

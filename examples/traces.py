@@ -1,4 +1,4 @@
-"""One trace from a producer through a consumer group and on to another topic, printed to the terminal.
+"""Print traces that follow records from a producer through a consumer group to a second topic.
 
 logcluster dev up -n 3 --detach
 pip install 'logcluster[traces]'
@@ -18,7 +18,7 @@ import logcluster
 
 
 def line_of(span: ReadableSpan) -> str:
-    """One line per span, instead of the exporter's JSON."""
+    """Format a span as one line instead of the exporter's JSON."""
     context = span.get_span_context()
     assert context is not None
     parent = f"{span.parent.span_id:016x}" if span.parent else "-"
@@ -27,7 +27,7 @@ def line_of(span: ReadableSpan) -> str:
 
 
 async def main(bootstrap: str) -> None:
-    """Order three things; a group of one member bills them."""
+    """Send three orders, and bill them in a consumer group with one member."""
     provider = TracerProvider()
     provider.add_span_processor(SimpleSpanProcessor(ConsoleSpanExporter(formatter=line_of)))
     trace.set_tracer_provider(provider)

@@ -1,6 +1,6 @@
 // A complete client in Go: it finds the leaders, writes typed records, and reads them back.
 //
-// It uses nothing but the stubs generated from proto/ (see ./generate). Brokers take typed records as well as record
+// It uses only the stubs generated from proto/ (see ./generate). Brokers accept typed records as well as record
 // batches, so no batch codec is needed.
 //
 //	go run . 127.0.0.1:7070 flights
@@ -74,7 +74,7 @@ func createTopic(ctx context.Context, connection *grpc.ClientConn, topic string)
 	return nil
 }
 
-// connectLeader asks for the partition's leader until there is one.
+// connectLeader polls the metadata until the partition has a leader.
 func connectLeader(ctx context.Context, connection *grpc.ClientConn, topic string, partition int32) (*grpc.ClientConn, error) {
 	client := pb.NewMetadataServiceClient(connection)
 	for {

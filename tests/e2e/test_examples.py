@@ -43,7 +43,7 @@ def test_totals_example_is_right_although_its_work_fails_twice(cluster: SyncClus
     finished = run([sys.executable, "-m", "examples.running_totals", cluster.bootstrap], ROOT, timeout_s=100)
 
     assert finished.returncode == 0, finished.stdout + finished.stderr
-    assert finished.stdout.count("the power is gone; again") == 2
+    assert finished.stdout.count("simulated crash; restarting") == 2
     assert "customer-4: 100300, expected 100300" in finished.stdout
 
 
