@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from typing import Literal, NamedTuple, Self
 
-from logcluster.model.errors import InvalidRequest, LogClusterError
+from logcluster.model.errors import InvalidRequest, LogClusterError, RequestError
 
 Headers = Sequence[tuple[str, bytes | None]]
 """Ordered; a key may occur more than once."""
@@ -129,7 +129,7 @@ def _hint_for(errors: Sequence[LogClusterError]) -> str:
     hints = list(dict.fromkeys(error.hint for error in errors if error.hint))[:3]
     if any(not error.definite for error in errors):
         hints.append("some may have been written, so send them again only if duplicates are acceptable")
-    elif all(error.retriable for error in errors):
+    elif all(error.retriable and not isinstance(error, RequestError) for error in errors):
         hints.append("send them again, or raise `delivery_timeout_ms`")
     return "; ".join(hints)
 
