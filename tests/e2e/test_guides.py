@@ -17,7 +17,7 @@ PAGES = {
     "docs/certificates.md": "pending",
     "docs/client.md": "shared",
     "docs/groups.md": "shared",
-    "docs/kafka.md": "pending",
+    "docs/kafka.md": "shared",
     "docs/kubernetes.md": "pending",
     "docs/queues.md": "fresh",
     "docs/tracing.md": "shared",
