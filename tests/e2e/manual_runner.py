@@ -88,7 +88,7 @@ def commands(block: str) -> Iterator[tuple[str, list[str]]]:
 
 def missing(shown: list[str], output: str) -> list[str]:
     """The shown lines that the output lacks. Runs of spaces count as one, and an output line matches only once."""
-    lines = [" ".join(line.removeprefix("^C").split()) for line in output.splitlines()]
+    lines = [" ".join(line.replace("^C", "").split()) for line in output.splitlines()]
     absent = []
     for expected in sorted(shown, key=lambda line: "..." in line):
         if expected.strip() not in {"^C", "..."}:

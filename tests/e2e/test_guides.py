@@ -106,7 +106,7 @@ def test_the_marks_of_a_page_are_recognized() -> None:
     ]
     block = "$ a \\\n  b\nout\n$ cat > f <<'EOF'\nx\nEOF\n$ c\n"
     assert list(commands(block)) == [("a \\\n  b", ["out"]), ("cat > f <<'EOF'\nx\nEOF", []), ("c", [])]
-    assert missing(["a ... c", "x  y", "x y", "...", "z"], "x y\r\na b c\r\n") == ["x y", "z"]
+    assert missing(["a ... c", "x  y", "x y", "...", "z"], "x y^C\r\na b c\r\n") == ["x y", "z"]
 
 
 @pytest.mark.parametrize(
