@@ -18,13 +18,14 @@ from logcluster.api.kafka.codec.frames import SIZE, SPACE_SIZE_BYTES, Frame, Fra
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.codec.metadata import METADATA, read_metadata
 from logcluster.api.kafka.codec.produce import PRODUCE, read_produce
-from logcluster.api.kafka.codec.steps import Steps, finish
 from logcluster.api.kafka.connection import HEADER, KafkaConnection
 from logcluster.api.kafka.listener import KafkaListener
 from logcluster.api.kafka.requests import Answer, Handler, Request, Served
 from logcluster.broker.requests.access import Access
 from logcluster.model.errors import InvalidRequest, LogClusterError
+from logcluster.model.steps import Steps
 from logcluster.runtime.clock import SystemClock
+from logcluster.runtime.step_runner import run_in_turns
 
 _TESTS: Final = Path(__file__).parents[2] / "tests"
 RECORDED: Final = (_TESTS / "golden/kafka/frames.jsonl", _TESTS / "unit/api/kafka/described_frames.jsonl")
@@ -71,7 +72,7 @@ def _message_apis() -> Iterator[MessageApi]:
 
 def _reading(read: Callable[[Request], Steps[Any]]) -> Handler:
     async def handler(request: Request) -> Answer:
-        await finish(read(request), request.turns)
+        await run_in_turns(read(request), request.turns)
         return ()
 
     return handler

@@ -8,7 +8,8 @@ from typing import Final
 from logcluster.broker.requests.typed_records import HEADER_COST, RECORD_COST, NewRecord, SizeOfRecords, end_step
 from logcluster.model.errors import InvalidRecord
 from logcluster.model.limits import HEADERS_PER_RECORD_MAX, KIB
-from logcluster.record.steps import STEP_COST_MAX, DecodedRecord
+from logcluster.model.steps import STEP_COST_MAX
+from logcluster.record.steps import DecodedRecord
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb, queues_pb2, record_pb2
 

@@ -18,6 +18,7 @@ from aiokafka.record.default_records import DefaultRecordBatch
 
 from logcluster.model.errors import CorruptMessage, InvalidRecord, MessageTooLarge
 from logcluster.model.limits import DECOMPRESSED_BATCH_SIZE_BYTES_MAX, HEADERS_PER_RECORD_MAX, KIB
+from logcluster.model.steps import STEP_COST_MAX, Steps
 from logcluster.record.compression import Buffer, Compression, Concatenated, compress, decompress
 from logcluster.record.header import CODEC_MASK, HEADER_SIZE_BYTES, BatchHeader, seal
 from logcluster.record.timestamps import NO_TIMESTAMP, RecordTimes
@@ -26,8 +27,6 @@ WINDOW_SIZE_BYTES: Final = 32 * KIB
 """Room for 4,681 empty records, or 16,384 empty headers: two milliseconds."""
 AT_ONCE_SIZE_BYTES_MAX: Final = 2 * WINDOW_SIZE_BYTES
 """Most batches are no larger, and are looked at without being cut."""
-STEP_COST_MAX: Final = 6_000
-"""In looks at a record; a header or a KiB costs less and counts as much."""
 READER_ERRORS: Final = (CorruptRecordException, ValueError, OverflowError, MemoryError)
 _GZIP_COST_PER_KIB: Final = 8
 """The other codecs cost one look at a record, or less."""
@@ -277,7 +276,7 @@ def check_at_once(data: bytes, header: BatchHeader, keys: KeyWatch | None = None
     return cost + header.record_count + header_count, times
 
 
-def check_in_steps(records: BatchRecords, keys: KeyWatch | None = None) -> Iterator[int]:
+def check_in_steps(records: BatchRecords, keys: KeyWatch | None = None) -> Steps[None]:
     """Walk every record, and yield after each step what it cost; the last step is told as well.
 
     When it has ended, `records.times` are right.

@@ -9,6 +9,7 @@ from google.protobuf.message import DecodeError, Message
 
 from logcluster.model.errors import InvalidRequest
 from logcluster.runtime.loop_budget import LoopBudget
+from logcluster.runtime.step_runner import run_in_turns
 from logcluster.wire.message_steps import AT_ONCE_SIZE_BYTES_MAX, MessageSteps, is_quick
 
 Deserializer = Callable[[Any], Any]
@@ -38,9 +39,7 @@ async def parse_rest(request: MessageSteps, turns: LoopBudget) -> Message:
         InvalidRequest: it is damaged, or has too many fields.
     """
     try:
-        for cost in request:
-            turns.spend(cost)
-            await turns.next()
+        await run_in_turns(iter(request), turns)
     except DecodeError as error:
         raise InvalidRequest(f"the request cannot be parsed: {error}") from error
     return request.message

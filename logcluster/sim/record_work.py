@@ -1,8 +1,8 @@
 """Counts the record work of brokers where it is done, because simulated time does not pass while code runs.
 
-Not what is reported to `runtime.turns`: work that nobody reports is what starves an event loop. While the block runs,
-the places through which every record of a client goes, in or out, are wrapped: reading, decompressing, packing and
-unpacking. Left out are the parsing of requests, headers of batches, checksums, and what coordinators read of their
+Not what is reported to `runtime.loop_budget`: work that nobody reports is what starves an event loop. While the block
+runs, the places through which every record of a client goes, in or out, are wrapped: reading, decompressing, packing
+and unpacking. Left out are the parsing of requests, headers of batches, checksums, and what coordinators read of their
 own logs.
 """
 

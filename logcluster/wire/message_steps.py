@@ -16,12 +16,11 @@ from google.protobuf.message import DecodeError, Message
 
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.limits import KIB, MESSAGE_FIELDS_MAX
+from logcluster.model.steps import STEP_COST_MAX, Steps
 
 Buffer = bytes | bytearray | memoryview
 AT_ONCE_SIZE_BYTES_MAX: Final = 64 * KIB
 """A message of this size takes at most some three milliseconds, whatever is in it."""
-STEP_COST_MAX: Final = 6_000
-"""In looks at a record (about half a microsecond each), as `runtime.turns` counts."""
 FIELD_COST: Final = 2
 """Of finding the end of a field."""
 _UNDIVIDED_SIZE_BYTES_MAX: Final = 16 * KIB
@@ -92,10 +91,10 @@ class MessageSteps:
         self._cost = 0
         self._field_count = 0
 
-    def __iter__(self) -> Iterator[int]:
+    def __iter__(self) -> Steps[None]:
         return self._merge(self.message, 0, len(self._data))
 
-    def _merge(self, message: Message, start: int, end: int) -> Iterator[int]:
+    def _merge(self, message: Message, start: int, end: int) -> Steps[None]:
         data = self._data
         fields = _message_fields(message.DESCRIPTOR)
         position = start

@@ -8,7 +8,7 @@ The absent leader is -1 on the wire and None above it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import groupby, islice
 from typing import Any, Final, cast
 
@@ -42,6 +42,7 @@ from logcluster.core.metadata.records import (
 from logcluster.model.errors import CorruptLog, UnsupportedVersion
 from logcluster.model.ids import TopicId
 from logcluster.model.invariants import InvariantViolation
+from logcluster.model.steps import Steps
 from logcluster.wire.gen.logcluster.internal.v1 import records_pb2 as pb
 from logcluster.wire.message_steps import cut
 from logcluster.wire.partition_changes import changes_from_pb, changes_to_pb, shared_by_changes
@@ -197,7 +198,7 @@ def encode_snapshot_pieces(image: MetadataImage) -> Iterator[bytes]:
 
 def decode_snapshot_pieces(
     payload: bytes, *, offset: int, term: int, feature_level_max: int = FEATURE_LEVEL_MAX
-) -> Generator[int, None, MetadataImage]:
+) -> Steps[MetadataImage]:
     """As `decode_snapshot`, in pieces: yields how many records each had, and returns the image."""
     reader = SnapshotReader(feature_level_max=feature_level_max)
     for snapshot in snapshot_pieces(payload):

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from logcluster.api.kafka.brokers import KafkaBroker, KafkaBrokers
+from logcluster.api.kafka.codec.costs import STEP_COST
 from logcluster.api.kafka.codec.fetch import (
     FETCH,
     FetchRequest,
@@ -20,7 +21,6 @@ from logcluster.api.kafka.codec.fetch import (
     read_fetch,
     write_fetched,
 )
-from logcluster.api.kafka.codec.steps import STEP_COST, finish
 from logcluster.api.kafka.errors import error_code, leader_of
 from logcluster.api.kafka.requests import Answer, Request, Served
 from logcluster.broker.requests.fetch import FetchedPartition, FetchHandler, FetchPartition
@@ -30,6 +30,7 @@ from logcluster.model.errors import UnknownTopicId
 from logcluster.model.limits import FETCH_SIZE_BYTES_MAX
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN
+from logcluster.runtime.step_runner import run_in_turns
 
 FETCH_SESSION_ID_NOT_FOUND: Final = 70
 FULL_FETCH_EPOCHS: Final = (-1, 0)
@@ -73,9 +74,9 @@ class FetchRequests:
 
     async def fetch(self, request: Request) -> Answer:
         """Read, and wait for more if it is little."""
-        asked = await finish(read_fetch(request, self._brokers.topic_name), request.turns)
+        asked = await run_in_turns(read_fetch(request, self._brokers.topic_name), request.turns)
         if asked.session_epoch not in FULL_FETCH_EPOCHS:
-            return await finish(
+            return await run_in_turns(
                 write_fetched((), request.version, error_code=FETCH_SESSION_ID_NOT_FOUND), request.turns
             )
         writer = _Writer(asked)
@@ -105,7 +106,7 @@ class FetchRequests:
         if len(parts) < len(asked.partitions):
             await self._add_others(request, writer, items, parts)
         answer = write_fetched(parts, request.version, endpoints=self._brokers.leaders(parts))
-        return await finish(answer, request.turns)
+        return await run_in_turns(answer, request.turns)
 
     async def _add_others(
         self, request: Request, writer: _Writer, items: Iterable[FetchPartition], parts: list[PartitionRecords]

@@ -21,7 +21,6 @@ from logcluster.api.kafka.codec.metadata import (
     write_metadata,
     write_topic,
 )
-from logcluster.api.kafka.codec.steps import finish
 from logcluster.api.kafka.errors import NONE, error_code
 from logcluster.api.kafka.requests import Answer, Request, Served
 from logcluster.broker.requests.automatic_topics import AutomaticTopics
@@ -33,6 +32,7 @@ from logcluster.model.ids import TopicId
 from logcluster.model.internal_topics import is_internal
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.loop_budget import LoopBudget
+from logcluster.runtime.step_runner import run_in_turns
 
 CHUNK_COST: Final = 50
 """Of encoding so many partitions as are kept together, in the unit of `LoopBudget`."""
@@ -85,7 +85,7 @@ class KafkaMetadataRequests:
     async def metadata(self, request: Request) -> Answer:
         """Brokers, and the topics that were asked for; many of them in many turns of the event loop."""
         version, caller = request.version, request.caller
-        asked = await finish(read_metadata(request), self._turns)
+        asked = await run_in_turns(read_metadata(request), self._turns)
         # Who has no right here is told so for each topic. It knows this broker, and learns of no other.
         is_let_in = await self._enter(caller)
         # All of one moment: a leader or controller that is not among the brokers is an error to clients.

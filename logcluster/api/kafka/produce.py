@@ -9,6 +9,7 @@ from struct import Struct
 from typing import Final
 
 from logcluster.api.kafka.brokers import KafkaBrokers
+from logcluster.api.kafka.codec.costs import STEP_COST
 from logcluster.api.kafka.codec.produce import (
     PRODUCE,
     PartitionAck,
@@ -17,7 +18,6 @@ from logcluster.api.kafka.codec.produce import (
     read_produce,
     write_produced,
 )
-from logcluster.api.kafka.codec.steps import STEP_COST, Steps, begin, do_all, finish
 from logcluster.api.kafka.errors import leader_of, produce_error_code
 from logcluster.api.kafka.record_errors import record_errors
 from logcluster.api.kafka.requests import Answer, Handler, HangUp, Request, Served
@@ -31,7 +31,9 @@ from logcluster.model.errors import (
     TopicAuthorizationFailed,
     UnknownTopicId,
 )
+from logcluster.model.steps import Steps, run_all, run_one
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, LoopBudget
+from logcluster.runtime.step_runner import run_in_turns
 
 ACKS_ALL: Final = -1
 ACKS_LEADER: Final = 1
@@ -64,13 +66,13 @@ class ProduceRequests:
             FrameError: the request cannot be read.
         """
         reading = read_produce(request, self._brokers.topic_name)
-        asked = begin(reading)
+        asked = run_one(reading)
         if asked is None:
             return partial(self._produce_in_turns, reading)
         acks = [PartitionAck(item.topic, item.partition, item.topic_id, item.records) for item in asked.partitions]
 
         def end() -> None:
-            answer(_failed_silently(acks) if asked.acks == ACKS_NONE else (do_all(self._write(acks, request)),))
+            answer(_failed_silently(acks) if asked.acks == ACKS_NONE else (run_all(self._write(acks, request)),))
 
         call = self._open(request, asked, end)
         for item, ack in zip(asked.partitions, acks, strict=True):
@@ -80,7 +82,7 @@ class ProduceRequests:
 
     async def _produce_in_turns(self, reading: Steps[ProduceRequest], request: Request) -> Answer:
         """As `produce`, for very many partitions."""
-        asked = await finish(reading, request.turns)
+        asked = await run_in_turns(reading, request.turns)
         acks = [PartitionAck(item.topic, item.partition, item.topic_id, item.records) for item in asked.partitions]
         settled = asyncio.get_running_loop().create_future()
 
@@ -98,7 +100,7 @@ class ProduceRequests:
         await settled
         if asked.acks == ACKS_NONE:
             return _failed_silently(acks)
-        return (await finish(self._write(acks, request), request.turns),)
+        return (await run_in_turns(self._write(acks, request), request.turns),)
 
     def _open(self, request: Request, asked: ProduceRequest, ended: Callable[[], None]) -> ProduceCall[PartitionAck]:
         return self._produce.open(

@@ -7,7 +7,6 @@ once. While this node is the active one they run ahead with what it has proposed
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from contextlib import nullcontext
 from io import BytesIO
 from typing import Final
@@ -16,11 +15,11 @@ from logcluster.broker.controller.sessions import CommittedTail
 from logcluster.broker.metadata.replay import Replay
 from logcluster.broker.metadata.shared_images import SharedImages, Step
 from logcluster.broker.raft.ports import CommittedEntry
-from logcluster.core.controller.pieces import Pieces
 from logcluster.core.controller.state import ControllerState
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage
 from logcluster.core.raft.messages import Snapshot
 from logcluster.model.limits import MIB
+from logcluster.model.steps import Steps
 from logcluster.runtime.process import lasting_objects
 from logcluster.wire.records import PIECE_RECORDS, decode_snapshot_pieces, encode_snapshot_pieces
 
@@ -47,16 +46,16 @@ class CommittedMetadata:
             newest=lambda: self.image, show=self._show, shared=self.shared, feature_level_max=feature_level_max
         )
 
-    def replay(self, entry: CommittedEntry) -> Iterator[int]:
+    def replay(self, entry: CommittedEntry) -> Steps[None]:
         """Apply an entry of another controller; yields the cost of each piece. A small one is seen after `publish`."""
         yield from self._replay.add(entry.index, entry.term, entry.payload)
         self.tail.append(entry.index, entry.term, entry.payload)
 
-    def publish(self) -> Iterator[int]:
+    def publish(self) -> Steps[None]:
         """Show what the entries since the last call have made; yields the cost of each piece."""
         return self._replay.publish()
 
-    def _show(self, step: Step) -> Iterator[int]:
+    def _show(self, step: Step) -> Steps[None]:
         yield from self.state.advancing(step.image, step.delta)
         self.image = self.shared.voters = step.image
 
@@ -70,7 +69,7 @@ class CommittedMetadata:
         """Forget what was proposed and is not committed."""
         self.state.move_to(self.image)
 
-    def load(self, snapshot: Snapshot) -> Iterator[int]:
+    def load(self, snapshot: Snapshot) -> Steps[None]:
         """Replace everything by a snapshot; yields the cost of each piece."""
         with lasting_objects() if len(snapshot.payload) > LARGE_SNAPSHOT_SIZE_BYTES else nullcontext():
             image = yield from decode_snapshot_pieces(
@@ -84,7 +83,7 @@ class CommittedMetadata:
         self.tail.restart(snapshot.index, snapshot.term)
 
 
-def encode(image: MetadataImage) -> Pieces[bytes]:
+def encode(image: MetadataImage) -> Steps[bytes]:
     """Write a snapshot, in pieces."""
     # It grows where it is, and gives its contents without a copy: joining pieces would take a long turn at the end.
     written = BytesIO()

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from logcluster.broker.controller.work import in_turns
 from logcluster.core.controller.controller import Controller
 from logcluster.core.controller.creation import PreparedTopics
-from logcluster.core.controller.pieces import Pieces, complete
 from logcluster.core.controller.requests import CreateTopics
 from logcluster.model.probes import probe
+from logcluster.model.steps import Steps, group_steps, run_all
 from logcluster.runtime.loop_budget import LoopBudget
+from logcluster.runtime.step_runner import run_in_turns
 from logcluster.wire.records import PIECE_RECORDS, encode_batch_pieces
 
 ATTEMPTS_MAX: Final = 3
@@ -25,7 +25,7 @@ class PreparedEntry(NamedTuple):
     payload: bytes
 
 
-def _preparing(controller: Controller, request: CreateTopics) -> Pieces[PreparedEntry]:
+def _preparing(controller: Controller, request: CreateTopics) -> Steps[PreparedEntry]:
     topics = yield from controller.preparing(request)
     payload: list[bytes] = []
     for piece in encode_batch_pieces(topics.result.records, feature_level=topics.basis.feature_level):
@@ -43,8 +43,8 @@ async def prepare_entry(
         is_over: whether the controller lost its office; what is returned then is of no use.
     """
     for _ in range(ATTEMPTS_MAX):
-        entry = await in_turns(_preparing(controller, request), turns, work_max=work_max)
+        entry = await run_in_turns(group_steps(_preparing(controller, request), work_max=work_max), turns)
         if is_over() or entry.topics.is_current(controller.state):
             return entry
         probe("controller.creation.overtaken")
-    return complete(_preparing(controller, request))
+    return run_all(_preparing(controller, request))

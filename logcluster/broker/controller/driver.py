@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from random import Random
 from typing import Final
@@ -29,9 +29,8 @@ from logcluster.broker.controller.ports import BrokerProber, MetadataQuorum
 from logcluster.broker.controller.sessions import SessionFeed
 from logcluster.broker.controller.snapshot_parts import WrittenSnapshot
 from logcluster.broker.controller.snapshots import Snapshots
-from logcluster.broker.controller.work import by_turn
 from logcluster.broker.metadata.shared_images import SharedImages
-from logcluster.broker.raft.ports import CommittedEntry, Leadership, Steps, begin
+from logcluster.broker.raft.ports import CommittedEntry, Leadership, Remainder, begin
 from logcluster.core.controller.controller import Controller, ControllerConfig
 from logcluster.core.controller.creation import partitions_wanted
 from logcluster.core.controller.requests import (
@@ -54,6 +53,7 @@ from logcluster.model.errors import Disconnected, LogClusterError, NotController
 from logcluster.model.invariants import invariant
 from logcluster.model.limits import CONTROLLER_QUEUE_LENGTH_MAX
 from logcluster.model.probes import probe
+from logcluster.model.steps import Steps, group_steps
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
@@ -96,7 +96,7 @@ class ControllerDriver:
         self.node_id = node_id
         self._attached: MetadataQuorum | None = None
         self._config = config
-        self._work_max = config.changes_per_entry_max
+        self._work_max = config.changes_per_entry_max  # records written or applied per turn; 200 take about 2 ms
         self._clock = clock
         self._prober = prober
         self._random = random
@@ -162,15 +162,15 @@ class ControllerDriver:
 
     # What the quorum says.
 
-    def on_committed(self, entries: Sequence[CommittedEntry]) -> Steps | None:
+    def on_committed(self, entries: Sequence[CommittedEntry]) -> Remainder | None:
         """Apply committed entries, in order; answer those who wait for them; feed the brokers' sessions.
 
         Raises:
             InvariantViolation, CorruptLog, UnsupportedVersion: the log cannot be applied: the node must stop.
         """
-        return begin(by_turn(self._apply_all(entries), work_max=self._work_max))
+        return begin(group_steps(self._apply_all(entries), work_max=self._work_max))
 
-    def _apply_all(self, entries: Sequence[CommittedEntry]) -> Iterator[int]:
+    def _apply_all(self, entries: Sequence[CommittedEntry]) -> Steps[None]:
         for entry in entries:
             reign = self._reign
             pending = reign.pending.pop(entry.index, None) if reign is not None else None
@@ -203,7 +203,7 @@ class ControllerDriver:
     def on_applied(self, index: int) -> None:
         """Entries of the quorum's own say nothing here."""
 
-    def on_snapshot(self, snapshot: Snapshot) -> Steps | None:
+    def on_snapshot(self, snapshot: Snapshot) -> Remainder | None:
         """Replace the committed state by a snapshot: at start, or because this node fell behind.
 
         Raises:
@@ -212,7 +212,7 @@ class ControllerDriver:
         probe("controller.metadata.snapshot_loaded")
         invariant(self._reign is None, "an active controller loads no snapshot", index=snapshot.index)
         self._snapshots.loaded(WrittenSnapshot(snapshot.index, snapshot.term, snapshot.payload))
-        return begin(by_turn(self._metadata.load(snapshot), work_max=self._work_max))
+        return begin(group_steps(self._metadata.load(snapshot), work_max=self._work_max))
 
     def on_leadership(self, leadership: Leadership) -> None:
         """Note who leads the quorum; "this node" means also that everything committed before is applied."""

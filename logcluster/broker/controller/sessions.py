@@ -28,7 +28,7 @@ MESSAGE_ENTRIES_MAX: Final = 500
 MESSAGE_SIZE_BYTES_MAX: Final = 4 * 1024 * 1024
 """One message carries at most so much, or one entry."""
 PART_COST: Final = 500
-"""Of cutting a part off a snapshot and sending it, as `runtime.turns` counts."""
+"""Of cutting a part off a snapshot and sending it, as `runtime.loop_budget` counts."""
 
 
 @dataclass(frozen=True, slots=True)

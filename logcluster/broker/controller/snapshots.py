@@ -11,9 +11,9 @@ from typing import Final
 
 from logcluster.broker.controller.committed import CommittedMetadata, encode
 from logcluster.broker.controller.snapshot_parts import WrittenSnapshot
-from logcluster.broker.controller.work import in_turns
-from logcluster.core.controller.pieces import complete
+from logcluster.model.steps import group_steps, run_all
 from logcluster.runtime.loop_budget import LoopBudget
+from logcluster.runtime.step_runner import run_in_turns
 
 SNAPSHOT_SIZE_BYTES: Final = 20 * 1024 * 1024
 """A snapshot of the metadata is due when entries of this size have come since the last one."""
@@ -57,7 +57,7 @@ class Snapshots:
         """Write what is committed for the log, in this turn."""
         self._entries_since = self._size_bytes_since = 0
         image = self._metadata.image
-        self._newest = WrittenSnapshot(image.offset, image.term, complete(encode(image)))
+        self._newest = WrittenSnapshot(image.offset, image.term, run_all(encode(image)))
         return self._newest
 
     async def write(self) -> WrittenSnapshot:
@@ -79,6 +79,6 @@ class Snapshots:
 
     async def _write(self) -> WrittenSnapshot:
         image = self._metadata.image
-        payload = await in_turns(encode(image), self._turns, work_max=self._work_max)
+        payload = await run_in_turns(group_steps(encode(image), work_max=self._work_max), self._turns)
         self._newest = WrittenSnapshot(image.offset, image.term, payload)
         return self._newest

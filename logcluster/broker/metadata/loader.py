@@ -7,7 +7,7 @@ is active then. It never goes back: what is older than the position is skipped.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from typing import Final, Protocol
 
 from logcluster.broker.metadata.replay import Replay
@@ -16,6 +16,7 @@ from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage
 from logcluster.model.invariants import invariant
 from logcluster.model.probes import probe
+from logcluster.model.steps import Steps
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2
 from logcluster.wire.records import SnapshotReader
 
@@ -72,7 +73,7 @@ class MetadataLoader:
         for _ in self.applying(entries):
             pass
 
-    def applying(self, entries: Iterable[controller_pb2.MetadataEntry]) -> Iterator[int]:
+    def applying(self, entries: Iterable[controller_pb2.MetadataEntry]) -> Steps[None]:
         """Apply committed entries that follow on; older ones are skipped. Yields what each piece cost, in records.
 
         Who stops in between begins again with the first entry that is not in the image.
@@ -112,7 +113,7 @@ class MetadataLoader:
         image = reader.finish(offset=transfer.index, term=transfer.term)
         self._publish(image, image.delta_since(self._image))
 
-    def _show(self, step: Step) -> Iterator[int]:
+    def _show(self, step: Step) -> Steps[None]:
         """Each image has a turn of its own: in between everybody can act by it, and be seen to."""
         if self._has_shown:
             yield RECORDS_PER_TURN

@@ -6,13 +6,14 @@ one makes an image of its own, in pieces, so that others have their turn in betw
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Final
 
 from logcluster.broker.metadata.shared_images import SharedImages, Step
 from logcluster.core.metadata.image import MetadataDraft, MetadataImage
 from logcluster.model.limits import KIB
 from logcluster.model.probes import probe
+from logcluster.model.steps import Steps
 from logcluster.runtime.process import objects_replaced
 from logcluster.wire.records import decode_batch_pieces
 
@@ -35,7 +36,7 @@ class Replay:
         self,
         *,
         newest: Callable[[], MetadataImage],
-        show: Callable[[Step], Iterator[int]],
+        show: Callable[[Step], Steps[None]],
         shared: SharedImages | None,
         feature_level_max: int,
     ) -> None:
@@ -47,7 +48,7 @@ class Replay:
         self._last = (0, 0)
         self._entry_count = self._record_count = 0
 
-    def add(self, index: int, term: int, payload: bytes) -> Iterator[int]:
+    def add(self, index: int, term: int, payload: bytes) -> Steps[None]:
         """Apply the next entry; a small one is seen after `publish`.
 
         Raises:
@@ -74,7 +75,7 @@ class Replay:
         if is_large or self._record_count >= RECORDS_PER_IMAGE_MAX:
             yield from self.publish()
 
-    def publish(self) -> Iterator[int]:
+    def publish(self) -> Steps[None]:
         """Show what the entries since the last image have made."""
         draft = self._draft
         if draft is None:

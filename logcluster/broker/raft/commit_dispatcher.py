@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 
-from logcluster.broker.raft.ports import CommittedEntry, RaftListener, Steps, begin
+from logcluster.broker.raft.ports import CommittedEntry, RaftListener, Remainder, begin
 from logcluster.core.raft.effects import Apply, ApplySnapshot, LeadershipChanged
 from logcluster.core.raft.messages import Entry, EntryKind
 from logcluster.model.probes import probe
@@ -61,7 +61,7 @@ class CommitDispatcher:
         if self._is_telling:
             return
         self._is_telling = True
-        rest: Steps | None = None
+        rest: Remainder | None = None
         while self._news and rest is None:
             rest = begin(self._steps(self._news.popleft()))
         if rest is None:
@@ -70,7 +70,7 @@ class CommitDispatcher:
             probe("raft.listener.takes_turns")
             self._scope.spawn(self._go_on(rest), name="listener")
 
-    async def _go_on(self, rest: Steps | None) -> None:
+    async def _go_on(self, rest: Remainder | None) -> None:
         while rest is not None or self._news:
             await self._turns.next()
             if self._has_stopped:
@@ -78,7 +78,7 @@ class CommitDispatcher:
             rest = begin(self._steps(self._news.popleft()) if rest is None else rest)
         self._is_telling = False
 
-    def _steps(self, news: News) -> Steps:
+    def _steps(self, news: News) -> Remainder:
         match news:
             case Apply(entries=entries):
                 yield from self._apply(entries)
@@ -90,7 +90,7 @@ class CommitDispatcher:
             case LeadershipChanged():
                 self._announce(news)
 
-    def _apply(self, entries: Sequence[Entry]) -> Steps:
+    def _apply(self, entries: Sequence[Entry]) -> Remainder:
         failpoint("raft.apply.before")
         data = [
             CommittedEntry(index=entry.index, term=entry.term, payload=entry.payload)

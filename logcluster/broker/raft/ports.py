@@ -57,11 +57,11 @@ class Leadership:
     is_leader: bool
 
 
-Steps = Iterator[None]
-"""What is left of some work; each step is for a turn of the event loop."""
+Remainder = Iterator[object]
+"""The remaining work of a listener. Each step of the iterator runs in its own turn of the event loop."""
 
 
-def begin(steps: Steps) -> Steps | None:
+def begin(steps: Remainder) -> Remainder | None:
     """Take the next step, and return what is left; None if nothing is."""
     for _ in steps:
         return steps
@@ -75,7 +75,7 @@ class RaftListener(Protocol):
     is told nothing more before they are done, while the quorum goes on.
     """
 
-    def on_committed(self, entries: Sequence[CommittedEntry]) -> Steps | None:
+    def on_committed(self, entries: Sequence[CommittedEntry]) -> Remainder | None:
         """These DATA entries are committed and on the own disk; indexes grow, with gaps where other kinds lie."""
         ...
 
@@ -83,7 +83,7 @@ class RaftListener(Protocol):
         """Everything up to `index` was handed over, entries without data included."""
         ...
 
-    def on_snapshot(self, snapshot: Snapshot) -> Steps | None:
+    def on_snapshot(self, snapshot: Snapshot) -> Remainder | None:
         """Replace the whole state by the snapshot's; at a start, or on a follower that was far behind."""
         ...
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -18,6 +18,7 @@ from logcluster.model.errors import LogClusterError, MessageTooLarge, Overloaded
 from logcluster.model.ids import TopicId
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, MIB, UNCHECKED_BATCHES_SIZE_BYTES_MAX
 from logcluster.model.probes import probe
+from logcluster.model.steps import Steps
 from logcluster.record.batch import validate_batch
 from logcluster.record.header import BatchHeader
 from logcluster.record.steps import BatchRecords, KeyWatch, check_at_once, check_in_steps, decompression_cost
@@ -26,6 +27,7 @@ from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.loop_budget import TURN_COST_MAX, LoopBudget
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.step_runner import run_in_turns
 
 DECOMPRESSED_ON_LOOP_SIZE_BYTES_MAX: Final = 1 * MIB
 """About a millisecond, or four with gzip; more is decompressed by a thread."""
@@ -223,13 +225,11 @@ class BatchChecks:
             return await self._finish(batch, records, check_in_steps(records, keys), keys)
 
     async def _finish(
-        self, batch: bytes, records: BatchRecords, steps: Iterator[int], keys: KeyWatch | None
+        self, batch: bytes, records: BatchRecords, steps: Steps[None], keys: KeyWatch | None
     ) -> CheckedBatch:
         probe("produce.checked_in_steps")
         await self.turns.next()
-        for cost in steps:
-            self.turns.spend(cost)
-            await self.turns.next()
+        await run_in_turns(steps, self.turns)
         if not records.is_concatenated:
             return CheckedBatch(batch, records.header, records.times, keys)
         # Many consumers read only the first stream of a batch (docs/adr/0030).

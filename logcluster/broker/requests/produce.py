@@ -51,6 +51,7 @@ from logcluster.record.timestamps import times_in_header
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.loop_budget import LoopBudget
+from logcluster.runtime.step_runner import run_in_turns
 
 _WRITE_TOPIC: Final = Operation.WRITE_TOPIC
 """A member of an enum takes long to look up."""
@@ -395,9 +396,7 @@ class ProduceHandler:
         turns = self._checks.turns
         builder = self._builder(replica)
         await turns.next()
-        for cost in fill_in_steps(builder, records, now_ms=self._clock.now_ms()):
-            turns.spend(cost)
-            await turns.next()
+        await run_in_turns(fill_in_steps(builder, records, now_ms=self._clock.now_ms()), turns)
         batch = await self._disk.run(builder.build)
         return await self._checks.check(batch, self._validate(batch, replica), watch_keys(replica))
 

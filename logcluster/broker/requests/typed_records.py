@@ -13,12 +13,12 @@ from typing import Final, NamedTuple, Protocol
 from logcluster.model.errors import MessageTooLarge
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, KIB, MIB
 from logcluster.model.probes import probe
+from logcluster.model.steps import STEP_COST_MAX, Steps
 from logcluster.record.batch import BatchHeader, iterate_headers
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.committed import AbortedFilter
 from logcluster.record.steps import (
     READER_ERRORS,
-    STEP_COST_MAX,
     BatchRecords,
     DecodedRecord,
     Window,
@@ -67,7 +67,7 @@ class NewRecords(Protocol):
         ...
 
 
-def fill_in_steps(builder: BatchBuilder, records: Iterable[NewRecord], *, now_ms: int) -> Iterator[int]:
+def fill_in_steps(builder: BatchBuilder, records: Iterable[NewRecord], *, now_ms: int) -> Steps[None]:
     """Put records into a batch, and yield after each step what it cost; the last step is told as well.
 
     Raises:
@@ -202,7 +202,7 @@ class _Filling:
         self.is_full = False
         self._room = room
 
-    def take(self, records: BatchRecords, window: Window) -> Iterator[int]:
+    def take(self, records: BatchRecords, window: Window) -> Steps[None]:
         """Add the records of a window, and yield the cost of each; sets `is_full` when one has no room."""
         if window.is_long_record:
             records.look_at(window)  # how many headers it has

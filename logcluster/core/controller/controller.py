@@ -21,7 +21,6 @@ from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX, BulkC
 from logcluster.core.controller.creation import PreparedTopics, prepare
 from logcluster.core.controller.groups import alter_group_config
 from logcluster.core.controller.leaders import Leaders
-from logcluster.core.controller.pieces import Pieces
 from logcluster.core.controller.requests import (
     AdminRequest,
     AllocateProducerIds,
@@ -54,6 +53,7 @@ from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.records import MetadataRecord, ProducerIdsRecord
 from logcluster.model.invariants import invariant
 from logcluster.model.limits import PRODUCER_ID_BLOCK_SIZE
+from logcluster.model.steps import Steps
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -212,7 +212,7 @@ class Controller:
             case _:
                 return self._rights.handle(request, now_ms=now_ms, index=index)
 
-    def preparing(self, request: CreateTopics) -> Pieces[PreparedTopics]:
+    def preparing(self, request: CreateTopics) -> Steps[PreparedTopics]:
         """Decide a request as `handle` does, in pieces; `add_topics` makes it happen."""
         return prepare(request, self._topics, self.state)
 

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from logcluster.core.controller.pieces import PIECE_SIZE, Pieces
 from logcluster.core.controller.requests import CreateTopics, Result
-from logcluster.core.controller.state import ControllerState
+from logcluster.core.controller.state import PARTITIONS_PER_STEP, ControllerState
 from logcluster.core.controller.topics import Topics
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataDraft, MetadataImage
 from logcluster.model.limits import PARTITIONS_PER_CLUSTER_MAX
+from logcluster.model.steps import Steps
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,15 +43,15 @@ class PreparedTopics:
         )
 
 
-def prepare(request: CreateTopics, topics: Topics, state: ControllerState) -> Pieces[PreparedTopics]:
+def prepare(request: CreateTopics, topics: Topics, state: ControllerState) -> Steps[PreparedTopics]:
     """Decide a request, and make the topics that it creates; the state stays as it is."""
     basis = state.image
     result = yield from topics.creating(request)
     draft = MetadataDraft(EMPTY)
     for number, record in enumerate(result.records, 1):
         draft.apply(record)
-        if number % PIECE_SIZE == 0:
-            yield PIECE_SIZE
+        if number % PARTITIONS_PER_STEP == 0:
+            yield PARTITIONS_PER_STEP
     image, delta = draft.build(offset=0, term=0)
     created = yield from ControllerState.building(image)
     return PreparedTopics(result, created, delta, basis)

@@ -11,14 +11,17 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, TypeVar
 
-from logcluster.core.controller.pieces import PIECE_SIZE, Pieces, complete
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage, TopicImage
 from logcluster.core.metadata.records import MetadataRecord
 from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.ids import TopicId
 from logcluster.model.invariants import InvariantViolation, invariant
+from logcluster.model.steps import Steps, run_all
 
+PARTITIONS_PER_STEP: Final = 250
+"""The size of a step of the controller's long work. Its costs count partitions: placing one, writing its record and
+applying the record cost 1 each, and take up to a few tens of microseconds."""
 ENTRIES_PER_COST: Final = 5
 """Partitions that enter the indexes at the cost of changing one."""
 
@@ -119,9 +122,9 @@ class ControllerState:
 
     def advance(self, image: MetadataImage, delta: MetadataDelta) -> None:
         """Take the next image, made from this one with `delta`."""
-        complete(self.advancing(image, delta))
+        run_all(self.advancing(image, delta))
 
-    def advancing(self, image: MetadataImage, delta: MetadataDelta) -> Pieces[None]:
+    def advancing(self, image: MetadataImage, delta: MetadataDelta) -> Steps[None]:
         """As `advance`, in pieces; in between the indexes are of no use."""
         before, self.image = self.image, image
         for topic in delta.removed_topics:
@@ -130,23 +133,23 @@ class ControllerState:
                 self._forget(known)
                 yield 1 + len(known.partitions) // ENTRIES_PER_COST
         for number, (earlier, partition) in enumerate(delta.steps(before), 1):
-            if number % PIECE_SIZE == 0:
-                yield PIECE_SIZE // ENTRIES_PER_COST
+            if number % PARTITIONS_PER_STEP == 0:
+                yield PARTITIONS_PER_STEP // ENTRIES_PER_COST
             if earlier is None:
                 self._enter(partition)
             else:
                 self._change(earlier, partition)
 
     @staticmethod
-    def building(image: MetadataImage) -> Pieces[ControllerState]:
+    def building(image: MetadataImage) -> Steps[ControllerState]:
         """Make the state of an image in pieces."""
         state = ControllerState()
         state.image = image
         for topic in image.topics.values():
             for number, partition in enumerate(topic.partitions.values(), 1):
                 state._enter(partition)
-                if number % PIECE_SIZE == 0:
-                    yield PIECE_SIZE // ENTRIES_PER_COST
+                if number % PARTITIONS_PER_STEP == 0:
+                    yield PARTITIONS_PER_STEP // ENTRIES_PER_COST
             yield 1
         return state
 

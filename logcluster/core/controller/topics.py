@@ -14,7 +14,6 @@ from typing import Final
 
 from logcluster.core.controller.bulk_changes import LOOKS_PER_CHANGE
 from logcluster.core.controller.partitions import LiveBrokers, PartitionRules, change_partition
-from logcluster.core.controller.pieces import Pieces, collect, complete
 from logcluster.core.controller.placement import PlacementBroker, place
 from logcluster.core.controller.requests import (
     AlterTopicConfig,
@@ -26,7 +25,7 @@ from logcluster.core.controller.requests import (
     TopicResult,
 )
 from logcluster.core.controller.sessions import DamagedReplicas
-from logcluster.core.controller.state import ControllerState
+from logcluster.core.controller.state import PARTITIONS_PER_STEP, ControllerState
 from logcluster.core.metadata.config_keys import config_changes
 from logcluster.core.metadata.feature_levels import level_needed
 from logcluster.core.metadata.image import TopicImage
@@ -63,6 +62,7 @@ from logcluster.model.limits import (
     REPLICATION_FACTOR_MAX,
 )
 from logcluster.model.names import INTERNAL_TOPIC_HINT, check_topic_name, refuse_internal
+from logcluster.model.steps import Steps, collect, run_all
 
 PARTITIONS_DEFAULT: Final = 1
 REPLICATION_FACTOR_DEFAULT: Final = 3
@@ -93,9 +93,9 @@ class Topics:
 
     def create(self, request: CreateTopics) -> Result:
         """Create topics; a name that stands twice in the request is refused each time."""
-        return complete(self.creating(request))
+        return run_all(self.creating(request))
 
-    def creating(self, request: CreateTopics) -> Pieces[Result]:
+    def creating(self, request: CreateTopics) -> Steps[Result]:
         """As `create`, in pieces; the result holds if nothing that it rests on changed meanwhile (`creation`)."""
         counts = Counter(topic.name for topic in request.topics)
         records: list[MetadataRecord] = []
@@ -131,7 +131,7 @@ class Topics:
 
     def _create_one(
         self, topic: NewTopic, *, pending_partitions: int
-    ) -> Pieces[tuple[list[MetadataRecord], list[tuple[int, ...]]]]:
+    ) -> Steps[tuple[list[MetadataRecord], list[tuple[int, ...]]]]:
         yield 1
         check_topic_name(topic.name)
         if topic.name in self._state.image.topic_ids:
@@ -146,11 +146,16 @@ class Topics:
         else:
             count = topic.partitions or PARTITIONS_DEFAULT
             self._check_count(count, pending=pending_partitions)
-            assignments = yield from collect(self._place(count, self._replication_factor(topic.replication_factor)))
+            assignments = yield from collect(
+                self._place(count, self._replication_factor(topic.replication_factor)),
+                items_per_step=PARTITIONS_PER_STEP,
+            )
         named = TopicRecord(name=topic.name, topic_id=TopicId(self._random.randbytes(16)))
         self._state.image.check_feature_level(level_needed(named), f"topics with names like {topic.name!r}")
         topic_id, records = named.topic_id, list[MetadataRecord]([named])
-        records += yield from collect(self._partition_records(topic_id, 0, assignments))
+        records += yield from collect(
+            self._partition_records(topic_id, 0, assignments), items_per_step=PARTITIONS_PER_STEP
+        )
         records += [ConfigRecord(topic=topic.name, key=key, value=config[key]) for key in sorted(config)]
         return records, assignments
 

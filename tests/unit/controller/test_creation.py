@@ -5,12 +5,13 @@ from __future__ import annotations
 import pytest
 from support.core.controller_bench import Bench
 
-from logcluster.core.controller.pieces import PIECE_SIZE, complete
 from logcluster.core.controller.requests import CreatePartitions, CreateTopics, DeleteTopics, NewTopic
+from logcluster.core.controller.state import PARTITIONS_PER_STEP
 from logcluster.core.metadata.records import PartitionRecord
 from logcluster.model.errors import TopicAlreadyExists
 from logcluster.model.invariants import InvariantViolation
 from logcluster.model.limits import PARTITIONS_PER_TOPIC_MAX
+from logcluster.model.steps import run_all
 
 
 def request(*topics, **options):
@@ -25,7 +26,7 @@ def test_what_was_prepared_makes_the_same_state_as_its_records():
     for bench in (made, replayed):
         bench.topic("c")
         bench.fence(4)
-    prepared = complete(made.controller.preparing(MANY))
+    prepared = run_all(made.controller.preparing(MANY))
     delta = made.controller.add_topics(prepared, index=99, term=2)
     expected = replayed.controller.replay(prepared.result.records, index=99, term=2)
     assert made.image == replayed.image
@@ -37,7 +38,7 @@ def test_no_piece_is_large():
     bench = Bench(5)
     pieces = bench.controller.preparing(request(("a", {"partitions": 2_000})))
     costs = list(pieces)
-    assert max(costs) <= PIECE_SIZE
+    assert max(costs) <= PARTITIONS_PER_STEP
     assert sum(costs) >= 3 * 2_000, "a place, a record and its application for each"
 
 
@@ -50,7 +51,7 @@ def test_the_largest_topic_is_possible():
 @pytest.mark.parametrize("change", ["fence", "topic"])
 def test_what_was_prepared_for_another_state_is_not_added(change):
     bench = Bench(4)
-    prepared = complete(bench.controller.preparing(MANY))
+    prepared = run_all(bench.controller.preparing(MANY))
     assert prepared.is_current(bench.controller.state)
     bench.topic("other")
     assert prepared.is_current(bench.controller.state)
@@ -58,7 +59,7 @@ def test_what_was_prepared_for_another_state_is_not_added(change):
     assert not prepared.is_current(bench.controller.state)
     with pytest.raises(InvariantViolation):
         bench.controller.add_topics(prepared, index=99, term=2)
-    again = complete(bench.controller.preparing(MANY))
+    again = run_all(bench.controller.preparing(MANY))
     assert isinstance(again.result.response[0].error, TopicAlreadyExists) == (change == "topic")
 
 

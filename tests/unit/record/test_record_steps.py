@@ -9,13 +9,13 @@ import pytest
 
 from logcluster.model.errors import CorruptMessage, InvalidRecord
 from logcluster.model.limits import HEADERS_PER_RECORD_MAX, MIB
+from logcluster.model.steps import STEP_COST_MAX
 from logcluster.record.batch import read_header, validate_batch, validate_records
 from logcluster.record.builder import build_batch
 from logcluster.record.compression import Compression, compress
 from logcluster.record.header import seal
 from logcluster.record.reference import ReferenceRecord, encode_record, encode_varint
 from logcluster.record.steps import (
-    STEP_COST_MAX,
     WINDOW_SIZE_BYTES,
     BatchRecords,
     KeyWatch,

@@ -7,9 +7,10 @@ from google.protobuf.message import DecodeError, Message
 from hypothesis import given, settings, strategies as st
 
 from logcluster.model.errors import InvalidRequest
+from logcluster.model.steps import STEP_COST_MAX
 from logcluster.wire import message_steps
 from logcluster.wire.gen.logcluster.v1 import admin_pb2, data_pb2 as pb
-from logcluster.wire.message_steps import STEP_COST_MAX, MessageSteps, is_quick
+from logcluster.wire.message_steps import MessageSteps, is_quick
 
 RECORD = st.builds(
     lambda key, value, headers, timestamp_ms: (key, value, headers, timestamp_ms),

@@ -19,8 +19,8 @@ from logcluster.api.kafka.codec.partitions import (
     write_partitions,
 )
 from logcluster.api.kafka.codec.primitives import INT32, READ_ERRORS, Buffer, Reader, size
-from logcluster.api.kafka.codec.steps import Steps
 from logcluster.api.kafka.requests import Api, Request
+from logcluster.model.steps import Steps
 
 FETCH: Final = Api(key=1, name="Fetch", version_min=4, version_max=18, flexible_from=12, throttled_from=1)
 WITH_LOG_START: Final = 5

@@ -1,4 +1,4 @@
-"""Messages of very many parts, read and written in steps: see `codec.steps`.
+"""Messages of very many parts, read and written in steps: see `model.steps`.
 
 kafka-python does either in one go, some microseconds for each part. Here its descriptions are followed part by part;
 a message comes out the same.
@@ -11,9 +11,10 @@ from typing import Any, Final
 
 from kafka.protocol.schemas.fields import codecs
 
+from logcluster.api.kafka.codec.costs import PARTS_PER_STEP, STEP_COST
 from logcluster.api.kafka.codec.primitives import INT32, TAGS_MAX, read_unsigned
-from logcluster.api.kafka.codec.steps import PARTS_PER_STEP, STEP_COST, Steps
 from logcluster.model.limits import PARTITIONS_PER_REQUEST_MAX
+from logcluster.model.steps import Steps
 
 _CODECS: Final[Any] = codecs  # it has no annotations
 AT_ONCE_SIZE_BYTES_MAX: Final = 16 * 1024

@@ -24,11 +24,11 @@ from logcluster.api.kafka.codec.message_steps import (
     read_in_steps,
     write_in_steps,
 )
-from logcluster.api.kafka.codec.steps import finish
 from logcluster.api.kafka.errors import error_code
 from logcluster.api.kafka.requests import NEVER, Answer, Api, MessageHandler, Refusal, Request, RequestHandler, Served
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.loop_budget import LoopBudget
+from logcluster.runtime.step_runner import run_in_turns
 
 _MODULES: Final = (metadata, consumer, producer, admin, sasl)
 _DESCRIPTIONS: Final = f"{__package__}.descriptions"
@@ -101,7 +101,7 @@ class MessageApi:
         try:
             if len(frame) > AT_ONCE_SIZE_BYTES_MAX:
                 steps = read_in_steps(self.request, memoryview(frame)[request.start :], version)
-                return await finish(steps, request.turns)
+                return await run_in_turns(steps, request.turns)
             is_flexible = version >= self.api.flexible_from
             decode = self.request._struct.compiled_decode_from(
                 version, compact=is_flexible, tagged=is_flexible, data_class=self.request
@@ -116,7 +116,7 @@ class MessageApi:
     async def write(self, answer: Any, version: int, turns: LoopBudget) -> bytes | bytearray:
         """The bytes of an answer."""
         if has_many_parts(answer):
-            return await finish(write_in_steps(answer, version), turns)
+            return await run_in_turns(write_in_steps(answer, version), turns)
         written: bytearray = answer.encode(version=version)
         return written
 

@@ -8,13 +8,14 @@ from struct import Struct, error as struct_error
 from typing import Final, NamedTuple
 
 from logcluster.api.kafka.brokers import NO_BROKER_ID, KafkaBroker
+from logcluster.api.kafka.codec.costs import PARTS_PER_STEP, STEP_COST
 from logcluster.api.kafka.codec.frames import FrameError
 from logcluster.api.kafka.codec.primitives import INT16, INT32, UUID_SIZE_BYTES, Buffer, Reader, size, text
-from logcluster.api.kafka.codec.steps import PARTS_PER_STEP, STEP_COST, Steps
 from logcluster.api.kafka.requests import Api, Request
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.errors import LeaderNotAvailable
 from logcluster.model.limits import PARTITIONS_PER_REQUEST_MAX
+from logcluster.model.steps import Steps
 
 METADATA: Final = Api(key=3, name="Metadata", version_min=0, version_max=13, flexible_from=9, throttled_from=3)
 WITH_CREATION: Final = 4

@@ -6,9 +6,10 @@ from collections.abc import Callable, Iterable, Sequence
 from struct import Struct
 from typing import Final, NamedTuple, Protocol, TypeVar
 
+from logcluster.api.kafka.codec.costs import PARTS_PER_STEP, STEP_COST
 from logcluster.api.kafka.codec.primitives import INT32, Buffer, Reader, size, text, unsigned
-from logcluster.api.kafka.codec.steps import PARTS_PER_STEP, STEP_COST, Steps
 from logcluster.model.limits import PARTITIONS_PER_REQUEST_MAX
+from logcluster.model.steps import Steps
 
 WITH_TOPIC_IDS: Final = 13
 """From this version on both name topics by id alone."""

@@ -19,8 +19,8 @@ from logcluster.api.kafka.codec.partitions import (
     write_partitions,
 )
 from logcluster.api.kafka.codec.primitives import INT32, READ_ERRORS, Reader, size, text
-from logcluster.api.kafka.codec.steps import Steps
 from logcluster.api.kafka.requests import Api, Request
+from logcluster.model.steps import Steps
 
 PRODUCE: Final = Api(key=0, name="Produce", version_min=0, version_max=13, flexible_from=9, served_from=3)
 """Versions below 3 are advertised because old clients compress nothing otherwise."""

@@ -15,9 +15,9 @@ from logcluster.api.kafka.codec import fetch, frames, produce
 from logcluster.api.kafka.codec.frames import FrameError, FrameReader
 from logcluster.api.kafka.codec.partitions import Leader
 from logcluster.api.kafka.codec.primitives import Reader, after_tags, read_unsigned, size, text, unsigned
-from logcluster.api.kafka.codec.steps import do_all
 from logcluster.api.kafka.requests import Request
 from logcluster.model.caller import NOBODY
+from logcluster.model.steps import run_all
 
 PRODUCER: Any = importlib.import_module("kafka.protocol.producer")
 CONSUMER: Any = importlib.import_module("kafka.protocol.consumer")
@@ -71,7 +71,7 @@ def test_produce_requests_are_read_as_clients_write_them(
             for name, topic_id, parts in topics
         ],
     )
-    read = do_all(produce.read_produce(request(produce.PRODUCE, version, message), names_of(topics).get))
+    read = run_all(produce.read_produce(request(produce.PRODUCE, version, message), names_of(topics).get))
     assert read == (
         transactional_id or "",
         acks,
@@ -96,7 +96,7 @@ def test_produce_answers_are_written_as_clients_read_them(version: int, wanted: 
         ack.message = topic if error_code else None
         ack.leader = Leader(3, 8) if has_leader else None
         acks.append(ack)
-    answer = PRODUCER.ProduceResponse.decode(do_all(produce.write_produced(acks, version, ENDPOINTS)), version=version)
+    answer = PRODUCER.ProduceResponse.decode(run_all(produce.write_produced(acks, version, ENDPOINTS)), version=version)
     by_topic: dict[Any, list[Any]] = {}
     for ack in acks:
         by_topic.setdefault(UUID(bytes=ack.topic_id) if version >= 13 else ack.topic, []).append(ack)
@@ -147,7 +147,7 @@ def test_fetch_requests_are_read_as_clients_write_them(version: int, head: Any, 
         rack_id="a",
         **dict(zip(names, head, strict=True)),
     )
-    read = do_all(fetch.read_fetch(request(fetch.FETCH, version, message), names_of(topics).get))
+    read = run_all(fetch.read_fetch(request(fetch.FETCH, version, message), names_of(topics).get))
     assert read[:4] == head[:4]
     assert read[4:6] == (head[4:] if version >= 7 else (0, -1))
     assert read.partitions == [
@@ -196,7 +196,7 @@ def test_fetch_answers_are_written_as_clients_read_them(version: int, wanted: li
         )
         for topic, partition, error_code, offsets, aborted, records, diverging, leader in wanted
     ]
-    written = b"".join(do_all(fetch.write_fetched(parts, version, endpoints=ENDPOINTS, error_code=70)))
+    written = b"".join(run_all(fetch.write_fetched(parts, version, endpoints=ENDPOINTS, error_code=70)))
     answer = CONSUMER.FetchResponse.decode(written, version=version)
     assert (answer.throttle_time_ms, answer.session_id) == (0, 0)
     assert answer.error_code == (70 if version >= 7 else 0)
@@ -229,7 +229,7 @@ def test_bytes_that_are_no_request_are_refused_or_read(read: Any, data: Any) -> 
     api = produce.PRODUCE if read is produce.read_produce else fetch.FETCH
     version = data.draw(st.integers(max(3, api.version_min), api.version_max))
     with contextlib.suppress(FrameError):
-        do_all(read(Request(api, version, 1, NOBODY, data.draw(st.binary(max_size=200)), 0), {}.get))
+        run_all(read(Request(api, version, 1, NOBODY, data.draw(st.binary(max_size=200)), 0), {}.get))
 
 
 @given(st.integers(0, 2**35 - 1))

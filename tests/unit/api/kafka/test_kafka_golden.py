@@ -15,10 +15,10 @@ from logcluster.api.kafka.api_versions import API_VERSIONS, ApiVersions
 from logcluster.api.kafka.codec.fetch import FETCH, read_fetch
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.codec.produce import PRODUCE, read_produce
-from logcluster.api.kafka.codec.steps import do_all
 from logcluster.api.kafka.connection import HEADER
 from logcluster.api.kafka.requests import Answer, Request
 from logcluster.model.caller import NOBODY
+from logcluster.model.steps import run_all
 
 FRAMES = Path(__file__).parents[3] / "golden" / "kafka" / "frames.jsonl"
 PAIRS = [json.loads(line) for line in FRAMES.read_text("utf-8").splitlines()]
@@ -60,12 +60,12 @@ async def test_records_are_found_where_the_library_finds_them(pair: dict[str, An
     request = request_of(pair, api)
     known = await api.read(request)
     if pair["api"] == "Produce":
-        produce = do_all(read_produce(request._replace(api=PRODUCE), lambda topic_id: "by id"))
+        produce = run_all(read_produce(request._replace(api=PRODUCE), lambda topic_id: "by id"))
         assert [one.records for one in produce.partitions] == [
             part.records for topic in known.topic_data for part in topic.partition_data
         ]
     else:
-        fetch = do_all(read_fetch(request._replace(api=FETCH), lambda topic_id: "by id"))
+        fetch = run_all(read_fetch(request._replace(api=FETCH), lambda topic_id: "by id"))
         assert [(one.partition, one.fetch_offset) for one in fetch.partitions] == [
             (part.partition, part.fetch_offset) for topic in known.topics for part in topic.partitions
         ]

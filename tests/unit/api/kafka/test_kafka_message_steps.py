@@ -12,9 +12,9 @@ from logcluster.api.kafka.codec import message_steps, messages
 from logcluster.api.kafka.codec.frames import FrameError
 from logcluster.api.kafka.codec.message_steps import has_many_parts, read_in_steps, write_in_steps
 from logcluster.api.kafka.codec.messages import MessageApi
-from logcluster.api.kafka.codec.steps import do_all
 from logcluster.api.kafka.requests import Request
 from logcluster.model.caller import NOBODY
+from logcluster.model.steps import run_all
 from logcluster.runtime.loop_budget import TURN_COST_MAX, LoopBudget
 
 VERSIONS = {
@@ -66,8 +66,8 @@ def test_a_message_is_the_same_in_steps(name: str, kind: str, version: int) -> N
     for size in (0, 3):
         message = message_class(**_fields(message_class._struct, version, size))
         written = bytes(message.encode(version=version))
-        assert bytes(do_all(write_in_steps(message, version))) == written
-        read = do_all(read_in_steps(message_class, memoryview(written), version))
+        assert bytes(run_all(write_in_steps(message, version))) == written
+        read = run_all(read_in_steps(message_class, memoryview(written), version))
         assert repr(read) == repr(message_class.decode(written, version=version))
 
 
@@ -75,7 +75,7 @@ def test_a_message_is_the_same_in_steps(name: str, kind: str, version: int) -> N
 def test_bytes_that_are_no_message_are_refused_or_read(kind: tuple[str, str, int], data: bytes) -> None:
     name, part, version = kind
     with contextlib.suppress(*messages._READ_ERRORS):
-        do_all(read_in_steps(getattr(APIS[name], part), memoryview(data), version))
+        run_all(read_in_steps(getattr(APIS[name], part), memoryview(data), version))
 
 
 def offsets_request(count: int) -> bytes:

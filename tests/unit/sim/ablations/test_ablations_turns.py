@@ -9,9 +9,10 @@ from support.sim.ablations_support import proves, proves_async
 from logcluster.api.typed_records import add_records
 from logcluster.broker.requests.typed_records import Room, Unpacker
 from logcluster.model.limits import MIB
+from logcluster.model.steps import STEP_COST_MAX
 from logcluster.record.builder import build_batch
 from logcluster.record.header import read_header
-from logcluster.record.steps import STEP_COST_MAX, WINDOW_SIZE_BYTES, BatchRecords, check_in_steps
+from logcluster.record.steps import WINDOW_SIZE_BYTES, BatchRecords, check_in_steps
 from logcluster.runtime.disk import InlineDisk
 from logcluster.runtime.loop_budget import TURN_COST_MAX, LoopBudget
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
