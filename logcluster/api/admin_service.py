@@ -10,47 +10,31 @@ from typing import Any
 
 import grpc
 
-from logcluster.api.metadata_service import is_forwarded, origin_of
+from logcluster.api.admin_changes import change_servicer
 from logcluster.broker.requests.admin import AdminRequests, ConfigValue
-from logcluster.broker.requests.admin_messages import read_request, write_result
+from logcluster.broker.requests.admin.operation import ADMIN_SERVICE
 from logcluster.broker.requests.metadata import ReplicaRequests
 from logcluster.model.errors import LogClusterError
 from logcluster.rpc.callers import caller_of
-from logcluster.wire.gen.logcluster.v1 import admin_pb2 as pb, admin_pb2_grpc
+from logcluster.wire.gen.logcluster.v1 import admin_pb2 as pb
 from logcluster.wire.status import error_detail
 
 Context = grpc.aio.ServicerContext[Any, Any]
 
 
-class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
+class AdminServicer(change_servicer(ADMIN_SERVICE)):  # type: ignore[misc]
     """Serves changes of the cluster, settings, and descriptions of replicas.
 
     Args:
         replicas: what this broker hosts.
     """
 
+    _requests: AdminRequests
+
     def __init__(self, requests: AdminRequests, *, broker_id: int, replicas: ReplicaRequests) -> None:
-        self._requests = requests
+        super().__init__(requests)
         self._broker_id = broker_id
         self._replicas = replicas
-
-    async def _change(self, request: Any, context: Any) -> Any:
-        change = read_request(request)
-        result = await self._requests.change(
-            caller_of(context), change, is_forwarded=is_forwarded(context), origin=origin_of(context)
-        )
-        return write_result(change, result)
-
-    CreateTopics = _change
-    DeleteTopics = _change
-    CreatePartitions = _change
-    AlterTopicConfig = _change
-    AlterGroupConfig = _change
-    ElectLeaders = _change
-    DrainBroker = _change
-    UnregisterBroker = _change
-    UpgradeCluster = _change
-    ChangeVoter = _change
 
     async def DescribeTopicConfig(  # noqa: N802
         self, request: pb.DescribeTopicConfigRequest, context: Context

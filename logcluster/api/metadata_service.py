@@ -10,7 +10,7 @@ import grpc
 from logcluster.api.encoded_topics import EncodedTopics
 from logcluster.broker.metadata.controller_client import ControllerClient
 from logcluster.broker.metadata.loader import MetadataLoader
-from logcluster.broker.requests.admin_messages import CALLER_KEY, FORWARDED_KEY
+from logcluster.broker.requests.admin.forwarding import CALLER_KEY, FORWARDED_KEY
 from logcluster.broker.requests.audit import caller_from_text
 from logcluster.broker.requests.metadata import MetadataRequests, QuorumRequests
 from logcluster.broker.requests.partitions import in_turns

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from logcluster.broker.requests.access import Access, Operation
+from logcluster.broker.requests.admin.catalog import PERMISSIONS as ADMIN_PERMISSIONS
 from logcluster.model.caller import Caller
 
 _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
@@ -28,36 +29,6 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
     "logcluster.v1.AuthenticationService": {
         "Authenticate": Operation.AUTHENTICATE,
         "WhoAmI": Operation.AUTHENTICATE,
-    },
-    "logcluster.v1.AdminService": {
-        "CreateTopics": Operation.CREATE_TOPIC,
-        "DeleteTopics": Operation.DELETE_TOPIC,
-        "CreatePartitions": Operation.ALTER_TOPIC,
-        "AlterTopicConfig": Operation.ALTER_TOPIC_CONFIG,
-        "DescribeTopicConfig": Operation.DESCRIBE_TOPIC_CONFIG,
-        "AlterGroupConfig": Operation.ALTER_GROUP,
-        "DescribeGroupConfig": Operation.DESCRIBE_GROUP_CONFIG,
-        "ElectLeaders": Operation.ALTER_CLUSTER,
-        "DeleteRecords": Operation.DELETE_RECORDS,
-        "DescribeReplicas": Operation.CONNECT,
-        "DrainBroker": Operation.ALTER_CLUSTER,
-        "UnregisterBroker": Operation.ALTER_CLUSTER,
-        "UpgradeCluster": Operation.ALTER_CLUSTER,
-        "ChangeVoter": Operation.ALTER_CLUSTER,
-    },
-    "logcluster.v1.RightsService": {
-        "CreateUser": Operation.ALTER_CLUSTER,
-        "AlterUser": Operation.ALTER_CLUSTER,
-        "DeleteUser": Operation.ALTER_CLUSTER,
-        "DescribeUsers": Operation.DESCRIBE_CLUSTER,
-        "CreateAcls": Operation.ALTER_CLUSTER,
-        "DeleteAcls": Operation.ALTER_CLUSTER,
-        "DescribeAcls": Operation.DESCRIBE_CLUSTER,
-        "CheckAcl": Operation.AUTHENTICATE,
-        "AlterQuotas": Operation.ALTER_CLUSTER_CONFIG,
-        "DescribeQuotas": Operation.DESCRIBE_CLUSTER_CONFIG,
-        "BlockCertificates": Operation.ALTER_CLUSTER,
-        "ListBlockedCertificates": Operation.DESCRIBE_CLUSTER,
     },
     "logcluster.v1.GroupService": {
         "FindCoordinators": Operation.DESCRIBE_GROUP,
@@ -138,11 +109,14 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
 }
 
 OPERATIONS: Final[Mapping[str, Operation]] = {
-    f"/{service}/{method}": operation
-    for service, methods in _BY_SERVICE.items()
-    for method, operation in methods.items()
+    **{
+        f"/{service}/{method}": operation
+        for service, methods in _BY_SERVICE.items()
+        for method, operation in methods.items()
+    },
+    **ADMIN_PERMISSIONS,
 }
-"""By the path of the method."""
+"""The permission of each RPC, by its path. Admin operations declare their own."""
 
 
 def guard(access: Access) -> Callable[[Caller, str], None]:

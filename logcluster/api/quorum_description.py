@@ -9,7 +9,7 @@ import grpc
 
 from logcluster.broker.metadata.controller_client import ControllerClient
 from logcluster.broker.raft.driver import RaftDriver
-from logcluster.broker.requests.admin_messages import FORWARDED_KEY
+from logcluster.broker.requests.admin.forwarding import FORWARDED_KEY
 from logcluster.core.raft.messages import Voter
 from logcluster.model.errors import NotController
 from logcluster.wire.gen.logcluster.internal.v1 import raft_pb2

@@ -6,20 +6,20 @@ from typing import Any
 
 import grpc
 
-from logcluster.api.metadata_service import is_forwarded, origin_of
+from logcluster.api.admin_changes import change_servicer
 from logcluster.broker.requests.admin import AdminRequests
-from logcluster.broker.requests.admin_messages import read_request, write_result
+from logcluster.broker.requests.admin.operation import RIGHTS_SERVICE
 from logcluster.broker.requests.rights import RightsRequests
 from logcluster.model.errors import UserNotFound
 from logcluster.model.rights import AclOperation, ResourceType, User
 from logcluster.rpc.callers import caller_of
-from logcluster.wire.gen.logcluster.v1 import rights_pb2 as pb, rights_pb2_grpc
+from logcluster.wire.gen.logcluster.v1 import rights_pb2 as pb
 from logcluster.wire.rights_messages import acl_to_pb, filter_from_pb, known, quota_to_pb
 
 Context = grpc.aio.ServicerContext[Any, Any]
 
 
-class RightsServicer(rights_pb2_grpc.RightsServiceServicer):
+class RightsServicer(change_servicer(RIGHTS_SERVICE)):  # type: ignore[misc]
     """See the top of the file.
 
     Args:
@@ -28,23 +28,8 @@ class RightsServicer(rights_pb2_grpc.RightsServiceServicer):
     """
 
     def __init__(self, changes: AdminRequests, rights: RightsRequests) -> None:
-        self._changes = changes
+        super().__init__(changes)
         self._rights = rights
-
-    async def _change(self, request: Any, context: Any) -> Any:
-        change = read_request(request)
-        result = await self._changes.change(
-            caller_of(context), change, is_forwarded=is_forwarded(context), origin=origin_of(context)
-        )
-        return write_result(change, result)
-
-    CreateUser = _change
-    AlterUser = _change
-    DeleteUser = _change
-    CreateAcls = _change
-    DeleteAcls = _change
-    AlterQuotas = _change
-    BlockCertificates = _change
 
     async def DescribeUsers(  # noqa: N802
         self, request: pb.DescribeUsersRequest, context: Context

@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 
 from logcluster.api.operations import OPERATIONS
 from logcluster.broker.requests.access import Operation
-from logcluster.broker.requests.admin_messages import FORWARDED_KEY
+from logcluster.broker.requests.admin.forwarding import FORWARDED_KEY
 from logcluster.core.metadata.records import MetadataRecord
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (

@@ -8,7 +8,8 @@ import grpc
 
 from logcluster.broker.coordinators.internal_topic import Metadata
 from logcluster.broker.metadata.controller_client import ControllerClient
-from logcluster.broker.requests.admin_messages import AdminResult, send
+from logcluster.broker.requests.admin.forwarding import send
+from logcluster.broker.requests.admin.operation import AdminResult
 from logcluster.core.controller.requests import CreateTopics, NewTopic, TopicResult
 from logcluster.core.metadata.image import TopicImage
 from logcluster.core.metadata.topic_config import TopicConfig

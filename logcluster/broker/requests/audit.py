@@ -34,7 +34,7 @@ REFUSED_ITEMS_MAX: Final = 100
 _PRINCIPAL_LENGTH_MAX: Final = 1_000
 
 
-class Act(NamedTuple):
+class AuditRecord(NamedTuple):
     """What somebody did, or wanted to do."""
 
     action: str
@@ -45,13 +45,13 @@ class Act(NamedTuple):
     """What was asked for, in short."""
 
 
-def tell(caller: Caller, act: Act, outcome: str = DONE, error: object = None) -> None:
+def log_change(caller: Caller, record: AuditRecord, outcome: str = DONE, error: object = None) -> None:
     """Tell what somebody did."""
     log.info(
         "change_decided",
-        action=act.action,
-        targets=_first_items(list(act.targets)) if outcome == REFUSED else list(act.targets),
-        change=_first_items(dict(act.change)) if outcome == REFUSED else dict(act.change),
+        action=record.action,
+        targets=_first_items(list(record.targets)) if outcome == REFUSED else list(record.targets),
+        change=_first_items(dict(record.change)) if outcome == REFUSED else dict(record.change),
         outcome=outcome,
         error=error if error is None else str(error),
         principal=caller.principal,
@@ -71,33 +71,33 @@ def _first_items(value: object) -> object:
     return value
 
 
-def tell_failure(caller: Caller, act: Act, error: BaseException) -> None:
+def log_failed_change(caller: Caller, record: AuditRecord, error: BaseException) -> None:
     """Tell what did not happen, or may not have."""
     is_refused = isinstance(error, LogClusterError) and error.definite
-    tell(caller, act, REFUSED if is_refused else UNKNOWN, str(error) or type(error).__name__)
+    log_change(caller, record, REFUSED if is_refused else UNKNOWN, str(error) or type(error).__name__)
 
 
 @contextmanager
 def audited(caller: Caller, action: str, *targets: str, **change: object) -> Iterator[None]:
     """Tell what the block does, however it ends."""
-    act = Act(action, targets, change)
+    record = AuditRecord(action, targets, change)
     try:
         yield
     except BaseException as error:
-        tell_failure(caller, act, error)
+        log_failed_change(caller, record, error)
         raise
-    tell(caller, act)
+    log_change(caller, record)
 
 
 class Refusals:
     """Tells who was refused for want of a right."""
 
     def __init__(self, clock: Clock) -> None:
-        self._seldom = KeyedLogRateLimit(clock, REFUSALS_INTERVAL_MS, per_interval_max=REFUSALS_PER_INTERVAL_MAX)
+        self._rate_limit = KeyedLogRateLimit(clock, REFUSALS_INTERVAL_MS, per_interval_max=REFUSALS_PER_INTERVAL_MAX)
 
     def note(self, caller: Caller, operation: str, name: str) -> None:
         """Somebody may not do that; told once in a while."""
-        if self._seldom.is_due((caller.principal, caller.address, operation)):
+        if self._rate_limit.is_due((caller.principal, caller.address, operation)):
             log.warning(
                 "access_refused",
                 operation=operation,
@@ -106,7 +106,7 @@ class Refusals:
                 address=caller.address,
                 listener=caller.listener,
                 client_id=caller.client_id,
-                untold=self._seldom.take_untold(),
+                untold=self._rate_limit.take_untold(),
             )
 
 

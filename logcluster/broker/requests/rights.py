@@ -2,25 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from logcluster.broker.requests.access import Access, Operation
-from logcluster.core.controller.rights_requests import (
-    AlterQuotas,
-    AlterUser,
-    BlockCertificates,
-    CreateAcls,
-    CreateUser,
-    DeleteAcls,
-    DeletedAcls,
-    DeleteUser,
-    RightsRequest,
-)
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.rights.authorizer import Question, reads_waiting_records
-from logcluster.core.rights.quotas import quota_key
 from logcluster.model.acl_filters import AclFilter
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.errors import InvalidRequest, NotReady
@@ -133,50 +121,3 @@ def _reason(rights: RightsImage, question: Question, is_allowed: bool, rule: Acl
     if question.principal == ANONYMOUS:
         return "no rule allows it to those who have not said who they are"
     return "no rule allows it"
-
-
-def is_known(rights: RightsImage, request: RightsRequest, result: object) -> bool:
-    """Whether an image has what a request changed."""
-    match request:
-        case CreateUser():
-            return request.name in rights.users
-        case DeleteUser():
-            return request.name not in rights.users
-        case AlterUser():
-            return _is_altered(rights.users.get(request.name), request)
-        case CreateAcls():
-            assert isinstance(result, tuple)
-            return all(
-                error or rights.resolved_acl(acl) in rights.acls
-                for acl, error in zip(request.acls, result, strict=True)
-            )
-        case DeleteAcls():
-            assert isinstance(result, tuple)
-            return not any(acl in rights.acls for acl in _removed(result))
-        case AlterQuotas():
-            by_key = {quota_key(key): values for key, values in rights.quotas.items()}
-            changes = [(rights.resolved_entity(key), name, value) for key, name, value in request.changes]
-            return all(
-                rights.quotas.get(key, by_key.get(quota_key(key), {})).get(name) == value
-                for key, name, value in changes
-            )
-        case BlockCertificates():
-            return all(
-                (fingerprint in rights.blocked_certificates) is not request.unblock
-                for fingerprint in request.certificates
-            )
-
-
-def _removed(results: Iterable[DeletedAcls]) -> Iterable[Acl]:
-    return (acl for result in results for acl in result.acls)
-
-
-def _is_altered(user: User | None, request: AlterUser) -> bool:
-    return (
-        user is not None
-        and {*request.verifiers} <= {*user.verifiers}
-        and not {*request.remove_mechanisms} & {verifier.mechanism for verifier in user.verifiers}
-        and request.is_super in (None, user.is_super)
-        and {*request.add_roles} <= {*user.roles}
-        and not {*request.remove_roles} & {*user.roles}
-    )

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from logcluster.broker.requests import admin_messages
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.admin import AdminRequests
+from logcluster.broker.requests.admin.catalog import CHANGES, operation_of
 from logcluster.core.controller.requests import (
     TopicResult,
 )
@@ -36,6 +36,12 @@ ORDERS, _ = EMPTY.apply(
 )
 
 
+def read_request(message: Any) -> Any:
+    """Decode the request message of any admin operation."""
+    (operation,) = (change for change in CHANGES if f"{change.rpc.method}Request" == type(message).__name__)
+    return operation.codec.read_request(message)
+
+
 class Peer:
     """The active controller, as a channel shows it; answers each method with one message."""
 
@@ -45,9 +51,9 @@ class Peer:
 
     def unary_unary(self, _path: str, **_codec: Any) -> Any:
         async def call(message: Any, **options: Any) -> Any:
-            request = admin_messages.read_request(message)
+            request = read_request(message)
             self.asked.append((request, options))
-            return admin_messages.write_result(request, self.result)
+            return operation_of(request).codec.write_result(self.result)
 
         return call
 

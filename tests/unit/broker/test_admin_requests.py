@@ -9,7 +9,8 @@ import pytest
 from support.broker.admin_node import MADE, ORDERS, REFUSED, TOPIC_ID, Node, Peer
 
 from logcluster.broker.controller.quorum_changes import ChangeVoter, VoterChange
-from logcluster.broker.requests import admin_messages
+from logcluster.broker.requests.admin import forwarding
+from logcluster.broker.requests.admin.cluster import CHANGE_VOTER
 from logcluster.core.controller.requests import (
     AlterGroupConfig,
     AlterTopicConfig,
@@ -100,9 +101,9 @@ def _fields(value: Any) -> dict[str, Any]:
 @pytest.mark.parametrize(("request_", "result"), PAIRS)
 async def test_a_request_that_is_passed_on_and_its_answer_stay_what_they_are(request_: Any, result: Any) -> None:
     peer: Any = Peer(result)
-    answer = await admin_messages.send(peer, request_, timeout_s=2.5)
+    answer = await forwarding.send(peer, request_, timeout_s=2.5)
     assert plain(answer) == plain(result)
-    assert peer.asked == [(request_, {"timeout": 2.5, "metadata": ((admin_messages.FORWARDED_KEY, "1"),)})]
+    assert peer.asked == [(request_, {"timeout": 2.5, "metadata": ((forwarding.FORWARDED_KEY, "1"),)})]
 
 
 @pytest.mark.parametrize(
@@ -111,7 +112,7 @@ async def test_a_request_that_is_passed_on_and_its_answer_stay_what_they_are(req
 )
 def test_a_change_of_voters_that_makes_no_sense_is_refused(fields: Any, error: type[LogClusterError]) -> None:
     with pytest.raises(error):
-        admin_messages.read_request(pb.ChangeVoterRequest(**fields))
+        CHANGE_VOTER.codec.read_request(pb.ChangeVoterRequest(**fields))
 
 
 CREATE = CreateTopics(topics=(NewTopic(name="orders"),))

@@ -14,7 +14,7 @@ from logcluster.api.queue_service import QueueServicer
 from logcluster.api.transaction_service import TransactionServicer
 from logcluster.broker.controller.quorum_changes import ChangeVoter, VoterChange
 from logcluster.broker.requests.access import Access, Operation
-from logcluster.broker.requests.admin_messages import CALLER_KEY
+from logcluster.broker.requests.admin.forwarding import CALLER_KEY
 from logcluster.broker.requests.audit import Refusals, audited, caller_from_text, caller_to_text
 from logcluster.broker.requests.groups import GroupRequests
 from logcluster.broker.requests.queues import QueueRequests

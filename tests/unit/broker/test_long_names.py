@@ -8,7 +8,7 @@ import pytest
 
 from logcluster.api.kafka.errors import error_fields
 from logcluster.broker.requests.access import Access, Operation
-from logcluster.broker.requests.audit import REFUSED, Act, Refusals, tell
+from logcluster.broker.requests.audit import REFUSED, AuditRecord, Refusals, log_change
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.model.caller import NOBODY
 from logcluster.model.errors import TopicAuthorizationFailed, UnknownTopicOrPartition
@@ -62,7 +62,7 @@ def test_no_error_text_has_a_long_name_whole():
 
 def test_the_audit_of_a_refused_change_is_short(caplog):
     caplog.set_level(logging.INFO, logger="logcluster")
-    tell(NOBODY, Act("create_topic", [LONG, *["t"] * 50_000], {"config": {LONG: LONG}}), REFUSED, LONG)
+    log_change(NOBODY, AuditRecord("create_topic", [LONG, *["t"] * 50_000], {"config": {LONG: LONG}}), REFUSED, LONG)
     line = caplog.records[-1].getMessage()
     assert len(line) < 20_000
     assert "49,901 more" in line

@@ -5,10 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from support.broker.admin_node import read_request
 
-from logcluster.broker.requests import admin_messages
 from logcluster.broker.requests.access import Access
-from logcluster.broker.requests.rights import RightsRequests, is_known
+from logcluster.broker.requests.admin import forwarding
+from logcluster.broker.requests.admin.catalog import operation_of
+from logcluster.broker.requests.admin.rights import CREATE_ACLS
+from logcluster.broker.requests.rights import RightsRequests
 from logcluster.core.controller.rights_requests import (
     AlterQuotas,
     AlterUser,
@@ -29,7 +32,6 @@ from logcluster.core.metadata.records import (
     QuotaRecord,
     UserRecord,
 )
-from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.model.acl_filters import AclFilter
 from logcluster.model.caller import NOBODY, Caller
 from logcluster.model.errors import InvalidRequest, NotReady, UserNotFound
@@ -66,6 +68,11 @@ RULED, _ = EMPTY.apply(
 ALICE = Caller("alice", "lane", "10.0.0.7", "test")
 ROOT = ALICE._replace(principal="root")
 
+
+def is_visible(image: Any, request: Any, result: Any) -> bool:
+    return operation_of(request).is_visible(request, result, image)
+
+
 TRIPS: list[tuple[Any, Any]] = [
     (CreateUser(name="a", verifiers=(VERIFIER,), is_super=True, roles=("r",)), CreateUserResult(is_super=True)),
     (
@@ -101,20 +108,19 @@ async def test_what_is_passed_on_stays_what_it_is(request_: Any, result: Any) ->
     class Channel:
         def unary_unary(self, path: str, **_codec: Any) -> Any:
             async def call(message: Any, **_options: Any) -> Any:
-                asked.append((path, admin_messages.read_request(message)))
-                return admin_messages.write_result(request_, result)
+                asked.append((path, read_request(message)))
+                return operation_of(request_).codec.write_result(result)
 
             return call
 
     channel: Any = Channel()
-    assert await admin_messages.send(channel, request_, timeout_s=1) == result
+    assert await forwarding.send(channel, request_, timeout_s=1) == result
     assert asked == [(f"/logcluster.v1.RightsService/{type(request_).__name__}", request_)]
 
 
 def test_a_refused_rule_is_refused_where_it_was_passed_on_from() -> None:
-    message = admin_messages.write_result(CreateAcls(acls=()), (None, InvalidRequest("no")))
-    forms = admin_messages.RIGHTS_FORMS[CreateAcls]
-    nothing, error = forms.read_result(message)
+    message = CREATE_ACLS.codec.write_result((None, InvalidRequest("no")))
+    nothing, error = CREATE_ACLS.codec.read_result(message)
     assert nothing is None and isinstance(error, InvalidRequest) and error.message == "no"
 
 
@@ -134,7 +140,7 @@ def test_a_refused_rule_is_refused_where_it_was_passed_on_from() -> None:
 )
 def test_messages_that_say_nothing_are_refused(message: Any) -> None:
     with pytest.raises(InvalidRequest):
-        admin_messages.read_request(message)
+        read_request(message)
 
 
 @pytest.mark.parametrize(
@@ -155,7 +161,7 @@ def test_messages_that_say_nothing_are_refused(message: Any) -> None:
     ],
 )
 def test_a_change_is_answered_when_it_is_known_here(request_: Any, result: Any, before: bool, after: bool) -> None:
-    assert [is_known(rights, request_, result) for rights in (RightsImage(), RULED.rights)] == [before, after]
+    assert [is_visible(image, request_, result) for image in (EMPTY, RULED)] == [before, after]
 
 
 def asked(image: Any = RULED) -> RightsRequests:
@@ -255,6 +261,6 @@ def test_a_change_in_kafkas_spelling_is_found_as_it_was_stored() -> None:
     quota = QuotaRecord(key=QuotaKey(user="anonymous"), name="producer_byte_rate", value=5.0)
     image, _ = RULED.apply([AclRecord(acl=stored), quota], offset=2, term=1)
     assert asked(image).acls(ROOT, AclFilter(principal=given.principal)) == [stored]
-    assert is_known(image.rights, CreateAcls(acls=(given,)), (None,))
+    assert is_visible(image, CreateAcls(acls=(given,)), (None,))
     change = QuotaChange(QuotaKey(user="ANONYMOUS"), quota.name, quota.value)
-    assert is_known(image.rights, AlterQuotas(changes=(change,)), None)
+    assert is_visible(image, AlterQuotas(changes=(change,)), None)

@@ -1,0 +1,245 @@
+"""Runs admin requests: authorizes a change, executes or forwards it, and waits until it is visible on this broker.
+
+A forwarded request is never forwarded again, so two nodes that each take the other for the controller do not loop.
+The broker responds once its own metadata contains the change, or after `LOCAL_METADATA_TIMEOUT_MS`, so that the
+client's next request to the same broker sees the change. Records are deleted by the leader of their partition.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from copy import copy
+from functools import partial
+from typing import Final, NamedTuple, Protocol
+
+import grpc
+
+from logcluster.broker.controller.driver import ControllerDriver
+from logcluster.broker.controller.quorum_changes import QuorumChanges
+from logcluster.broker.metadata.controller_client import ControllerClient
+from logcluster.broker.metadata.loader import MetadataLoader
+from logcluster.broker.requests.access import Access, Operation
+from logcluster.broker.requests.admin.catalog import operation_of
+from logcluster.broker.requests.admin.forwarding import send
+from logcluster.broker.requests.admin.operation import ActiveController, AdminRequest, AdminResult
+from logcluster.broker.requests.admin.retries import Evidence, change_with_retries
+from logcluster.broker.requests.audit import DONE, REFUSED, audited, log_change, log_failed_change
+from logcluster.broker.requests.quotas import Quotas
+from logcluster.core.metadata.config_keys import ConfigKey
+from logcluster.core.metadata.group_config import keys_of
+from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.metadata.topic_config import CONFIG_KEYS, TopicConfig
+from logcluster.model.caller import Caller
+from logcluster.model.errors import InvalidConfig, NotController, UnknownTopicOrPartition
+from logcluster.model.internal_topics import is_internal
+from logcluster.model.names import check_group_id
+
+FORWARD_TIMEOUT_MS: Final = 20_000
+LOCAL_METADATA_TIMEOUT_MS: Final = 3_000
+
+
+class ConfigValue(NamedTuple):
+    """One setting of a topic or a group."""
+
+    key: str
+    value: str
+    is_default: bool
+    default: str
+    description: str
+
+
+class RecordDeletion(Protocol):
+    """Deletes records of partitions that are led here; see `ReplicaManager.delete_records`."""
+
+    async def delete_records(self, topic: str, partition: int, before_offset: int | None) -> int: ...
+
+
+class AdminRequests:
+    """Handles the admin requests of every protocol on one node.
+
+    Args:
+        driver: this node's controller driver; None if the node is not a voter.
+        quorum: changes the voters while this node is the active controller; None if the node is not a voter.
+        time_ms: the wall clock.
+    """
+
+    def __init__(
+        self,
+        *,
+        broker_id: int,
+        driver: ControllerDriver | None,
+        client: ControllerClient,
+        loader: MetadataLoader,
+        replicas: RecordDeletion,
+        quorum: QuorumChanges | None = None,
+        access: Access,
+        quotas: Quotas | None = None,
+        time_ms: Callable[[], int] = lambda: 0,
+    ) -> None:
+        self._broker_id = broker_id
+        self._driver = driver
+        self._client = client
+        self._loader = loader
+        self._replicas = replicas
+        self._quorum = quorum
+        self._access = access
+        self._quotas = quotas
+        self._time_ms = time_ms
+        self._repeats = False
+
+    def repeating(self) -> AdminRequests:
+        """A copy that retries changes with an unknown outcome, for clients that do not retry them; see `retries`."""
+        requests = copy(self)
+        requests._repeats = True
+        return requests
+
+    async def change(
+        self, caller: Caller, request: AdminRequest, *, is_forwarded: bool = False, origin: Caller | None = None
+    ) -> AdminResult:
+        """Apply a change, and return the active controller's result.
+
+        Args:
+            is_forwarded: another node forwarded the request, and has already authorized it.
+            origin: the original caller, as reported by that node.
+
+        Raises:
+            NotController: the request was forwarded, and this node is not the active controller.
+            LogClusterError: the request was rejected by `Access.check`, `Quotas.changing` or the controller, or the
+                controller is unreachable.
+        Cancellation: the change may still be applied.
+        """
+        operation = operation_of(request)
+        is_dry_run = operation.is_dry_run(request)
+        if is_forwarded:
+            self._access.check(caller, Operation.ACT_AS_NODE)
+        else:
+            origin = None
+            self.check(caller, request)
+            if (
+                self._quotas is not None
+                and not is_dry_run
+                and (count := operation.partition_mutations(request, self._loader.image))
+            ):
+                self._quotas.changing(caller, count)
+        attempt = partial(self._at_controller, origin or caller, is_forwarded=is_forwarded)
+        result: AdminResult
+        if self._repeats:
+            evidence = Evidence(self._loader.image, self._wait_for)
+            result = await change_with_retries(attempt, request, operation.retry, evidence)
+        else:
+            result = await attempt(request)
+        # The forwarding broker waits for its own metadata. A controller-only node would wait in vain.
+        if not is_forwarded:
+            await self._wait_for(lambda image: is_dry_run or operation.is_visible(request, result, image))
+        return result
+
+    async def _wait_for(self, condition: Callable[[MetadataImage], bool]) -> MetadataImage:
+        await self._loader.wait_until(condition, timeout_ms=LOCAL_METADATA_TIMEOUT_MS)
+        return self._loader.image
+
+    def check(self, caller: Caller, request: AdminRequest) -> None:
+        """Raise an authorization error unless the caller may make the whole change. `change` also calls this."""
+        permission = operation_of(request).permission
+        for name in permission.resources(request):
+            self._access.check(caller, permission.operation, name)
+        if permission.additional is not None:
+            for operation, name in permission.additional(request, self._loader.image):
+                self._access.check(caller, operation, name)
+
+    def topic_config(self, caller: Caller, name: str) -> list[ConfigValue]:
+        """All settings of a topic, by key.
+
+        Raises:
+            UnknownTopicOrPartition: there is no such topic.
+        """
+        self._access.check(caller, Operation.DESCRIBE_TOPIC_CONFIG, name)
+        topic = self._loader.image.topic_by_name(name)
+        if topic is None:
+            raise UnknownTopicOrPartition(f"there is no topic {name!r}", topic=name)
+        return _config_values(CONFIG_KEYS, topic.config)
+
+    def new_topic_config(self, config: Mapping[str, str]) -> list[ConfigValue]:
+        """All settings that a topic would have that is made with `config`, by key."""
+        return _config_values(CONFIG_KEYS, config)
+
+    def group_config(self, caller: Caller, group: str) -> list[ConfigValue]:
+        """All settings of a group by key, be there one or not.
+
+        Raises:
+            InvalidGroupId: nothing can be called so.
+        """
+        self._access.check(caller, Operation.DESCRIBE_GROUP_CONFIG, group)
+        check_group_id(group)
+        return _config_values(keys_of(group), self._loader.image.group_config(group))
+
+    async def delete_records(
+        self,
+        caller: Caller,
+        topic: str,
+        partition: int,
+        before_offset: int | None,
+        *,
+        obeys_cleanup_policy: bool = False,
+    ) -> int:
+        """As the leader, delete records below an offset (None: below the high watermark); returns the log start.
+
+        Raises:
+            InvalidTopic: it is a topic of the cluster's own.
+            InvalidConfig: with `obeys_cleanup_policy`, the topic's `cleanup.policy` does not include `delete`.
+            NotLeaderOrFollower, UnknownTopicOrPartition, OffsetOutOfRange: see `ReplicaManager.delete_records`.
+        """
+        self._access.check(caller, Operation.DELETE_RECORDS, topic)
+        with audited(caller, "delete_records", f"{topic}-{partition}", before_offset=before_offset):
+            found = self._loader.image.topic_by_name(topic) if obeys_cleanup_policy else None
+            if found is not None and not is_internal(topic) and not TopicConfig.from_overrides(found.config).is_deleted:
+                raise InvalidConfig(f"the cleanup.policy of {topic!r} does not allow deleting records", topic=topic)
+            return await self._replicas.delete_records(topic, partition, before_offset)
+
+    async def _at_controller(self, caller: Caller, request: AdminRequest, *, is_forwarded: bool) -> AdminResult:
+        driver = self._driver
+        if driver is not None and driver.is_active:
+            try:
+                return await self._execute(ActiveController(driver, self._quorum, self._time_ms), caller, request)
+            except NotController as error:
+                # This node lost the leadership a moment ago, and applied nothing.
+                self._client.note_failure(error)
+        if is_forwarded:
+            leader_id = driver.leader_id if driver is not None else self._client.controller_id
+            if leader_id is None or leader_id == self._broker_id:
+                raise NotController("this node is not the active controller")
+            raise NotController("this node is not the active controller", leader_id=leader_id)
+
+        async def there(channel: grpc.aio.Channel, timeout: float) -> AdminResult:
+            return await send(channel, request, timeout_s=timeout, caller=caller)
+
+        return await self._client.call(there, timeout_ms=FORWARD_TIMEOUT_MS, retry_unknown=False)
+
+    async def _execute(self, controller: ActiveController, caller: Caller, request: AdminRequest) -> AdminResult:
+        """Execute a request on this node, and write its audit events."""
+        operation = operation_of(request)
+        is_audited = not operation.is_dry_run(request)
+        try:
+            result: AdminResult = await operation.execute(controller, request)
+        except NotController:
+            raise  # the next controller audits the request
+        except BaseException as error:
+            if is_audited:
+                log_failed_change(caller, operation.audit.record(request), error)
+            raise
+        if is_audited:
+            for record, rejection in operation.audit.outcomes(operation.audit.record(request), result):
+                log_change(caller, record, DONE if rejection is None else REFUSED, rejection)
+        return result
+
+
+def _config_values(keys: Mapping[str, ConfigKey], config: Mapping[str, str]) -> list[ConfigValue]:
+    return [
+        ConfigValue(
+            key,
+            known.canonical(config[key]) if key in config else known.default,
+            key not in config,
+            known.default,
+            known.description,
+        )
+        for key, known in sorted(keys.items())
+    ]
