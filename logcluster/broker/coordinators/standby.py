@@ -9,6 +9,10 @@ from __future__ import annotations
 
 from logcluster.broker.coordinators.store import StateStore
 from logcluster.broker.replication.partition import Partition
+from logcluster.broker.replication.reads import (
+    read_cached,
+    read_from_disk,
+)
 from logcluster.model.errors import OffsetOutOfRange
 from logcluster.model.probes import probe
 from logcluster.record.batch import decode_records, iterate_headers
@@ -79,9 +83,10 @@ class Standby:
             await self._begin_anew()
             return True
         try:
-            read = log.read_tail(start, size_bytes_max=READ_SIZE_BYTES, end_offset=end)
-            if read is None:
-                read = await self._disk.run(lambda: log.read(start, size_bytes_max=READ_SIZE_BYTES, end_offset=end))
+            cached = read_cached(log, start, size_bytes_max=READ_SIZE_BYTES, end_offset=end)
+            read, _ = cached or await read_from_disk(
+                log, start, self._disk, size_bytes_max=READ_SIZE_BYTES, end_offset=end
+            )
         except OffsetOutOfRange:
             # The log has begun later meanwhile, or was made anew: look again.
             await self.open()

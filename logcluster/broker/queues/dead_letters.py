@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 from itertools import accumulate
 from typing import Final
 
@@ -309,14 +308,7 @@ class DeadLetterCopier:
 
     async def _letters(self, states: Sequence[QueueRecordState]) -> list[Record]:
         """As many letters as there are states: one whose record is deleted meanwhile has its history alone."""
-        offsets = [state.offset for state in states]
-        found: dict[int, DecodedRecord] = {}
-        while offsets:
-            # Each may be in a large batch of its own; these are not held all at once.
-            portions, gone = await self._reader.look(offsets, BATCH_SIZE_BYTES_MAX)
-            found.update(await self._disk.run(partial(_decode, portions)))
-            seen = {*gone, *(offset for portion in portions for offset in portion.offsets)}
-            offsets = [offset for offset in offsets if offset not in seen]
+        found = await self._reader.decode_each([state.offset for state in states], _decode)
         wall_ms = self._clock.now_ms()
         return [self._letter(state, found.get(state.offset), wall_ms) for state in states]
 

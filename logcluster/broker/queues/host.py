@@ -166,11 +166,6 @@ class LocalQueues:
         """What has happened here to the records of every queue since the start."""
         return self._environment.counts
 
-    @property
-    def disk(self) -> DiskExecutor:
-        """Runs blocking work off the event loop."""
-        return self._environment.disk
-
     def topics(self) -> Iterable[str]:
         """Every topic."""
         return self._image().topic_ids

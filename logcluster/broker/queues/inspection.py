@@ -178,7 +178,7 @@ class QueueInspector:
         core = await queue.require_core(timeout_ms=timeout_ms)
         try:
             async with asyncio.timeout(timeout_ms / 1000):
-                return await requeue(queue, core, checksums, self._queues.disk)
+                return await requeue(queue, core, checksums)
         except TimeoutError:
             raise RequestTimedOut("the requeued records are not stored yet") from None
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
-from typing import Final
+from functools import partial
+from typing import Final, TypeVar
 
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.reading import (
@@ -20,7 +21,7 @@ from logcluster.broker.queues.window import WINDOW_SIZE_BYTES_MAX, HeldBatch, Po
 from logcluster.broker.replication.replica import Replica
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.errors import LogClusterError, OffsetNotAvailable, OffsetOutOfRange
-from logcluster.model.limits import KIB
+from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, KIB
 from logcluster.model.probes import probe
 from logcluster.record.compression import Compression
 from logcluster.record.queue_records import cut_batch
@@ -28,6 +29,7 @@ from logcluster.runtime.event_log import get_logger
 
 log = get_logger("queues")
 
+Decoded = TypeVar("Decoded")
 RETRY_PAUSE_MS: Final = 100
 FAILURE_AGE_MS_MAX: Final = 10_000
 COMPACTED_AT_ONCE_COUNT_MAX: Final = 1_000
@@ -238,6 +240,22 @@ class LogReader:
                 break
             offsets = await self._read_again(offsets, portions, gone)
         return portions, gone
+
+    async def decode_each(
+        self, offsets: list[int], decode: Callable[[Sequence[Portion]], dict[int, Decoded]]
+    ) -> dict[int, Decoded]:
+        """Read the records at ascending offsets, and run `decode` over them on a disk thread.
+
+        Each record may be in a large batch of its own, so only a bounded number of bytes is held at a time. Records
+        that are no longer in the log are missing from the result.
+        """
+        decoded: dict[int, Decoded] = {}
+        while offsets:
+            portions, gone = await self.look(offsets, BATCH_SIZE_BYTES_MAX)
+            decoded.update(await self._environment.disk.run(partial(decode, portions)))
+            seen = {*gone, *(offset for portion in portions for offset in portion.offsets)}
+            offsets = [offset for offset in offsets if offset not in seen]
+        return decoded
 
     def put_back(self, portions: Sequence[Portion], from_offset: int) -> None:
         """Records from an offset on were taken, and nobody got them."""

@@ -5,6 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from logcluster.broker.replication.reads import (
+    read_blocking,
+    read_cached,
+)
 from logcluster.broker.replication.replica import Replica
 from logcluster.core.replication.aborted_transactions import AbortedTransaction
 from logcluster.model.limits import MIB
@@ -54,16 +58,10 @@ def read_tail(replica: Replica, offset: int, size_bytes_max: int) -> CommittedRe
         OffsetOutOfRange: the log begins behind `offset`.
         LogClusterError: the log cannot be read.
     """
-    log, stable_offset, generation = replica.log, replica.last_stable_offset, log_generation(replica)
-    read = log.read_tail(offset, size_bytes_max=size_bytes_max, end_offset=stable_offset)
-    if read is None:
-        return None
-    transactions = log.transactions
-    if not transactions.may_concern(read.data, read.next_offset):
-        return _visible(read, (), generation)
-    if not transactions.is_in_memory(offset):
-        return None
-    return _visible(read, transactions.find(offset, read.next_offset), generation)
+    found = read_cached(
+        replica.log, offset, size_bytes_max=size_bytes_max, end_offset=replica.last_stable_offset, finds_aborted=True
+    )
+    return None if found is None else _visible(*found, log_generation(replica))
 
 
 async def read_log(replica: Replica, offset: int, size_bytes_max: int, disk: DiskExecutor) -> CommittedRead:
@@ -71,11 +69,8 @@ async def read_log(replica: Replica, offset: int, size_bytes_max: int, disk: Dis
     log, stable_offset, generation = replica.log, replica.last_stable_offset, log_generation(replica)
 
     def read() -> CommittedRead:
-        found = log.read(offset, size_bytes_max=size_bytes_max, end_offset=stable_offset)
-        transactions = log.transactions
-        if not transactions.may_concern(found.data, found.next_offset):
-            return _visible(found, (), generation)
-        return _visible(found, transactions.find(offset, found.next_offset), generation)
+        found = read_blocking(log, offset, size_bytes_max=size_bytes_max, end_offset=stable_offset, finds_aborted=True)
+        return _visible(*found, generation)
 
     return await disk.run(read)
 

@@ -4,20 +4,17 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
-from functools import partial
 
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.window import Portion
 from logcluster.core.queues.deliveries import Refusal
 from logcluster.core.queues.queue_partition import QueuePartitionState
-from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
 from logcluster.record.batch import decode_records
 from logcluster.record.dead_letters import content_checksum
-from logcluster.runtime.disk import DiskExecutor
 
 
 async def requeue(
-    queue: QueuePartitionDriver, core: QueuePartitionState, checksums: Mapping[int, int], disk: DiskExecutor
+    queue: QueuePartitionDriver, core: QueuePartitionState, checksums: Mapping[int, int]
 ) -> list[Refusal]:
     """Deliver the records at these offsets again, and return when that is stored.
 
@@ -33,12 +30,7 @@ async def requeue(
     """
     replica = queue.leadership.replica
     offsets = sorted(offset for offset in checksums if offset < replica.last_stable_offset)
-    originals: dict[int, tuple[int, int | None]] = {}
-    while offsets:
-        # Each record may be in a large batch of its own; these are not held all at once.
-        portions, gone = await queue.reader.look(offsets, BATCH_SIZE_BYTES_MAX)
-        originals.update(await disk.run(partial(_identify, portions)))
-        offsets = offsets[len(gone) + sum(len(portion.offsets) for portion in portions) :]
+    originals = await queue.reader.decode_each(offsets, _identify)
     refused = []
     for offset in sorted(checksums):
         if offset not in originals or offset < replica.log.log_start_offset:

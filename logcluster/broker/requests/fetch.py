@@ -17,7 +17,12 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeVar
 
+from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
+from logcluster.broker.replication.reads import (
+    read_cached,
+    read_from_disk,
+)
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.partitions import PartitionFinder, find_partition
 from logcluster.broker.requests.typed_records import NoRoomLeft, Room, Unpacker
@@ -43,8 +48,6 @@ from logcluster.record.steps import DecodedRecord
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, LoopBudget
-from logcluster.storage.batch_scan import LogRead
-from logcluster.storage.log import PartitionLog
 
 PARTITION_SIZE_BYTES_DEFAULT: Final = 1 * MIB
 ENDED_PER_S: Final = 5_000
@@ -262,9 +265,31 @@ class FetchHandler:
             NoRoomLeft: it belongs in the next answer.
             MessageTooLarge: its first batch or record fits no answer to this client.
         """
+        partition = find_partition(self._partitions, item)
+        leadership = partition.require_leader(item.leader_epoch)
+        fetched = _described(partition, item)
+        if item.last_fetched_epoch is not None:
+            fetched.diverging_epoch = _find_divergence(partition, leadership, item, item.last_fetched_epoch)
+            if fetched.diverging_epoch is not None:
+                probe("fetch.diverging_epoch_found")
+                return fetched, 0
+        log, offset, is_committed_only = partition.log, item.fetch_offset, item.is_committed_only
         size_bytes_max = min(item.size_bytes_max or PARTITION_SIZE_BYTES_DEFAULT, budget.room)
-        fetched, read = await self._read(item, size_bytes_max)
-        if read is None or not read.data:
+        end_offset = fetched.last_stable_offset if is_committed_only else fetched.high_watermark
+        read, fetched.aborted = read_cached(
+            log, offset, size_bytes_max=size_bytes_max, end_offset=end_offset, finds_aborted=is_committed_only
+        ) or await read_from_disk(
+            log,
+            offset,
+            self._disk,
+            size_bytes_max=size_bytes_max,
+            end_offset=end_offset,
+            finds_aborted=is_committed_only,
+        )
+        if leadership.is_over:
+            probe("fetch.leader_changed_while_reading")
+            raise NotLeaderOrFollower(leader_id=partition.leader_id, leader_epoch=partition.leader_epoch)
+        if not read.data:
             return fetched, 0
         if budget.is_of_records:
             room = Room(size_bytes_max, budget.first_size_bytes_max, budget.first_size_bytes_max)
@@ -294,51 +319,6 @@ class FetchHandler:
             refused.log_start_offset = self._partitions.partition(item.topic, item.partition).log.log_start_offset
         return refused
 
-    async def _read(self, item: FetchPartition, size_bytes_max: int) -> tuple[FetchedPartition, LogRead | None]:
-        """What there is to say of a partition, without its records, and those; None if its history differs."""
-        partition = find_partition(self._partitions, item)
-        leadership = partition.require_leader(item.leader_epoch)
-        log = partition.log
-        fetch_offset = item.fetch_offset
-        fetched = _described(partition, item)
-        end_offset = fetched.last_stable_offset if item.is_committed_only else fetched.high_watermark
-        if item.last_fetched_epoch is not None:
-            if item.last_fetched_epoch > leadership.leader_epoch:
-                # Somebody else leads meanwhile: where this log ends says nothing about what the reader has.
-                probe("fetch.reader_of_later_epoch")
-                raise UnknownLeaderEpoch(
-                    topic=item.topic,
-                    partition=item.partition,
-                    leader_id=partition.leader_id,
-                    leader_epoch=leadership.leader_epoch,
-                )
-            fetched.diverging_epoch = log.leader_epochs.divergence(
-                last_epoch=item.last_fetched_epoch, position=fetch_offset, log_end_offset=log.log_end_offset
-            )
-            if fetched.diverging_epoch is not None:
-                probe("fetch.diverging_epoch_found")
-                return fetched, None
-        read = log.read_tail(fetch_offset, size_bytes_max=size_bytes_max, end_offset=end_offset)
-        if read is None:
-            read = await self._disk.run(
-                lambda: log.read(fetch_offset, size_bytes_max=size_bytes_max, end_offset=end_offset)
-            )
-        if item.is_committed_only and read.data:
-            fetched.aborted = await self._find_aborted(log, fetch_offset, read)
-        if leadership.is_over:
-            probe("fetch.leader_changed_while_reading")
-            raise NotLeaderOrFollower(leader_id=partition.leader_id, leader_epoch=partition.leader_epoch)
-        return fetched, read
-
-    async def _find_aborted(self, log: PartitionLog, offset: int, read: LogRead) -> Sequence[AbortedTransaction]:
-        """The aborted transactions with anything in what was read, all of which have ended."""
-        transactions = log.transactions
-        if not transactions.may_concern(read.data, read.next_offset):
-            return ()
-        if transactions.is_in_memory(offset):
-            return transactions.find(offset, read.next_offset)
-        return await self._disk.run(lambda: transactions.find(offset, read.next_offset))
-
 
 def _described(partition: Partition, item: FetchPartition) -> FetchedPartition:
     """A partition without records."""
@@ -349,6 +329,29 @@ def _described(partition: Partition, item: FetchPartition) -> FetchedPartition:
         partition.high_watermark,
         partition.replica.last_stable_offset,
         partition.log.log_start_offset,
+    )
+
+
+def _find_divergence(
+    partition: Partition, leadership: Leadership, item: FetchPartition, last_fetched_epoch: int
+) -> EpochEnd | None:
+    """Find where the reader's history diverges from the log; None if it does not.
+
+    Raises:
+        UnknownLeaderEpoch: the reader has fetched from a later leader.
+    """
+    if last_fetched_epoch > leadership.leader_epoch:
+        # This leader has been replaced, so the end of its log says nothing about the reader's records.
+        probe("fetch.reader_of_later_epoch")
+        raise UnknownLeaderEpoch(
+            topic=item.topic,
+            partition=item.partition,
+            leader_id=partition.leader_id,
+            leader_epoch=leadership.leader_epoch,
+        )
+    log = partition.log
+    return log.leader_epochs.divergence(
+        last_epoch=last_fetched_epoch, position=item.fetch_offset, log_end_offset=log.log_end_offset
     )
 
 

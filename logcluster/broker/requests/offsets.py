@@ -5,6 +5,10 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple
 
+from logcluster.broker.replication.reads import (
+    find_by_timestamp,
+    find_max_timestamp,
+)
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.partitions import NamesPartition, PartitionFinder, find_partition
 from logcluster.model.caller import Caller
@@ -75,12 +79,9 @@ class OffsetRequests:
         else:
             end_offset = partition.replica.last_stable_offset if is_committed_only else partition.high_watermark
             if wanted is Position.MAX_TIMESTAMP:
-                found = await self._disk.run(lambda: log.newest_timestamp(end_offset=end_offset))
+                found = await find_max_timestamp(partition.replica, self._disk, end_offset=end_offset)
             else:
-                now_ms = partition.replica.clock.now_ms()
-                found = await self._disk.run(
-                    lambda: log.offset_for_timestamp(wanted, end_offset=end_offset, now_ms=now_ms)
-                )
+                found = await find_by_timestamp(partition.replica, wanted, self._disk, end_offset=end_offset)
             if found is None:
                 if partition.high_watermark < leadership.state.epoch_start_offset:
                     raise OffsetNotAvailable(high_watermark=partition.high_watermark)

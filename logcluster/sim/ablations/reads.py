@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.broker.requests.fetch import FetchHandler
+from logcluster.broker.requests.fetch import FetchHandler, _find_divergence
 from logcluster.core.replication.leader import LeaderState
 from logcluster.sim.ablations.ablation import Ablation
 from logcluster.sim.ablations.commit import LOSS
@@ -18,7 +18,7 @@ ABLATIONS: Final = (
         source="Kafka's replication design; Redpanda #14794, #15330",
         expected=frozenset({"G1a", "G1c-realtime", "nonmonotonic-poll", "phantom"}) | LOSS,
         profile="failover",
-        patch=Patch(Edit(FetchHandler._read, "else fetched.high_watermark", "else log.log_end_offset")),
+        patch=Patch(Edit(FetchHandler._read_within, "else fetched.high_watermark", "else log.log_end_offset")),
     ),
     Ablation(
         name="deposed-leader-judges-nobody",
@@ -27,7 +27,7 @@ ABLATIONS: Final = (
         source="KIP-320; found by the chaos suite",
         expected=frozenset({"resumed-elsewhere"}),
         dormant="members of a run read all the time, and so know who leads; the scenario judged-by-a-deposed-leader",
-        patch=Patch(Edit(FetchHandler._read, "if item.last_fetched_epoch > leadership.leader_epoch:", "if False:")),
+        patch=Patch(Edit(_find_divergence, "if last_fetched_epoch > leadership.leader_epoch:", "if False:")),
     ),
     Ablation(
         name="latest-offset-of-own-epoch",
