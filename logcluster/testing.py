@@ -57,7 +57,7 @@ class Cluster:
         ready_timeout_ms: int = READY_TIMEOUT_MS,
     ) -> None:
         if brokers < 1:
-            raise ValueError(f"a cluster has at least one broker, not {brokers}")
+            raise ValueError(f"a cluster requires at least one broker, not {brokers}")
         self._brokers = brokers
         self._settings: Settings = settings or {}
         self._tls = tls

@@ -53,8 +53,7 @@ def check_grpc_usable() -> None:
     """
     if is_grpc_lost():
         raise InvalidConfig(
-            "gRPC cannot be used in this process: it was forked while its parent had gRPC connections, and lacks "
-            "gRPC's threads",
+            "gRPC cannot be used in this process: it was forked while its parent had open gRPC connections",
             hint='use `transport="lane"`, close gRPC clients before forking, or start processes with "spawn" or '
             '"forkserver"',
         )

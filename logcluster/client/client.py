@@ -112,7 +112,7 @@ def connect(  # noqa: PLR0913 - what a client can be told
     except ValueError as error:
         raise InvalidConfig(str(error), hint="write addresses as HOST:PORT, for example 127.0.0.1:7070") from None
     if transport not in {"lane", "grpc"}:
-        raise InvalidConfig(f"transport {transport!r} is neither lane nor grpc")
+        raise InvalidConfig(f"transport must be 'lane' or 'grpc', not {transport!r}")
     options = ClientOptions(
         connect_timeout_ms=connect_timeout_ms,
         request_timeout_ms=request_timeout_ms,
@@ -156,7 +156,9 @@ class Client:
     ) -> None:
         given: object = bootstrap
         if isinstance(given, str):
-            raise InvalidConfig("a Client is not made from an address", hint=f"write `logcluster.connect({given!r})`")
+            raise InvalidConfig(
+                "a Client cannot be constructed from an address string", hint=f"use `logcluster.connect({given!r})`"
+            )
         self._bootstrap = tuple(bootstrap)
         self._transport: Carrier = transport
         self._options = options or ClientOptions()
@@ -186,7 +188,11 @@ class Client:
         """
         if self._context is not None:
             self._context.origin.check()
-            raise misuse(InvalidRequest("the client is open already", hint="share it; it serves any number of tasks"))
+            raise misuse(
+                InvalidRequest(
+                    "the client is already open", hint="share the open client; any number of tasks can use it"
+                )
+            )
         if self._transport == "grpc":
             check_grpc_usable()
         clock = self._clock
@@ -336,11 +342,11 @@ class Client:
         """
         context = self._open()
         if acks not in _ACKS or isinstance(acks, bool):
-            raise InvalidRequiredAcks(f"acks {acks!r} is none of 'all', 1 and 0")
+            raise InvalidRequiredAcks(f"acks must be 'all', 1 or 0, not {acks!r}")
         acks_number = _ACKS[acks]
         is_idempotent = acks_number == data_pb2.ACKS_ALL if idempotent is None else idempotent
         if is_idempotent and acks_number != data_pb2.ACKS_ALL:
-            raise InvalidConfig("an idempotent producer needs acks='all'", hint="leave out `idempotent`")
+            raise InvalidConfig("an idempotent producer requires acks='all'", hint="omit `idempotent`")
         if transactional_id is not None:
             check_transactional(transactional_id, acks=acks_number, is_idempotent=is_idempotent)
         check_range("max_in_flight", max_in_flight, 1, IN_FLIGHT_BATCHES_PER_PARTITION_MAX)
@@ -455,7 +461,10 @@ class Client:
                 ),
             )
         if not topics or not all(isinstance(topic, str) for topic in topics):
-            raise InvalidRequest("a consumer reads at least one topic", hint='client.consumer("orders", "payments")')
+            raise InvalidRequest(
+                "at least one topic is required, and each topic must be a string",
+                hint='for example: client.consumer("orders", "payments")',
+            )
         if max_records is not None:
             check_range("max_records", max_records, 0, 1 << 62)
         options = self._fetch_options(
@@ -485,7 +494,7 @@ class Client:
     ) -> GroupConsumer:
         if is_ranged:
             raise InvalidRequest(
-                "a member of a group reads what is assigned to it: `until` and `partitions` cannot be given"
+                "`until` and `partitions` cannot be used with `group`, because the group assigns the partitions"
             )
         return GroupConsumer(
             read_group_options(topics, given, start=start),
@@ -505,7 +514,7 @@ class Client:
     ) -> FetchOptions:
         """Check and gather what consumers with and without a group have in common."""
         if on_out_of_range not in {"earliest", "latest", "error"}:
-            raise InvalidRequest(f"on_out_of_range={on_out_of_range!r} is unknown")
+            raise InvalidRequest(f"on_out_of_range must be 'earliest', 'latest' or 'error', not {on_out_of_range!r}")
         if max_wait_ms is None:
             max_wait_ms = WAIT_MS_DEFAULT[self._transport]
         check_range("max_wait_ms", max_wait_ms, 0, 60_000)

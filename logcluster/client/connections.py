@@ -207,7 +207,7 @@ class Connections:
             if now_ms - self._refusals_told_ms.get(broker_id, now_ms - _TELL_AGAIN_MS) >= _TELL_AGAIN_MS:
                 # What only this broker can do waits until it has a place, which may take long.
                 self._refusals_told_ms[broker_id] = now_ms
-                logger.warning("%s; trying again", error.message)
+                logger.warning("%s; retrying", error.message)
         broker = self._cache.brokers.get(broker_id)
         if broker is not None:
             self._failed_at_ms[self._address(broker)] = self._clock.monotonic_ms()
@@ -413,7 +413,7 @@ class Connections:
             return response
         addresses = ", ".join(str(endpoint) for endpoint in self._bootstrap)
         if failure is None:
-            raise RequestTimedOut(f"no broker answered in time; bootstrap addresses: {addresses}")
+            raise RequestTimedOut(f"no broker responded in time; bootstrap addresses: {addresses}")
         if (
             isinstance(failure, BrokerNotAvailable)
             and not isinstance(failure, TlsHandshakeFailed)

@@ -81,7 +81,7 @@ class Consumer:
             self._start_over()
         elif self._fetcher is not None:
             raise misuse(
-                InvalidRequest("the consumer is open already", hint="make another one, or leave this one's block first")
+                InvalidRequest("the consumer is already open", hint="create another consumer, or close this one first")
             )
         self._fetcher = Fetcher(
             self._subscription,
@@ -109,7 +109,7 @@ class Consumer:
         """Let an exception that leaves the block say which record it may be about."""
         records = self._deliveries.current
         if isinstance(error, Exception) and records:
-            add_note(error, f"in hand: {place_of(records)}")
+            add_note(error, f"while processing {place_of(records)}")
 
     def stop(self) -> None:
         """Take no more records: iterating, reading or processing ends, as at the end, behind what was delivered.
@@ -373,7 +373,7 @@ class Consumer:
                 self._deliveries.left_place(state, is_gone=True)
                 return
             if state.is_waiting_for_seek:
-                logger.warning("%s is not read until the next seek: %s", state.name, chunk.error.message)
+                logger.warning("%s is suspended until the next seek: %s", state.name, chunk.error.message)
             state.raised_error = type(chunk.error)
             raise chunk.error
         try:

@@ -77,7 +77,7 @@ class Coordinators(ABC):
             attempt_ms=ATTEMPT_MS,
         )
         if not response.coordinators:
-            raise UnknownServerError(f"a broker did not say who coordinates {key!r}")
+            raise UnknownServerError(f"the broker's response contains no coordinator for {key!r}")
         found = response.coordinators[0]
         if found.HasField("error") and found.error.code:
             raise error_from_detail(found.error)
@@ -108,7 +108,9 @@ class Coordinators(ABC):
         """
         context = self._context
         if context.connections.is_closed:
-            raise InvalidRequest("the client is closed", hint="end what uses a client before the client")
+            raise InvalidRequest(
+                "the client is closed", hint="close producers, consumers and queues before their client"
+            )
 
         async def attempt(left_ms: int) -> Any:
             stub = await self.stub(key, timeout_ms=left_ms)

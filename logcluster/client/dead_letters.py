@@ -270,7 +270,7 @@ class DeadLetters:
         name = topic or await self._topic_of(group)
         work.receipt = DeadLetterReceipt(group=group, topic=name, is_dry_run=dry_run)
         if name == work.to:
-            raise InvalidRequest(f"dead letters cannot be sent to {name!r}, the topic that holds them")
+            raise InvalidRequest(f"dead letters cannot be redriven to {name!r}, which is their dead-letter topic")
         if not await self._exists(name):
             return work.receipt
         if dry_run:
@@ -330,7 +330,7 @@ class DeadLetters:
                 if offset in refused:
                     work.leave(refused[offset])
                 elif (record.key, record.value) != (copies[offset].key, copies[offset].value):
-                    work.leave("another letter with different contents names the same original record")
+                    work.leave("another dead letter with different contents refers to the same original record")
                 else:
                     requeued.append(letter)
         return sorted(requeued, key=lambda letter: letter.record.offset)
@@ -346,7 +346,7 @@ class DeadLetters:
                 if not work.writes_copies:
                     raise
                 if len(batch) == 1:
-                    work.leave(f"{work.to or batch[0].history.topic} does not take it: {error.message}")
+                    work.leave(f"topic {work.to or batch[0].history.topic} rejected the record: {error.message}")
                     return
                 middle = len(batch) // 2
                 await self._commit(producer, work, batch[:middle])
@@ -453,7 +453,7 @@ class _Work:
         to: str | None = None,
     ) -> None:
         if rate is not None and not rate > 0:
-            raise InvalidRequest(f"rate={rate!r} is no number of letters a second")
+            raise InvalidRequest(f"rate must be a positive number of dead letters per second, not {rate!r}")
         self.how: Settled = how
         self.only_group = only_group
         self.to = to
@@ -489,7 +489,9 @@ def _filter(group: str, where: Where | None) -> Callable[[DeadLetter], bool]:
     given = dict(where or {})
     unknown = [name for name in given if name not in WHERE]
     if unknown:
-        raise InvalidRequest(f"letters have no {unknown[0]!r} to choose by", hint=f"use one of {', '.join(WHERE)}")
+        raise InvalidRequest(
+            f"dead letters cannot be filtered by {unknown[0]!r}", hint=f"use one of {', '.join(WHERE)}"
+        )
     error, key = given.pop("error", ""), given.pop("key", None)
 
     def is_wanted(letter: DeadLetter) -> bool:

@@ -22,7 +22,7 @@ _new_tuple: Final = tuple.__new__
 
 
 def _no_outcome() -> asyncio.InvalidStateError:
-    return misuse(asyncio.InvalidStateError("the record has no outcome yet"))
+    return misuse(asyncio.InvalidStateError("the record has not been acknowledged or failed yet"))
 
 
 class RecordFuture:
@@ -256,7 +256,7 @@ def lost_records(losses: Iterable[tuple[Batch, int]]) -> RecordsLost | None:
     errors = []
     for (topic, partition, error_type, message), (error, count) in groups.items():
         place = f"{topic}-{partition}" if partition >= 0 else topic
-        certainty = "not written" if error.definite else "perhaps not written"
+        certainty = "not written" if error.definite else "possibly not written"
         text = f"{place}: {count} record{'s' if count != 1 else ''} {certainty}: {message}"
         errors.append(error_of(error_type, text, error, topic=topic, partition=partition, record_count=count))
     total = sum(count for _, count in groups.values())

@@ -106,7 +106,9 @@ class HandlerRunner(Generic[Record]):
         error = call.exception()
         if type(error) is RuntimeError and safe_text(error).startswith(_NO_LOOP_TEXTS):
             if self._has_blocked or _returns_only_none(self._function):
-                error.add_note("a plain function runs in a thread, which has no event loop: make it `async def`")
+                error.add_note(
+                    "a plain function runs in a thread, which has no event loop: define the handler with `async def`"
+                )
                 raise misuse(error)
             return self._call_on_loop(record)
         result = call.result()
@@ -121,7 +123,9 @@ class HandlerRunner(Generic[Record]):
         is_first, self._is_on_loop = not self._is_on_loop, True
         result = self._function(record)
         if is_first and not inspect.isawaitable(result):
-            logger.warning("the handler uses the event loop, so it was called again there: make it `async def`")
+            logger.warning(
+                "the handler needs the event loop, so it was called again on the loop: define it with `async def`"
+            )
         return result
 
     async def _wait_for(self, call: asyncio.Future[object]) -> None:
@@ -179,7 +183,7 @@ def _check_handler(function: object) -> None:
 
 def _check_concurrency(concurrency: object) -> None:
     if not isinstance(concurrency, int) or not 1 <= concurrency <= CONCURRENCY_MAX:
-        raise misuse(InvalidRequest(f"concurrency={concurrency!r}: it must be from 1 to {CONCURRENCY_MAX}"))
+        raise misuse(InvalidRequest(f"concurrency must be from 1 to {CONCURRENCY_MAX}, not {concurrency!r}"))
 
 
 def _underlying(function: Callable[..., object]) -> object:

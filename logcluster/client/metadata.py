@@ -252,7 +252,7 @@ class Metadata:
             return facts
         if not _may_be_topic(name):
             raise UnknownTopicOrPartition(
-                f"topic {name!r:.80} does not exist", hint="a topic name is a `str` of 1 to 249 ASCII characters"
+                f"topic {name!r:.80} does not exist", hint="a topic name must be a `str` of 1 to 249 ASCII characters"
             )
         deadline_ms = self._clock.monotonic_ms() + self._topic_wait_ms
         while True:
@@ -303,7 +303,9 @@ class Metadata:
         request = metadata_pb2.GetMetadataRequest(topics=list(self._topics), include_internal=True)
         response = await self._connections.ask_metadata(request)
         if not self.cache.apply(routes_from_wire(response)):
-            logger.debug("ignored metadata at offset %d, older than what is known", response.metadata_offset)
+            logger.debug(
+                "ignored metadata at offset %d, which is older than the cached metadata", response.metadata_offset
+            )
 
     async def _fetch_leaders(self) -> None:
         """Ask who leads what is awaited; about everything if a topic is gone, or the broker knows no such question."""
@@ -342,7 +344,7 @@ class Metadata:
             try:
                 listener()
             except Exception:
-                logger.exception("a listener to metadata failed")
+                logger.exception("a metadata listener failed")
 
     def _wake(self) -> None:
         waiters, self._waiters = self._waiters, []

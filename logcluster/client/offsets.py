@@ -101,7 +101,7 @@ async def look_up_each(
             elif answer.HasField("offset"):
                 found[name] = answer.offset
             elif queries[name] == "latest":
-                failures[name] = UnknownServerError("a broker did not say where the log ends")
+                failures[name] = UnknownServerError("the broker's response contains no end offset")
             else:
                 after_last[name] = "latest"
     if any(error.retriable for error in failures.values()):
@@ -152,7 +152,7 @@ def _answers(
     for name in names:
         answer = by_name.get(name)
         if answer is None:
-            pairs.append((name, UnknownServerError(f"the answer leaves out {name}")))
+            pairs.append((name, UnknownServerError(f"the broker's response omits {name}")))
         elif answer.HasField("error") and answer.error.code:
             if answer.HasField("leader"):
                 metadata.cache.note_leader(

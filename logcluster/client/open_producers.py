@@ -91,7 +91,7 @@ class OpenProducers:
                 self._has_timed_out = not self._flush_on(loop)
         finally:
             if is_last:
-                self._report("the program exits with an open producer")
+                self._report("the program is exiting with an open producer")
 
     def _flush_on(self, loop: asyncio.AbstractEventLoop) -> bool:
         """Returns whether the flush ended in time."""

@@ -13,23 +13,25 @@ def check_traces() -> None:
     try:
         import logcluster.client.tracing  # noqa: F401
     except ImportError as error:
-        raise InvalidConfig(str(error), hint="pip install 'logcluster[traces]', or leave out `traces`") from error
+        raise InvalidConfig(str(error), hint="pip install 'logcluster[traces]', or omit `traces`") from error
 
 
 def check_transactional(transactional_id: object, *, acks: int, is_idempotent: bool) -> None:
     """Refuse what no transactional producer can be made of."""
     if not isinstance(transactional_id, str) or not transactional_id:
-        raise InvalidConfig(f"transactional_id={transactional_id!r} is no name", hint='for example "billing-0"')
+        raise InvalidConfig(
+            f"transactional_id must be a non-empty string, not {transactional_id!r}", hint='for example "billing-0"'
+        )
     if acks != data_pb2.ACKS_ALL:
-        raise InvalidRequiredAcks("transactions need acks='all'", hint="leave out `acks`")
+        raise InvalidRequiredAcks("transactions require acks='all'", hint="omit `acks`")
     if not is_idempotent:
-        raise InvalidConfig("transactions need an idempotent producer", hint="leave out `idempotent`")
+        raise InvalidConfig("transactions require an idempotent producer", hint="omit `idempotent`")
 
 
 def check_range(name: str, value: int, low: int, high: int) -> None:
     """Refuse what is no whole number between these, both included."""
     if isinstance(value, bool) or not isinstance(value, int) or not low <= value <= high:
-        raise InvalidConfig(f"{name}={value!r} is not a whole number from {low} to {high}")
+        raise InvalidConfig(f"{name} must be an integer from {low} to {high}, not {value!r}")
 
 
 def check_batch_bound(max_records: int | None) -> None:

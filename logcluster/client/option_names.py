@@ -58,30 +58,34 @@ _RENAMED: Final[dict[str, dict[str, str]]] = {
 _OURS: Final[dict[str, Collection[str]]] = {}
 """By call, its options."""
 
-_TLS: Final = "is part of `tls` here: `logcluster.connect(..., tls=True)`, or `tls=logcluster.Tls(...)` with files"
-_NO_USERS: Final = "has no counterpart: there are no users and passwords; let clients in by certificate, with `tls`"
-_NOT_NEEDED: Final = "is not needed here: leave it out"
-_BYTES: Final = "has no counterpart: keys and values are bytes, encoded and decoded by the application"
+_TLS: Final = "is replaced by `tls`: `logcluster.connect(..., tls=True)`, or `tls=logcluster.Tls(...)` with files"
+_SASL: Final = (
+    "is replaced by `user` and `password`, or by `token`: `logcluster.connect(..., user=..., password=...)`"
+)
+_NOT_NEEDED: Final = "is not needed: omit it"
+_BYTES: Final = "has no equivalent: keys and values are bytes, which the application encodes and decodes"
 
 _OTHERWISE: Final[dict[str, str]] = {
     "api_version": _NOT_NEEDED,
-    "auto_offset_reset": "is called `start` here, where the group has committed nothing, and `on_out_of_range`, where "
-    "the records are gone",
-    "bootstrap_servers": 'has no name here: the addresses come first, `logcluster.connect("host:7070", ...)`',
+    "auto_offset_reset": (
+        "is replaced by `start`, for partitions without a committed offset, and `on_out_of_range`, for offsets that "
+        "are no longer in the log"
+    ),
+    "bootstrap_servers": 'is replaced by positional arguments: `logcluster.connect("host:7070", ...)`',
     "client_id": _NOT_NEEDED,
-    "consumer_timeout_ms": "is an argument of reading here: `consumer.read(..., timeout_ms=...)`",
-    "enable_auto_commit": "is the default; `auto_commit_interval_ms=None` leaves committing to `consumer.commit()`",
-    "fetch_max_bytes": "is called `buffer_size_bytes` here, and counts all that is fetched ahead",
+    "consumer_timeout_ms": "is replaced by an argument of `read`: `consumer.read(..., timeout_ms=...)`",
+    "enable_auto_commit": "is on by default; with `auto_commit_interval_ms=None`, only `consumer.commit()` commits",
+    "fetch_max_bytes": "is replaced by `buffer_size_bytes`, which limits all prefetched data",
     "fetch_min_bytes": _NOT_NEEDED,
-    "heartbeat_interval_ms": "is the coordinator's to say here: leave it out",
+    "heartbeat_interval_ms": "is set by the coordinator: omit it",
     "key_deserializer": _BYTES,
     "key_serializer": _BYTES,
     "loop": _NOT_NEEDED,
-    "max_block_ms": "has no counterpart: `send` waits for space for `delivery_timeout_ms`, `send_nowait` never does",
-    "max_poll_records": "is an argument of reading here: `consumer.read(max_records)`",
-    "max_request_size": "is the topic's `max.message.bytes` here",
-    "partitioner": "is an argument of sending here: `producer.send(..., partition=...)`",
-    "retries": "has no counterpart: records are sent again until `delivery_timeout_ms` is over",
+    "max_block_ms": "has no equivalent: `send` waits up to `delivery_timeout_ms` for space; `send_nowait` never waits",
+    "max_poll_records": "is replaced by an argument of `read`: `consumer.read(max_records)`",
+    "max_request_size": "is replaced by the topic setting `max.message.bytes`",
+    "partitioner": "is replaced by an argument of `send`: `producer.send(..., partition=...)`",
+    "retries": "has no equivalent: records are retried until `delivery_timeout_ms` expires",
     "retry_backoff_ms": _NOT_NEEDED,
     "security_protocol": _TLS,
     "value_deserializer": _BYTES,
@@ -128,7 +132,7 @@ def unknown_options(call: str, names: Iterable[str], known: Collection[str]) -> 
 
 def _explain(call: str, name: str, known: Collection[str]) -> str:
     if name in known:
-        return f"is an argument: `{name}=...`"
+        return f"must be passed as a keyword argument: `{name}=...`"
     for other, renamed in _RENAMED.items():
         if name in renamed:
             place = "" if other == call else f", and belongs to `{other}(...)`"
@@ -141,8 +145,10 @@ def _explain(call: str, name: str, known: Collection[str]) -> str:
     if name.startswith("ssl_"):
         return _TLS
     if name.startswith("sasl_"):
-        return _NO_USERS
+        return _SASL
     import difflib
 
     near = difflib.get_close_matches(name, known, n=1)
-    return f"is unknown: did you mean `{near[0]}`?" if near else f"is unknown; there are {', '.join(sorted(known))}"
+    return (
+        f"is unknown: did you mean `{near[0]}`?" if near else f"is unknown; the options are {', '.join(sorted(known))}"
+    )

@@ -51,7 +51,7 @@ class Origin:
         self.check()
         if isinstance(self.loop, asyncio.AbstractEventLoop) and self.loop.is_running():
             error = InvalidRequest(
-                "this client was opened on an event loop, and cannot be used from another thread",
+                "this client was opened on an event loop and cannot be used from another thread",
                 hint="from threads, use `logcluster.sync`",
             )
             raise misuse(error)
@@ -69,8 +69,10 @@ class Origin:
             raise inherited_error()
         if running is not None:
             error = InvalidRequest(
-                "this client was opened in another event loop, and can only be used there: connect again in this one",
-                hint="put `async with logcluster.connect(...)` inside of what `asyncio.run` runs; from threads, use "
-                "`logcluster.sync`",
+                "this client was opened in another event loop and can only be used there: connect again in this one",
+                hint=(
+                    "put `async with logcluster.connect(...)` inside the coroutine that `asyncio.run` runs; "
+                    "from threads, use `logcluster.sync`"
+                ),
             )
             raise misuse(error)

@@ -107,14 +107,15 @@ class Producer:
         if self._is_open:
             raise misuse(
                 InvalidRequest(
-                    "the producer is open already", hint="share this one, or make another one with `client.producer()`"
+                    "the producer is already open",
+                    hint="share the open producer, or create another one with `client.producer()`",
                 )
             )
         if self._context.connections.is_closed:
             raise misuse(
                 InvalidRequest(
                     "the client of this producer is closed",
-                    hint="make a new one with `client.producer()` of an open client",
+                    hint="create a new producer with `client.producer()` on an open client",
                 )
             )
         if self._scope.is_closed:
@@ -193,7 +194,7 @@ class Producer:
         """
         raise misuse(
             InvalidTransactionState(
-                "this producer has no transactions", hint='make it with `client.producer(transactional_id="...")`'
+                "this producer is not transactional", hint='create it with `client.producer(transactional_id="...")`'
             )
         )
 
@@ -287,7 +288,9 @@ class Producer:
         try:
             size_bytes = RECORD_OVERHEAD_BYTES + (len(value) if value else 0) + (len(key) if key else 0)
         except TypeError:
-            raise InvalidRecord("key and value of a record are bytes or None", hint="encode them first") from None
+            raise InvalidRecord(
+                "the key and value of a record must be bytes or None", hint="encode them first"
+            ) from None
         accumulator = self._accumulator
         buffered_size_bytes = accumulator.buffered_size_bytes + size_bytes
         if buffered_size_bytes > self._buffer_size_bytes:
@@ -343,7 +346,8 @@ class Producer:
         self._check_schedulable()
         if timestamp_ms is not None:
             raise InvalidRequest(
-                "a record that comes later has no `timestamp_ms`", hint="it gets the time at which it comes"
+                "`timestamp_ms` cannot be set on a delayed record",
+                hint="omit it; the timestamp of a delayed record is its delivery time",
             )
         size_bytes = RECORD_OVERHEAD_BYTES + len(value or b"") + len(key or b"")
         if self._accumulator.buffered_size_bytes + size_bytes > self._buffer_size_bytes:
@@ -506,10 +510,16 @@ class Producer:
 
     def _refuse(self, size_bytes: int, *, has_waited: bool = False) -> None:
         self._check_open()
-        message, hint = f"{self._accumulator.buffered_size_bytes} bytes wait for acknowledgement", None
+        message, hint = (
+            (
+                f"the producer's buffer is full: {self._accumulator.buffered_size_bytes} bytes are waiting for "
+                "acknowledgement"
+            ),
+            None,
+        )
         if size_bytes > self._buffer_size_bytes:
             message = f"a record of {size_bytes} bytes does not fit into a buffer of {self._buffer_size_bytes} bytes"
-            hint = "raise `buffer_size_bytes`, or send smaller records"
+            hint = "increase `buffer_size_bytes`, or send smaller records"
         elif has_waited:
             hint = "the brokers acknowledge too slowly: see `logcluster cluster health` and `logcluster quota ls`"
         raise BufferFull(message, hint=hint, size_bytes=size_bytes, buffer_size_bytes=self._buffer_size_bytes)
@@ -562,13 +572,13 @@ class Producer:
         lost = lost_records((batch, batch.lost_count) for batch in accumulator.failed)
         count = sum(batch.record_count for batch in accumulator.unresolved)
         count += self._unrouted.record_count + self._scheduler.record_count
-        waiting = [f"{count} record{'s' * (count != 1)} not acknowledged, and perhaps not written"] if count else []
+        waiting = [f"{count} record{'s' * (count != 1)} not acknowledged, and possibly not written"] if count else []
         return waiting if lost is None else [lost.message, *waiting]
 
     def _on_fault(self, task_name: str, error: BaseException) -> None:
         """A bug: nothing may wait for a task that is gone."""
         logger.error("%s failed", task_name, exc_info=error)
-        failure = UnknownServerError(f"the producer failed: {error!r}", hint="this is a bug of the client")
+        failure = UnknownServerError(f"the producer failed: {error!r}", hint="this is a bug in the client")
         failure.__cause__ = error
         self._unrouted.fail(failure)
         self._scheduler.fail(failure)

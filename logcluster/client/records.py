@@ -110,17 +110,17 @@ def normalize_point(point: Point) -> Literal["earliest", "latest"] | int | Times
     if isinstance(point, datetime):
         return Timestamp.of(point)
     if isinstance(point, bool):
-        raise InvalidRequest(f"{point!r} is no point in a log")
+        raise InvalidRequest(f"{point!r} is not a valid log position")
     if isinstance(point, int):
         if point < 0:
-            raise InvalidRequest(f"offset or time {int(point)} is negative")
+            raise InvalidRequest(f"an offset or timestamp must not be negative: {int(point)}")
         return point
     if point in {"earliest", "beginning"}:
         return "earliest"
     if point in {"latest", "end"}:
         return "latest"
     raise InvalidRequest(
-        f"{point!r} is no point in a log", hint='use "earliest", "latest", an offset, a datetime or a Timestamp'
+        f"{point!r} is not a valid log position", hint='use "earliest", "latest", an offset, a datetime or a Timestamp'
     )
 
 
@@ -130,7 +130,7 @@ def _hint_for(errors: Sequence[LogClusterError]) -> str:
     if any(not error.definite for error in errors):
         hints.append("some may have been written, so send them again only if duplicates are acceptable")
     elif all(error.retriable and not isinstance(error, RequestError) for error in errors):
-        hints.append("send them again, or raise `delivery_timeout_ms`")
+        hints.append("send them again, or increase `delivery_timeout_ms`")
     return "; ".join(hints)
 
 

@@ -67,7 +67,7 @@ class Doubt:
         """What to tell the caller: the refusal, or that the outcome is unknown."""
         if not self.is_there or not error.definite:
             return error
-        told = RequestTimedOut(f"no answer said whether {self._what}, and then: {error.message}", **self._hint)
+        told = RequestTimedOut(f"it is unknown whether {self._what}; the retry failed: {error.message}", **self._hint)
         told.__cause__ = error
         return told
 

@@ -28,7 +28,7 @@ class Throttling:
         self._until_ms: dict[int, int] = {}
         self._told = LogRateLimit(clock, TOLD_INTERVAL_MS)
         self.error = Overloaded(
-            f"this client {doing} more than its quota allows, and the broker slows it down",
+            f"the broker is throttling this client, which {doing} more than its quota allows",
             hint="`logcluster quota ls` shows the quotas",
         )
         """Why something waits."""
@@ -42,7 +42,7 @@ class Throttling:
         self._until_ms[broker_id] = max(until_ms, self._until_ms.get(broker_id, 0))
         if self._told.is_due():
             logger.warning(
-                "broker %d slows this client down for %d ms: it %s more than its quota allows",
+                "broker %d is throttling this client for %d ms: it %s more than its quota allows",
                 broker_id,
                 throttle_ms,
                 self._doing,

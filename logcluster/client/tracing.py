@@ -33,7 +33,7 @@ try:
     from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 except ImportError as error:
     raise ImportError(
-        f"traces need OpenTelemetry, which cannot be loaded ({error}): pip install 'logcluster[traces]'"
+        f"tracing requires OpenTelemetry, which cannot be imported ({error}): pip install 'logcluster[traces]'"
     ) from error
 
 logger = logging.getLogger("logcluster.client")

@@ -73,7 +73,7 @@ class LeaderEpochHistory:
             if leader_epoch == latest:
                 if start_offset < self._starts[-1]:
                     raise InvariantViolation(
-                        "an epoch's start does not move back",
+                        "the start offset of an epoch never decreases",
                         leader_epoch=leader_epoch,
                         start_offset=start_offset,
                         known_start_offset=self._starts[-1],

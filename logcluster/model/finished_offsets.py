@@ -59,7 +59,7 @@ class FinishedOffsets(NamedTuple):
             CorruptMessage: in a form that is unknown here.
         """
         if data[:1] not in (b"", _PLAIN, _DEFLATED):
-            raise CorruptMessage("the finished records of a queue are stored in a form that is unknown here")
+            raise CorruptMessage("the finished offsets of a queue are stored in an unknown format")
         return FinishedOffsets(data)
 
     @staticmethod
@@ -82,7 +82,7 @@ class FinishedOffsets(NamedTuple):
             try:
                 bits = zlib.decompress(bits)
             except zlib.error as error:
-                raise CorruptMessage("the finished records of a queue cannot be read") from error
+                raise CorruptMessage("the finished offsets of a queue cannot be decoded") from error
         number = int.from_bytes(bits, "little")
         return bytearray(f"{number:b}"[::-1].encode().translate(_FLAGS) if number else b"")
 

@@ -67,5 +67,5 @@ class Endpoint(NamedTuple):
             raise ValueError(f"{text!r} is not HOST:PORT")
         port = int(port_text)
         if not 1 <= port <= 65535:
-            raise ValueError(f"port {port} of {text!r} is outside 1..65535")
+            raise ValueError(f"the port of {text!r} must be from 1 to 65535")
         return cls(host, port)

@@ -164,7 +164,7 @@ invariant(
     SCHEDULED_SIZE_BYTES_MAX + SCHEDULES_PER_REQUEST_MAX * 100 < MESSAGE_SIZE_BYTES_DEFAULT,
     "scheduled records and their keys fit the default message size of the coordinator's topic",
 )
-invariant(ACLS_MAX <= METADATA_BATCH_RECORDS_MAX, "all rules can be removed by one entry of the metadata log")
+invariant(ACLS_MAX <= METADATA_BATCH_RECORDS_MAX, "one entry of the metadata log can delete all ACLs")
 invariant(MESSAGE_SIZE_BYTES_DEFAULT <= BATCH_SIZE_BYTES_MAX, "a default message fits the largest batch")
 invariant(
     BROKERS_MAX + VOTERS_MAX <= NODE_CONNECTIONS_MAX,
@@ -176,7 +176,7 @@ invariant(
 )
 invariant(
     FETCH_SIZE_BYTES_MAX + BATCH_SIZE_BYTES_MAX + MIB <= FRAME_SIZE_BYTES_MAX,
-    "a full fetch answer and one oversized first batch fit one frame",
+    "a full fetch response and one oversized first batch fit one frame",
 )
 invariant(
     DECOMPRESSED_BATCH_SIZE_BYTES_MAX >= BATCH_SIZE_BYTES_MAX,

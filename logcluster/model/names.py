@@ -12,7 +12,7 @@ from logcluster.model.limits import GROUP_ID_BYTES_MAX, TOPIC_NAME_LENGTH_MAX
 DEAD_LETTER_TOPICS: Final = "dlq."
 """What the topic of a group's dead letters begins with, unless its settings name another one."""
 INTERNAL_TOPIC_HINT: Final = (
-    "brokers manage this topic: its records and partitions cannot be changed, only its settings"
+    "brokers manage this topic: only its settings can be changed, not its records or partitions"
 )
 _TOPIC: Final = re.compile(r"[a-zA-Z0-9._-]+")
 
@@ -24,11 +24,11 @@ def check_topic_name(name: str) -> None:
         InvalidTopic: it may not; says why.
     """
     if not name or name in (".", ".."):
-        raise InvalidTopic(f"a topic cannot be called {name!r}")
+        raise InvalidTopic(f"{name!r} is not a valid topic name")
     if len(name) > TOPIC_NAME_LENGTH_MAX:
-        raise InvalidTopic(f"the name has {len(name)} characters, at most {TOPIC_NAME_LENGTH_MAX} are allowed")
+        raise InvalidTopic(f"the topic name has {len(name)} characters; the limit is {TOPIC_NAME_LENGTH_MAX}")
     if _TOPIC.fullmatch(name) is None:
-        raise InvalidTopic(f"{name!r} has characters that a topic name cannot have")
+        raise InvalidTopic(f"topic name {name!r} contains invalid characters")
 
 
 def refuse_internal(name: str, *, hint: str = "choose another name") -> None:
@@ -38,7 +38,7 @@ def refuse_internal(name: str, *, hint: str = "choose another name") -> None:
         InvalidTopic: it is one of the cluster's own.
     """
     if is_internal(name):
-        raise InvalidTopic(f"{name!r} is a name of the cluster's own topics", hint=hint)
+        raise InvalidTopic(f"{name!r} is reserved for an internal topic", hint=hint)
 
 
 def check_group_id(name: str) -> None:
@@ -48,9 +48,9 @@ def check_group_id(name: str) -> None:
         InvalidGroupId: it is empty, longer than 255 bytes of UTF-8, or has characters that cannot be printed.
     """
     if not name:
-        raise InvalidGroupId("a group needs a name")
+        raise InvalidGroupId("the group name must not be empty")
     if not name.isprintable():
-        raise InvalidGroupId(f"{name!r} has characters that a group name cannot have")
+        raise InvalidGroupId(f"group name {name!r} contains unprintable characters")
     size_bytes = len(name.encode())
     if size_bytes > GROUP_ID_BYTES_MAX:
-        raise InvalidGroupId(f"the group name has {size_bytes} bytes, at most {GROUP_ID_BYTES_MAX} are allowed")
+        raise InvalidGroupId(f"the group name has {size_bytes} bytes; the limit is {GROUP_ID_BYTES_MAX}")

@@ -55,16 +55,18 @@ def check_user_name(name: str) -> None:
         UnacceptableCredential: it may not; says why.
     """
     try:
-        _check_name(name, "a user")
+        _check_name(name, "the user name")
     except InvalidRequest as error:
         raise UnacceptableCredential(error.message) from error
     if name in (ANONYMOUS, KAFKAS_ANONYMOUS, ANY):
-        raise UnacceptableCredential(f"no user can be called {name!r}: it stands for others")
+        raise UnacceptableCredential(f"the user name {name!r} is reserved")
     if name.startswith("__"):
-        raise UnacceptableCredential(f"{name!r}: a name that begins with two underscores is of the cluster's own users")
+        raise UnacceptableCredential(
+            f"the user name {name!r} is reserved: names that start with two underscores are for internal users"
+        )
     if name.startswith((USER, ROLE)):
         raise UnacceptableCredential(
-            f"{name!r} is a principal, not a name", hint="leave out what stands before the colon"
+            f"{name!r} is a principal, not a user name", hint="omit the `User:` or `Role:` prefix"
         )
 
 
@@ -74,11 +76,11 @@ def check_role(name: str) -> None:
     Raises:
         InvalidRequest: it may not; says why.
     """
-    _check_name(name, "a role")
+    _check_name(name, "the role name")
     if name == ANY:
-        raise InvalidRequest("a rule for everybody is for the principal 'User:*', not for a role")
+        raise InvalidRequest("'*' is not a valid role name; use the principal 'User:*' for all users")
     if name.startswith((USER, ROLE)):
-        raise InvalidRequest(f"{name!r} is a principal, not a name", hint="leave out what stands before the colon")
+        raise InvalidRequest(f"{name!r} is a principal, not a role name", hint="omit the `User:` or `Role:` prefix")
 
 
 def check_verifier(verifier: ScramVerifier) -> None:
@@ -90,20 +92,20 @@ def check_verifier(verifier: ScramVerifier) -> None:
     """
     size_bytes = KEY_SIZES_BYTES.get(verifier.mechanism)
     if size_bytes is None:
-        raise UnsupportedSaslMechanism(f"there is no mechanism {verifier.mechanism!r} for passwords")
+        raise UnsupportedSaslMechanism(f"password mechanism {verifier.mechanism!r} is not supported")
     if not SCRAM_ITERATIONS_MIN <= verifier.iterations <= SCRAM_ITERATIONS_MAX:
         raise UnacceptableCredential(
-            f"{verifier.mechanism} takes {SCRAM_ITERATIONS_MIN} to {SCRAM_ITERATIONS_MAX} iterations, "
-            f"not {verifier.iterations}"
+            f"{verifier.mechanism} requires {SCRAM_ITERATIONS_MIN} to {SCRAM_ITERATIONS_MAX} iterations, not "
+            f"{verifier.iterations}"
         )
     if not 0 < len(verifier.salt) <= SCRAM_SALT_BYTES_MAX:
-        raise UnacceptableCredential(f"a salt has 1 to {SCRAM_SALT_BYTES_MAX} bytes, not {len(verifier.salt)}")
+        raise UnacceptableCredential(f"the salt must have 1 to {SCRAM_SALT_BYTES_MAX} bytes, not {len(verifier.salt)}")
     verbatim_sizes = {len(verifier.verbatim_stored_key), len(verifier.verbatim_server_key)}
     if {len(verifier.stored_key), len(verifier.server_key)} != {size_bytes} or verbatim_sizes not in (
         {0},
         {size_bytes},
     ):
-        raise UnacceptableCredential(f"the keys of a verifier for {verifier.mechanism} have {size_bytes} bytes")
+        raise UnacceptableCredential(f"the keys of a {verifier.mechanism} verifier must have {size_bytes} bytes")
 
 
 def canonical_address(text: str) -> str:
@@ -123,21 +125,27 @@ def check_acl(acl: Acl) -> None:
     kind, separator, name = acl.principal.partition(":")
     if not separator or kind + separator not in (USER, ROLE):
         raise InvalidRequest(
-            f"{acl.principal!r} is no principal", hint="write 'User:NAME', 'Role:NAME', or 'User:*' for everybody"
+            f"{acl.principal!r} is not a valid principal",
+            hint="use 'User:NAME', 'Role:NAME', or 'User:*' for all users",
         )
     if kind + separator == ROLE:
         check_role(name)
     else:
-        _check_name(name, "a user")
+        _check_name(name, "the user name")
     if acl.host != ANY and not _is_address(acl.host):
-        raise InvalidRequest(f"{acl.host!r} is no address", hint="write an IP address, or '*' for any")
+        raise InvalidRequest(
+            f"{acl.host!r} is not a valid IP address", hint="use an IP address in canonical form, or '*' for any host"
+        )
     _check_resource(acl)
     if acl.operation is AclOperation.CLUSTER_ACTION:
-        raise InvalidRequest("no rule makes anybody a node: nodes prove it by certificate or secret")
+        raise InvalidRequest(
+            "CLUSTER_ACTION cannot be used in an ACL: nodes authenticate with a certificate or the cluster secret"
+        )
     if acl.operation is not AclOperation.ALL and acl.operation not in OPERATIONS_OF[acl.resource_type]:
         known = ", ".join(operation.name for operation in OPERATIONS_OF[acl.resource_type])
         raise InvalidRequest(
-            f"{acl.operation.name} says nothing of a {_words(acl.resource_type)}", hint=f"use ALL, {known}"
+            f"operation {acl.operation.name} does not apply to a {_words(acl.resource_type)}",
+            hint=f"use one of ALL, {known}",
         )
 
 
@@ -145,18 +153,20 @@ def _check_resource(acl: Acl) -> None:
     what, name, is_prefix = _words(acl.resource_type), acl.resource_name, acl.pattern_type is PatternType.PREFIXED
     if acl.resource_type is ResourceType.CLUSTER:
         if name != CLUSTER_NAME or is_prefix:
-            raise InvalidRequest(f"there is one cluster, with the literal name {CLUSTER_NAME!r}")
+            raise InvalidRequest(f"an ACL for the cluster must use the literal resource name {CLUSTER_NAME!r}")
         return
     if not name or not name.isprintable():
-        raise InvalidRequest(f"a rule names a {what}, not {name!r}", hint="'*' stands for each of them")
+        raise InvalidRequest(f"{name!r} is not a valid {what} name for an ACL", hint="use '*' to match every name")
     if name == ANY:
         if is_prefix:
-            raise InvalidRequest("'*' stands for every name only as a literal, not as a prefix")
+            raise InvalidRequest("the wildcard '*' must be a literal name, not a prefix")
         return
     if len(name.encode()) > _NAME_BYTES_MAX[acl.resource_type]:
-        raise InvalidRequest(f"no {what} has so long a name: {len(name)} characters")
+        raise InvalidRequest(
+            f"the {what} name has {len(name.encode())} bytes; the limit is {_NAME_BYTES_MAX[acl.resource_type]}"
+        )
     if acl.resource_type is ResourceType.TOPIC and _TOPIC.fullmatch(name) is None:
-        raise InvalidRequest(f"{name!r} has characters that a topic name cannot have")
+        raise InvalidRequest(f"topic name {name!r} contains invalid characters")
 
 
 def check_quota(key: QuotaKey, name: str, value: float | None) -> None:
@@ -166,25 +176,25 @@ def check_quota(key: QuotaKey, name: str, value: float | None) -> None:
         InvalidRequest: there is no such quota, not for this entity, or not of this size; says why.
     """
     if name not in QUOTA_NAMES:
-        raise InvalidRequest(f"there is no quota {name!r}", hint=f"use one of {', '.join(QUOTA_NAMES)}")
-    hint = "an empty name stands for each without a quota of its own"
+        raise InvalidRequest(f"quota {name!r} is unknown", hint=f"use one of {', '.join(QUOTA_NAMES)}")
+    hint = "an empty name sets the default for every entity that has no quota of its own"
     given = {field for field, part in key._asdict().items() if part is not None}
     if name == CONNECTION_CREATION_RATE:
         fits, wanted = given == {"address"}, "an address"
     elif name == STORAGE_BYTES:
         fits, wanted = given == {"topic_prefix"}, "a topic prefix"
-        hint = "the cluster does not know whose a topic is: give each user's topics a prefix, and that a quota"
+        hint = "topics have no owner: give the topics of each user a common prefix, and set the quota on that prefix"
     else:
         fits, wanted = bool(given) and given <= {"user", "client_id"}, "a user, a client id, or both"
     if not fits:
-        raise InvalidRequest(f"{name} is for {wanted}", hint=hint)
+        raise InvalidRequest(f"{name} must be set for {wanted}", hint=hint)
     for part in (key.user, key.client_id, key.topic_prefix):
         if part:
-            _check_name(part, "what a quota is for")
+            _check_name(part, "the name of the quota entity")
     if key.address and not _is_address(key.address):
-        raise InvalidRequest(f"{key.address!r} is no address")
+        raise InvalidRequest(f"{key.address!r} is not a valid IP address")
     if value is not None and not (math.isfinite(value) and value > 0):
-        raise InvalidRequest(f"{name} is a number above 0, not {value}")
+        raise InvalidRequest(f"{name} must be a finite number greater than 0, not {value}")
 
 
 def check_fingerprint(fingerprint: str) -> None:
@@ -195,19 +205,22 @@ def check_fingerprint(fingerprint: str) -> None:
     """
     if _FINGERPRINT.fullmatch(fingerprint) is None:
         raise InvalidRequest(
-            f"{fingerprint[:100]!r} is no fingerprint of a certificate",
-            hint="its SHA-256 as 64 lower-case hexadecimal digits: `openssl x509 -noout -fingerprint -sha256`",
+            f"{fingerprint[:100]!r} is not a valid certificate fingerprint",
+            hint=(
+                "use the SHA-256 digest as 64 lower-case hexadecimal digits; see `openssl x509 -noout "
+                "-fingerprint -sha256`"
+            ),
         )
 
 
 def _check_name(name: str, what: str) -> None:
     if not name:
-        raise InvalidRequest(f"{what} needs a name")
+        raise InvalidRequest(f"{what} must not be empty")
     if not name.isprintable() or name != name.strip():
-        raise InvalidRequest(f"{name!r} cannot be the name of {what}: it has characters that cannot be seen")
+        raise InvalidRequest(f"{what} {name!r} contains unprintable characters or surrounding whitespace")
     size_bytes = len(name.encode())
     if size_bytes > USER_NAME_BYTES_MAX:
-        raise InvalidRequest(f"the name of {what} has at most {USER_NAME_BYTES_MAX} bytes, not {size_bytes}")
+        raise InvalidRequest(f"{what} has {size_bytes} bytes; the limit is {USER_NAME_BYTES_MAX}")
 
 
 def _is_address(text: str) -> bool:

@@ -28,4 +28,4 @@ class Tls:
     def __post_init__(self) -> None:
         if (self.cert_file is None) != (self.key_file is None):
             missing, given = ("key_file", "cert_file") if self.key_file is None else ("cert_file", "key_file")
-            raise InvalidConfig(f"TLS: {given} is given without {missing}", hint="give both, or neither")
+            raise InvalidConfig(f"TLS: {given} requires {missing}", hint="set both, or neither")

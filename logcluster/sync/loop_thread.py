@@ -212,7 +212,7 @@ class LoopThread:
                 RuntimeError("no client is open in this process: use `with logcluster.sync.connect(...) as client`")
             )
         if asyncio._get_running_loop() is loop:
-            raise misuse(RuntimeError("a blocking call from the event loop would wait for itself"))
+            raise misuse(RuntimeError("a blocking call on the client's event loop would deadlock"))
         return loop
 
     @staticmethod

@@ -185,7 +185,7 @@ def test_a_member_rejoins_when_its_right_to_the_group_is_given_back(caplog: pyte
             broker.publish([allow(AclOperation.READ, "g", ResourceType.GROUP)])
             await world.sleep_ms(2_000)
             assert [record.value for record in await consumer.read(1, timeout_ms=10_000)] == [b"late"]
-        assert "cannot take part in group g" in caplog.text
+        assert "cannot join group g" in caplog.text
 
     play(script)
 

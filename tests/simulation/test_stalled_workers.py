@@ -35,13 +35,13 @@ def test_a_worker_reports_a_withdrawn_right_and_resumes_when_it_is_given_back(re
                     await queue.read(1)
             assert world.now_ms - began_ms < 10_000
             assert isinstance(queue.last_error, refusal)
-            assert caplog.text.count("cannot take records of group g from broker 0") == 1
+            assert caplog.text.count("cannot receive records for group g from broker 0") == 1
 
             await asyncio.sleep(5)
             broker.publish([allow(AclOperation.READ, *RIGHTS[refusal])])
             await asyncio.sleep(5)
             assert queue.last_error is None
-            assert "can take records of group g from broker 0 again" in caplog.text
+            assert "can receive records for group g from broker 0 again" in caplog.text
             seen = []
             while deliveries := await queue.read(10, timeout_ms=5_000):
                 await queue.ack(deliveries)
@@ -70,6 +70,6 @@ def test_a_worker_that_leaves_logs_no_stall(caplog):
             async with client.queue("orders-eu", group="g") as queue:
                 await queue.ack(await queue.read(10, timeout_ms=1_000))
                 await asyncio.sleep(1)
-        assert "take records" not in caplog.text
+        assert "receive records" not in caplog.text
 
     play(script)

@@ -40,7 +40,7 @@ class AdminCalls:
             AfterUnknownOutcome: an error that may be the trace of an earlier attempt; not with `repeats_ok`.
         """
         context = self._context
-        doubt = Doubt("it was done")
+        doubt = Doubt("the request was applied")
         waits_until_ms = context.clock.monotonic_ms() + TOPIC_SPREAD_MS
 
         def is_worth_it(error: LogClusterError) -> bool:

@@ -291,7 +291,7 @@ class Admin(RightsAdmin):
             for name in names:
                 leader = context.cache.leader(*name)
                 if leader is None:
-                    raise UnknownTopicOrPartition(f"there is no partition {name}")
+                    raise UnknownTopicOrPartition(f"partition {name} does not exist")
                 if name not in starts and leader.broker_id is not None:
                     by_leader.setdefault(leader.broker_id, []).append(name)
             try:
@@ -324,7 +324,9 @@ class Admin(RightsAdmin):
         facts = await self._context.metadata.topic(topic)
         normal = normalize_point(point)
         if isinstance(normal, int) and not isinstance(normal, Timestamp):
-            raise InvalidRequest("an offset is its own offset", hint='ask for "earliest", "latest" or a time')
+            raise InvalidRequest(
+                "an offset cannot be looked up by offset", hint='pass "earliest", "latest", a datetime or a Timestamp'
+            )
         names = [TopicPartition(topic, partition.partition) for partition in facts.partitions]
         found = await self._retry(
             lambda left_ms: look_up_offsets(
@@ -445,7 +447,8 @@ class Admin(RightsAdmin):
             return upgrade_facts(await self._ask(lambda stubs: stubs.admin.UpgradeCluster, request))
         except UnsupportedVersion as error:
             raise UnsupportedVersion(
-                "the cluster stays at feature level 1: its active controller runs a version that knows no other",
+                "the cluster stays at feature level 1: the active controller runs a version that supports no higher "
+                "level",
                 hint="upgrade every node, then try again",
             ) from error
 

@@ -57,6 +57,6 @@ async def of_groups(answer: Awaitable[Answer]) -> Answer:
         return await answer
     except UnsupportedVersion as error:
         raise UnsupportedVersion(
-            "a node of the cluster runs a version that knows no settings of groups",
-            hint="upgrade every node; `logcluster cluster upgrade --dry-run` names those that are left",
+            "a node of the cluster runs a version that does not support group settings",
+            hint="upgrade every node; `logcluster cluster upgrade --dry-run` lists the remaining ones",
         ) from error

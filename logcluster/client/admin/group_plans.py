@@ -86,7 +86,7 @@ async def plan_reset(
     for name in chosen:
         if name not in ranges:
             raise LeaderNotAvailable(
-                f"{name} has no leader, so where its log begins and ends is not known; nothing was changed",
+                f"{name} has no leader, so its start and end offsets are unknown; nothing was changed",
                 topic=name.topic,
                 partition=name.partition,
             )

@@ -32,7 +32,9 @@ def normalize_reset_point(point: ResetPoint | str) -> ResetPoint:
         return point
     if isinstance(point, LastRecords):
         if point < 0:
-            raise InvalidRequest(f"the last {int(point)} records are none", hint="write LastRecords(5)")
+            raise InvalidRequest(
+                f"the number of last records must not be negative: {int(point)}", hint="for example: LastRecords(5)"
+            )
         return point
     if isinstance(point, str):
         if _SHIFT.fullmatch(point):
@@ -41,12 +43,12 @@ def normalize_reset_point(point: ResetPoint | str) -> ResetPoint:
             return LastRecords(match[1])
         if point not in {"beginning", "earliest", "end", "latest"}:
             raise InvalidRequest(
-                f"{point!r} is no place to reset to",
+                f"{point!r} is not a valid reset target",
                 hint='use "beginning", "end", an offset, a datetime, a Timestamp, a Shift or LastRecords',
             )
     if isinstance(point, str | int | datetime):
         return normalize_point(point)  # type: ignore[arg-type]  # the texts were checked above
-    raise InvalidRequest(f"{point!r} is no place to reset to")
+    raise InvalidRequest(f"{point!r} is not a valid reset target")
 
 
 def wanted_topics(topics: ResetTopics | None) -> dict[str, Sequence[int] | None] | None:
@@ -58,7 +60,7 @@ def wanted_topics(topics: ResetTopics | None) -> dict[str, Sequence[int] | None]
     if topics is None:
         return None
     if isinstance(topics, str):
-        raise InvalidRequest("topics is a list of names", hint=f"topics=[{topics!r}]")
+        raise InvalidRequest("`topics` must be a list of topic names", hint=f"topics=[{topics!r}]")
     return dict(topics) if isinstance(topics, Mapping) else dict.fromkeys(topics)
 
 
@@ -83,7 +85,7 @@ def chosen_partitions(
         for number in existing if numbers is None else numbers:
             if number not in existing:
                 raise UnknownTopicOrPartition(
-                    f"topic {topic!r} has {len(existing)} partitions, and none with the number {number}",
+                    f"topic {topic!r} has {len(existing)} partitions; partition {number} does not exist",
                     hint=f"`logcluster topic describe {topic}` lists them",
                     topic=topic,
                     partition=number,
@@ -108,7 +110,7 @@ def reset_change(
     if isinstance(point, Shift):
         if before is None:
             raise InvalidRequest(
-                f"{name} has no committed offset that could be shifted by {int(point):+}",
+                f"{name} has no committed offset to shift by {int(point):+}",
                 hint="reset it to beginning, end, an offset or a time",
                 topic=name.topic,
                 partition=name.partition,

@@ -257,14 +257,14 @@ class GroupAdmin:
             return ()
         if facts.members:
             raise NonEmptyGroup(
-                f"group {group!r} has {len(facts.members)} members, which commit by themselves; nothing was changed",
+                f"group {group!r} has {len(facts.members)} members and must be empty for a reset; nothing was changed",
                 group=group,
                 member_count=len(facts.members),
             )
         if must_exist and facts.hidden_topic_count:
             raise TopicAuthorizationFailed(
-                f"group {group!r} also uses topics that you may not describe; nothing was changed",
-                hint="name the topics to reset",
+                f"group {group!r} also uses topics that you are not authorized to describe; nothing was changed",
+                hint="specify the topics to reset",
                 group=group,
             )
         return facts.offsets
@@ -312,8 +312,8 @@ def _raise_first(results: Sequence[groups_pb2.OffsetCommitResult], verb: str) ->
     first = errors[0]
     if len(results) == 1:
         raise first
-    rest = f"the other {len(results) - len(errors)} are {verb}" if len(errors) < len(results) else f"none is {verb}"
-    message = f"{first.message}; {len(errors)} of {len(results)} partitions were refused, {rest}"
+    rest = f"the other {len(results) - len(errors)} were {verb}" if len(errors) < len(results) else f"none was {verb}"
+    message = f"{first.message}; {len(errors)} of {len(results)} partitions were rejected, {rest}"
     raise type(first)(message, hint=first.hint, **first.facts) from first
 
 

@@ -71,8 +71,8 @@ async def ask_every_coordinator(
     def check(broker_id: int, answer: Any) -> None:
         if answer.loading_partitions:
             raise CoordinatorLoadInProgress(
-                f"broker {broker_id} has just taken over {len(answer.loading_partitions)} partitions "
-                f"and does not know their {what} yet",
+                f"broker {broker_id} has just taken over {len(answer.loading_partitions)} partitions and is still "
+                f"loading their {what}",
                 broker_id=broker_id,
             )
 

@@ -170,7 +170,9 @@ class QueueAdmin:
             UnknownTopicOrPartition: there is no such topic or partition.
         """
         if limit < 1 or from_offset < 0:
-            raise InvalidRequest("one looks at one record at least, from offset 0 or later")
+            raise InvalidRequest(
+                f"`limit` must be at least 1 and `from_offset` at least 0, not {limit} and {from_offset}"
+            )
         if partition is None:
             queues, _ = await self._of(group, (topic,))
             partitions = [number for queue in queues for number in queue.partitions]
@@ -204,7 +206,7 @@ class QueueAdmin:
             raise InvalidRequest(f"decision {decision!r} is unknown", hint=f"use one of {', '.join(DECISIONS)}")
         request = pb.DecideRecordsRequest(group=group, topic=topic, partition=partition, offsets=offsets, decision=wire)
         hint = f"see `logcluster queue peek {shlex.quote(group)} {topic} -p {partition}`"
-        with Doubt("it was decided", hint=hint) as doubt:
+        with Doubt("the decision was applied", hint=hint) as doubt:
             answer = await self._ask_leader(
                 topic, partition, lambda queues: queues.DecideRecords, request, on_failure=doubt.note
             )
@@ -268,7 +270,9 @@ class QueueAdmin:
         # Brokers before 0.3.0 list the queues of all groups.
         found = [queue for queue in listed if queue.group == group and (not topics or queue.topic in topics)]
         if not found and hidden_count:
-            raise TopicAuthorizationFailed(f"group {group!r} uses only topics that you may not describe", group=group)
+            raise TopicAuthorizationFailed(
+                f"group {group!r} uses only topics that you are not authorized to describe", group=group
+            )
         if not found:
             on = f" on {', '.join(topics)}" if topics else ""
             raise QueueNotFound(f"group {group!r} has no queue{on}", group=group)
@@ -289,7 +293,7 @@ class QueueAdmin:
         async def attempt(left_ms: int) -> Any:
             leader = context.cache.leader(topic, partition)
             if leader is None:
-                raise UnknownTopicOrPartition(f"there is no partition {topic}-{partition}", topic=topic)
+                raise UnknownTopicOrPartition(f"partition {topic}-{partition} does not exist", topic=topic)
             if leader.broker_id is None:
                 raise _no_leader(TopicPartition(topic, partition))
             stubs = context.connections.stubs(leader.broker_id)
@@ -311,4 +315,4 @@ class QueueAdmin:
 
 
 def _no_leader(name: TopicPartition) -> LeaderNotAvailable:
-    return LeaderNotAvailable(f"{name} has no leader that answers", topic=name.topic, partition=name.partition)
+    return LeaderNotAvailable(f"{name} has no reachable leader", topic=name.topic, partition=name.partition)

@@ -112,8 +112,8 @@ class RightsAdmin(AdminCalls):
         except AfterUnknownOutcome as repeated:
             if isinstance(repeated.error, ClusterAuthorizationFailed):
                 raise RequestTimedOut(
-                    f"no answer said whether user {name!r} was created, and now rights apply",
-                    hint="it may have been the first user: connect as that user",
+                    f"it is unknown whether user {name!r} was created, and the retry was not authorized",
+                    hint="creating the first user enables access control: connect as that user",
                 ) from repeated
             if verifiers or not isinstance(repeated.error, UserExists):
                 raise repeated.error from repeated
@@ -333,7 +333,7 @@ def _readable() -> Iterator[None]:
         yield
     except (AttributeError, TypeError, ValueError) as error:
         raise InvalidRequest(
-            f"not a rule, a filter or a quota: {error}",
+            f"invalid ACL, ACL filter or quota: {error}",
             hint="use logcluster.Acl.allow(...), AclOperation, ResourceType and QuotaKey",
         ) from error
 

@@ -17,6 +17,10 @@ def check_counts(partitions: int | None, replication_factor: int | None) -> None
         InvalidPartitions, InvalidReplicationFactor: a count is one.
     """
     if partitions is not None and not 1 <= partitions <= COUNT_MAX:
-        raise InvalidPartitions(f"{partitions} partitions: from 1 to {PARTITIONS_PER_TOPIC_MAX} are possible")
+        raise InvalidPartitions(
+            f"the number of partitions must be from 1 to {PARTITIONS_PER_TOPIC_MAX}, not {partitions}"
+        )
     if replication_factor is not None and not 1 <= replication_factor <= COUNT_MAX:
-        raise InvalidReplicationFactor(f"replication factor {replication_factor}: from 1 to {REPLICATION_FACTOR_MAX}")
+        raise InvalidReplicationFactor(
+            f"the replication factor must be from 1 to {REPLICATION_FACTOR_MAX}, not {replication_factor}"
+        )

@@ -62,19 +62,19 @@ async def change_voter(
             return False
         if clock.monotonic_ms() >= deadline_ms:
             raise RequestTimedOut(
-                f"node {node_id} is still catching up with the quorum's log",
-                hint="it goes on by itself; the same command again tells how it stands",
+                f"node {node_id} is still catching up with the metadata log",
+                hint="the change continues in the background; run the same command again to see its status",
             )
         await clock.sleep_ms(_POLL_MS)
 
 
 def _request(change: VoterChange, node_id: int, address: str | None) -> admin_pb2.ChangeVoterRequest:
     if not 0 <= node_id <= _NODE_ID_MAX:
-        raise InvalidRequest(f"no node has the id {node_id}")
+        raise InvalidRequest(f"the node id must be from 0 to {_NODE_ID_MAX}, not {node_id}")
     request = admin_pb2.ChangeVoterRequest(change=_CHANGES[change], node_id=node_id)
     if address is not None:
         try:
             request.host, request.port = Endpoint.parse(address)
         except ValueError as error:
-            raise InvalidRequest(str(error), hint="name the lane port of the node: HOST:7071") from error
+            raise InvalidRequest(str(error), hint="specify the lane port of the node, for example HOST:7071") from error
     return request

@@ -91,7 +91,10 @@ class Chunk:
                 return NO_COLUMNS if self._is_hidden(position, header) else self._decode(position, header), next_offset
             except LogClusterError as error:
                 raise placed(
-                    error, self.state, header.base_offset, hint=f"go on behind it: `seek({next_offset}, partition=...)`"
+                    error,
+                    self.state,
+                    header.base_offset,
+                    hint=f"skip the batch with `seek({next_offset}, partition=...)`",
                 ) from error
         if self.next_offset > (self.state.position or 0):
             return NO_COLUMNS, self.next_offset

@@ -51,7 +51,7 @@ logger = logging.getLogger("logcluster.client")
 FETCHES_PER_BROKER_MAX = 3
 """More than one only for partitions that began to want data later than others, which wait already."""
 WAIT_BESIDE_OTHERS_MS_MAX = 500
-OUT_OF_RANGE_HINT = 'make the consumer with `on_out_of_range="earliest"` or `"latest"`, or call `seek`'
+OUT_OF_RANGE_HINT = 'create the consumer with `on_out_of_range="earliest"` or `"latest"`, or call `seek`'
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -161,7 +161,7 @@ class Fetcher:
 
     def _fail(self, error: BaseException) -> None:
         if self.failure is None:
-            hint = "this is a bug of the client; another consumer may read on from the last position"
+            hint = "this is a bug in the client; a new consumer can continue from the last position"
             self.failure = UnknownServerError(f"the consumer failed: {error!r}", hint=hint)
             self.failure.__cause__ = error
         self.close()
@@ -263,15 +263,17 @@ class Fetcher:
         if leader is not None and leader.broker_id is not None:
             return leader
         if self._metadata.cache.is_missing(state.topic):
-            self._failed(state, UnknownTopicOrPartition(f"topic {state.topic!r} does not exist any more"))
+            self._failed(state, UnknownTopicOrPartition(f"topic {state.topic!r} no longer exists"))
         else:
             self._failed(state, LeaderNotAvailable(f"{state.name} has no leader"))
         return None
 
     def _created_again(self, state: PartitionState) -> None:
         """The topic was deleted, and another one has its name: the position means nothing there."""
-        text = f"topic {state.topic!r} was deleted and created again; offset {state.fetch_offset} is of the one before"
-        hint = "seek to a place in the new topic" if state.end_offset is None else "make another consumer"
+        text = (
+            f"topic {state.topic!r} was deleted and recreated; offset {state.fetch_offset} belongs to the deleted topic"
+        )
+        hint = "seek to a position in the new topic" if state.end_offset is None else "create a new consumer"
         self._show(state, UnknownTopicId(text, hint=hint))
 
     # Requests.
@@ -407,7 +409,7 @@ class Fetcher:
             # and not delivered is fetched again, as far as it is.
             self._discard(state)
             offset = min(state.fetch_offset, answer.diverging_epoch.end_offset)
-            logger.warning("%s was cut to offset %d; reading on from there", state.name, offset)
+            logger.warning("%s was truncated to offset %d; continuing from there", state.name, offset)
             state.move(offset)
             return True
         state.high_watermark = answer.high_watermark
@@ -418,7 +420,7 @@ class Fetcher:
         try:
             chunk = Chunk(state, batches, next_offset=answer.next_offset, aborted=aborted, wall_ms=self._expiry_clock)
         except LogClusterError as error:
-            self._failed(state, placed(error, state, state.fetch_offset, hint="go on behind it with `seek`"))
+            self._failed(state, placed(error, state, state.fetch_offset, hint="skip the batch with `seek`"))
             return True
         if chunk.next_offset <= state.fetch_offset and not chunk.size_bytes:
             state.attempts = 0
@@ -494,7 +496,7 @@ class Fetcher:
         elif not isinstance(error, UnknownTopicId) or policy == "error" or state.end_offset is not None:
             return False
         if policy != "error":
-            logger.warning("%s: %s; going to %s", state.name, error.message, policy)
+            logger.warning("%s: %s; resetting the position to %s", state.name, error.message, policy)
             state.start = policy
         state.forget_fetched()
         state.position = None

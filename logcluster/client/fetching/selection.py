@@ -89,12 +89,15 @@ class Selection(PartitionSource):
             added.append(self._subscription.add(name.topic, name.partition, start=point))
         missing = [name for name in points if name not in self._subscription]
         if missing:
-            raise UnknownTopicOrPartition(f"there is no partition {missing[0]}")
+            raise UnknownTopicOrPartition(f"partition {missing[0]} does not exist")
         return added
 
     def _only_topic(self) -> str:
         if len(self._range.topics) != 1:
-            raise InvalidRequest("the consumer reads several topics", hint="name the topic: ('orders', 0)")
+            raise InvalidRequest(
+                "a partition number is ambiguous, because the consumer reads several topics",
+                hint="specify the topic too, for example ('orders', 0)",
+            )
         return self._range.topics[0]
 
     def _full_name(self, key: PartitionKey) -> TopicPartition:
@@ -108,7 +111,7 @@ class Selection(PartitionSource):
         queries: dict[TopicPartition, str | Timestamp] = {}
         for state in states:
             if points is not None and state.name not in points:
-                raise InvalidRequest(f"`until` says nothing about {state.name}")
+                raise InvalidRequest(f"`until` has no entry for {state.name}")
             point = normalize_point(points[state.name] if points is not None else until)  # type: ignore[arg-type]
             if isinstance(point, int) and not isinstance(point, Timestamp):
                 state.end_offset = point

@@ -204,7 +204,10 @@ class Subscription:
         if topic is None:
             topics = self.topics
             if len(topics) != 1:
-                raise InvalidRequest("the consumer reads several topics", hint="name the topic: ('orders', 0)")
+                raise InvalidRequest(
+                    "a partition number is ambiguous, because the consumer reads several topics",
+                    hint="specify the topic too, for example ('orders', 0)",
+                )
             topic = topics[0]
         state = self._states.get(TopicPartition(topic, partition))
         if state is None:

@@ -120,7 +120,7 @@ class Application:
             elif not has_warned:
                 has_warned = True
                 logger.warning(
-                    "group %s: the application has not come back for records for %d ms; its partitions stay its own",
+                    "group %s: the application has not requested records for %d ms; it keeps its partitions",
                     self._group,
                     self._stuck_after_ms,
                 )

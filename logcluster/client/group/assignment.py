@@ -142,8 +142,8 @@ class Assignment(PartitionSource):
         limit_ms = self._options.processing_timeout_ms
         self.failed(
             RequestTimedOut(
-                f"the application did not come back for records within {limit_ms} ms, and has left the group",
-                hint="raise `processing_timeout_ms`, or do less per record",
+                f"the application did not request records within {limit_ms} ms, so the consumer has left the group",
+                hint="increase `processing_timeout_ms`, or do less work per record",
             )
         )
 
@@ -182,7 +182,7 @@ class Assignment(PartitionSource):
         self.unstable.update(item for item in partitions if item not in places)
         if self.unstable:
             logger.info(
-                "group %s: %d partitions wait for the end of a transaction",
+                "group %s: %d partitions are waiting for a transaction to complete",
                 self._options.member.group,
                 len(self.unstable),
             )
@@ -230,7 +230,9 @@ class Assignment(PartitionSource):
                     return
                 if not error.retriable:
                     raise
-                logger.warning("group %s: metadata: %s", self._options.member.group, error.message)
+                logger.warning(
+                    "group %s: cannot fetch metadata, retrying: %s", self._options.member.group, error.message
+                )
                 await self._clock.sleep_ms(self._context.policy.backoff_ms_max)
 
     async def _fetch_committed(
@@ -241,7 +243,9 @@ class Assignment(PartitionSource):
                 return await self.commits.fetch(partitions, on_refused=self._topic_refused)
             except LogClusterError as error:
                 # A membership that is over is noticed by the heartbeats, which end this task.
-                logger.warning("group %s: committed offsets: %s", self._options.member.group, error.message)
+                logger.warning(
+                    "group %s: cannot fetch committed offsets, retrying: %s", self._options.member.group, error.message
+                )
                 await self._clock.sleep_ms(self._context.policy.backoff_ms_max)
 
     def _topic_refused(self, topic: str, error: LogClusterError) -> None:
@@ -325,7 +329,7 @@ class Assignment(PartitionSource):
                 raise next(iter(refused.values()))
         except (UnknownMemberId, FencedMemberEpoch, StaleMemberEpoch) as error:
             # The default hints are steps of the protocol, which this client takes by itself.
-            hint = "keep reading: the consumer rejoins by itself, and uncommitted records are delivered again"
+            hint = "keep reading: the consumer rejoins automatically, and uncommitted records are delivered again"
             raise type(error)(error.message, hint=hint, **error.facts) from None
 
     async def commit_with(
@@ -381,7 +385,7 @@ class Assignment(PartitionSource):
         try:
             refused = await self._commit(wanted)
         except LogClusterError as error:
-            logger.warning("group %s: not committed: %s", group, error.message)
+            logger.warning("group %s: offset commit failed: %s", group, error.message)
             return
         for item, refusal in refused.items():
             logger.warning("group %s: %s-%d: %s", group, item.topic, item.partition, refusal)
@@ -406,4 +410,4 @@ async def _call(hook: Hook | None, names: list[TopicPartition]) -> None:
         if inspect.isawaitable(result):
             await result
     except Exception:
-        logger.exception("a hook of a group consumer failed")
+        logger.exception("an on_assigned or on_revoked callback failed")

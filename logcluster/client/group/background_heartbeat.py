@@ -101,7 +101,7 @@ class BackgroundHeartbeat:
                         await stack.enter_async_context(scope)
                     await self._say(said, calls, scope)
                 except LogClusterError as error:
-                    logger.debug("group %s: not kept: %s", said.again.group, error.message)
+                    logger.debug("group %s: background heartbeats failed: %s", said.again.group, error.message)
 
     def _is_due(self, said: Said) -> bool:
         held_ms = self._application.loop_silent_ms
@@ -158,8 +158,9 @@ class BackgroundHeartbeat:
             return
         self._has_warned = True
         logger.warning(
-            "group %s: the event loop has stood still for %d ms, and heartbeats go on without it; it is busy at %s",
+            "group %s: the event loop has been blocked for %d ms, so a background thread sends the heartbeats; "
+            "blocked at %s",
             request.group,
             self._application.loop_silent_ms,
-            self._where() or "a place that cannot be seen",
+            self._where() or "an unknown location",
         )

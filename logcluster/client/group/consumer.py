@@ -168,7 +168,7 @@ class GroupConsumer(Consumer):
         """
         if self._deliveries.is_transactional:
             raise InvalidRequest(
-                "this consumer's offsets are committed with transactions, and by nothing else",
+                "this consumer commits its offsets only through transactions",
                 hint="use `await txn.commit_offsets(consumer)`",
             )
         if offsets is None:
@@ -189,11 +189,13 @@ class GroupConsumer(Consumer):
     def _check_may_take_part(self) -> None:
         """Raises InvalidRequest: its offsets cannot be committed with a transaction."""
         if self._fetcher is None or self._scope.is_closed:
-            raise InvalidRequest("the consumer is not open", hint="enter the consumer's block before the transaction's")
+            raise InvalidRequest("the consumer is not open", hint="open the consumer before starting the transaction")
         if self._processing is not None:
             raise misuse(
                 InvalidRequest(
-                    "`process` commits by itself what its handlers have done", hint="iterate over the consumer instead"
+                    "a consumer cannot join a transaction while `process` is running, because `process` commits its "
+                    "offsets",
+                    hint="iterate over the consumer instead",
                 )
             )
 
@@ -223,10 +225,12 @@ class GroupConsumer(Consumer):
         """
         runner = HandlerRunner[ConsumerRecord](handler, concurrency=concurrency)
         if self._processing is not None:
-            raise misuse(InvalidRequest("`process` runs already", hint="raise its `concurrency`"))
+            raise misuse(
+                InvalidRequest("`process` is already running", hint="call it once, with a higher `concurrency`")
+            )
         if self._deliveries.is_transactional:
             raise InvalidRequest(
-                "this consumer's offsets are committed with transactions, which handlers cannot share",
+                "`process` cannot be used with a consumer that commits its offsets through transactions",
                 hint="iterate over the consumer instead",
             )
         from logcluster.client.group.dead_letters import (

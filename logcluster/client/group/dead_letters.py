@@ -76,7 +76,9 @@ class DeadLetterProducer:
         topic = (await admin.describe_group_config(self._group))["queue.dead.letter.topic"].value
         facts = await admin.create_topic(topic, config=TOPIC_CONFIG, exist_ok=True)
         if "compact" in (await admin.describe_config(topic))["cleanup.policy"].value:
-            raise InvalidConfig(f"{topic!r} is compacted: dead letters with the same key would replace one another")
+            raise InvalidConfig(
+                f"dead-letter topic {topic!r} is compacted: dead letters with the same key would replace one another"
+            )
         self._topic, self._partition_count = topic, len(facts.partitions)
         producer = Producer(_OPTIONS, context=self._context, acks=data_pb2.ACKS_ALL)
         self._producer = await producer.__aenter__()

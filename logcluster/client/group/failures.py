@@ -65,7 +65,7 @@ class FailedRecords:
         send_letter: SendLetter,
     ) -> None:
         if on_error not in ACTIONS and not callable(on_error):
-            raise InvalidRequest(f"on_error={on_error!r} is unknown", hint=f"one of {ACTIONS}, or a function")
+            raise InvalidRequest(f"on_error={on_error!r} is unknown", hint=f"use one of {ACTIONS}, or a function")
         if callable(on_error):
             check_takes_one_argument(on_error, name="on_error", hint="it receives a `FailedRecord`")
         self._on_error = on_error
@@ -85,12 +85,12 @@ class FailedRecords:
         """
         place = place_of([record])
         if is_misuse(error):
-            add_note(error, f"a usage error, not counted as a failure of {place}")
+            add_note(error, f"this usage error is not counted as a failure of {place}")
             raise error
         try:
             action = await self._decide(FailedRecord(record, error, attempts))
         except Exception as second:
-            add_note(second, f"on_error was asked about {place}")
+            add_note(second, f"raised by on_error for {place}")
             raise
         match action:
             case "skip":
@@ -101,14 +101,12 @@ class FailedRecords:
                 try:
                     await self._send_letter(record, error, attempts)
                 except LogClusterError as second:
-                    second.add_note(f"not processed, and no dead letter: {place}")
+                    second.add_note(f"not processed, and not dead-lettered: {place}")
                     raise second from error
-                logger.warning("a record that cannot be processed is a dead letter now: %s", place, exc_info=error)
+                logger.warning("dead-lettered a record that cannot be processed: %s", place, exc_info=error)
                 return True
             case "retry":
-                logger.info(
-                    "attempt %d failed, and there will be another: %s: %r", attempts, place, describe_error(error)
-                )
+                logger.info("attempt %d failed, retrying: %s: %r", attempts, place, describe_error(error))
                 return False
             case "stop":
                 add_note(error, f"not processed: {place}")

@@ -88,7 +88,7 @@ class Member:
         self._heartbeats: asyncio.Task[None] | None = None
         self._instance_deadline_ms: int | None = None
         self._was_refused = False
-        self._stalls: Stalls[str] = Stalls(context.clock, action="take part in group")
+        self._stalls: Stalls[str] = Stalls(context.clock, action="join group")
         self.on_membership: Callable[[Membership], None] = lambda _membership: None
         """Told when the coordinator has answered, and when the membership is over."""
 

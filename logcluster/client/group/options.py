@@ -64,14 +64,20 @@ def group_options(topics: Sequence[str], given: ConsumerGroupOptions, *, start: 
         InvalidRequest: something is missing, or out of range.
     """
     if not given.get("group"):
-        raise InvalidRequest("a group consumer needs the name of its group", hint='client.consumer("a", group="g")')
+        raise InvalidRequest(
+            "`group` is required when group options are used",
+            hint='for example: client.consumer("orders", group="billing")',
+        )
     unknown = given.keys() - ConsumerGroupOptions.__annotations__.keys()
     if unknown:
         raise InvalidRequest(f"option {sorted(unknown)[0]!r} is unknown")
     if not all(isinstance(topic, str) for topic in topics) or not (topics or given.get("pattern")):
-        raise InvalidRequest("a group consumer names topics, or a pattern", hint='client.consumer("a", group="g")')
+        raise InvalidRequest(
+            "a group consumer requires at least one topic name or a `pattern`",
+            hint='for example: client.consumer("orders", group="billing")',
+        )
     if isinstance(start, Mapping):
-        raise InvalidRequest("in a group, `start` is one point for all partitions")
+        raise InvalidRequest("`start` cannot be set per partition for a group consumer")
     normalize_point(start)
     for name in ("session_timeout_ms", "rebalance_timeout_ms", "stuck_after_ms"):
         _check_time(name, given.get(name, 1))
@@ -99,4 +105,4 @@ def group_options(topics: Sequence[str], given: ConsumerGroupOptions, *, start: 
 
 def _check_time(name: str, value: object) -> None:
     if not isinstance(value, int) or not 1 <= value <= TIMEOUT_MS_MAX:
-        raise InvalidRequest(f"{name}={value!r}: from 1 to {TIMEOUT_MS_MAX} ms are possible")
+        raise InvalidRequest(f"{name} must be an integer from 1 to {TIMEOUT_MS_MAX}, not {value!r}")

@@ -101,7 +101,7 @@ class Processing:
             async with asyncio.timeout(FINISH_MS_MAX / 1000):
                 await self._is_over.wait()
         except TimeoutError:
-            self.fail(ShuttingDown("the consumer is closed, and handlers did not finish in time"))
+            self.fail(ShuttingDown("the consumer was closed, and its handlers did not finish in time"))
 
     # Workers.
 

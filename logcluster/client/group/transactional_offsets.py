@@ -86,13 +86,13 @@ class TransactionalOffsets:
         if deliveries.lost:
             names = ", ".join(str(name) for name in sorted(deliveries.lost))
             raise PartitionNotAssigned(
-                f"records were delivered of {names}, which another member may have by now",
-                hint="abort the transaction, and go on with the next records",
+                f"records were delivered from {names}, which may now be assigned to another member",
+                hint="abort the transaction, and continue with the next records",
             )
         if deliveries.is_outdated:
             raise InvalidTransactionState(
-                "the records in hand are of a transaction that was aborted, and come again",
-                hint="ask the consumer for records before the next transaction",
+                "the current records belong to an aborted transaction and will be delivered again",
+                hint="read from the consumer again before starting the next transaction",
             )
         if offsets is None:
             wanted = deliveries.uncommitted()

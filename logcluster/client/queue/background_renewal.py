@@ -72,7 +72,7 @@ class BackgroundRenewal:
                         context = await stack.enter_async_context(self._connect())
                     await self._keep(context)
                 except LogClusterError as error:
-                    logger.debug("sessions are not kept: %s", error.message)
+                    logger.debug("background lock renewal failed: %s", error.message)
 
     @property
     def _is_standing_still(self) -> bool:
@@ -81,9 +81,9 @@ class BackgroundRenewal:
     async def _keep(self, context: Context) -> None:
         """Be there in the place of the first loop, until it runs again."""
         logger.warning(
-            "the event loop has stood still for %d ms, and locks are renewed without it; it is busy at %s",
+            "the event loop has been blocked for %d ms, so a background thread renews the locks; blocked at %s",
             self._clock.monotonic_ms() - self.ran_ms,
-            self._where() or "a place that cannot be seen",
+            self._where() or "an unknown location",
         )
         sessions = self.sessions
         async with TaskScope("client/queue-keeper") as scope:
@@ -105,7 +105,7 @@ class BackgroundRenewal:
                 async for _ in context.connections.stubs(broker_id).queues.OpenQueueSession(request):
                     pass
             except (AioRpcError, LogClusterError) as error:
-                logger.debug("the session with broker %d is not kept: %r", broker_id, error)
+                logger.debug("cannot keep the session with broker %d alive: %r", broker_id, error)
             await self._clock.sleep_ms(LOOK_MS)
 
     async def _renew(self, context: Context, broker_id: int, session: pb.OpenQueueSessionRequest) -> None:
@@ -118,7 +118,7 @@ class BackgroundRenewal:
         try:
             await call(context.connections.stubs(broker_id).queues.SettleRecords, request, timeout_ms=CALL_MS_MAX)
         except LogClusterError as error:
-            logger.debug("locks at broker %d are not renewed: %s", broker_id, error.message)
+            logger.debug("cannot renew locks on broker %d: %s", broker_id, error.message)
 
     def _fill(self, request: pb.SettleRecordsRequest, place: Place) -> None:
         # Copies, because the first loop may run again at any moment.

@@ -213,7 +213,7 @@ def released(delay_ms: int | None, error: str, reason: str) -> Outcome:
     if delay_ms is not None and (
         not isinstance(delay_ms, int) or isinstance(delay_ms, bool) or not 0 <= delay_ms <= DELAY_MS_MAX
     ):
-        raise misuse(InvalidRequest(f"delay_ms={delay_ms!r}: it must be an integer from 0 to {DELAY_MS_MAX}"))
+        raise misuse(InvalidRequest(f"delay_ms must be an integer from 0 to {DELAY_MS_MAX}, not {delay_ms!r}"))
     return Outcome(pb.SETTLEMENT_KIND_RELEASE, delay_ms=delay_ms, error=_text(error), reason=_text(reason))
 
 

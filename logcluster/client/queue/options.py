@@ -48,14 +48,16 @@ def queue_options(  # the options of one call
     """
     names = tuple(dict.fromkeys(topic for topic in topics if isinstance(topic, str) and topic))
     if not names or len(names) < len(set(topics)):
-        raise InvalidRequest("a queue has at least one topic", hint='client.queue("jobs", group="workers")')
+        raise InvalidRequest(
+            "at least one topic is required", hint='for example: client.queue("jobs", group="workers")'
+        )
     if not isinstance(group, str) or not group:
         raise InvalidRequest(
-            "a queue needs the name of a group, whose workers share the records",
-            hint='client.queue("jobs", group="workers")',
+            "`group` is required: it names the workers that share the records",
+            hint='for example: client.queue("jobs", group="workers")',
         )
     if ordered is not None and ordered != "key":
-        raise InvalidRequest(f"ordered={ordered!r} is unknown", hint='ordered="key", or leave it out')
+        raise InvalidRequest(f"ordered={ordered!r} is unknown", hint='use ordered="key", or omit it')
     return QueueOptions(
         topics=names,
         group=group,
@@ -71,5 +73,5 @@ def _whole_number(name: str, value: object, value_max: int) -> int | None:
     if value is None:
         return None
     if not isinstance(value, int) or isinstance(value, bool) or not 1 <= value <= value_max:
-        raise InvalidRequest(f"{name}={value!r} is not a whole number from 1 to {value_max}")
+        raise InvalidRequest(f"{name} must be an integer from 1 to {value_max}, not {value!r}")
     return value

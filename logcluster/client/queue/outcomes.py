@@ -97,6 +97,6 @@ async def settle_again(
 
 def _contradiction(lease: Lease, offset: int, first: Outcome) -> LogClusterError:
     error = InvalidRecordState(
-        f"this delivery was already {_WORDS[first.kind]}", hint="the first outcome counts: settle each delivery once"
+        f"this delivery was already {_WORDS[first.kind]}", hint="the first outcome is final: settle each delivery once"
     )
     return refusal_at(lease.place, [offset], error)

@@ -115,7 +115,7 @@ class Processing:
 
     def _give_up(self) -> None:
         if not self._late.done():
-            self._late.set_exception(ShuttingDown("the queue is closed, and handlers did not finish in time"))
+            self._late.set_exception(ShuttingDown("the queue was closed, and its handlers did not finish in time"))
 
     def renew(self, deliveries: Iterable[Delivery]) -> None:
         """Restart the time limit of the handlers that are working on these deliveries."""
@@ -148,7 +148,7 @@ class Processing:
         except Exception as error:
             if is_misuse(error):
                 await self._source.ended(delivery, RETURN)
-                add_note(error, f"a usage error, not counted as a failure of {place_of([delivery])}")
+                add_note(error, f"this usage error is not counted as a failure of {place_of([delivery])}")
                 raise
             return self._failed(delivery, error)
         return ACCEPT

@@ -76,7 +76,7 @@ class Queue:
         self._context.origin.check()
         if self._worker is not None:
             raise misuse(
-                InvalidRequest("the queue is open already", hint="make another one, or leave this one's block first")
+                InvalidRequest("the queue is already open", hint="create another queue, or close this one first")
             )
         self._scope = TaskScope("client/queue", on_fault=self._on_fault)
         self._is_stopping = False
@@ -323,7 +323,7 @@ class Queue:
             raise misuse(InvalidRequest("the client of this queue is closed", hint="use a queue of an open client"))
         if self._context.cache.cluster_id != context.cache.cluster_id:
             raise misuse(
-                InvalidRequest("the queue is in another cluster", hint="a transaction stays within one cluster")
+                InvalidRequest("the queue belongs to another cluster", hint="a transaction cannot span clusters")
             )
         self._open()
 
@@ -348,7 +348,11 @@ class Queue:
                 lease = delivery._lease
                 if lease is not last:
                     if lease.owner is not self:
-                        raise misuse(InvalidRequest("this record was taken from another queue", hint="settle it there"))
+                        raise misuse(
+                            InvalidRequest(
+                                "this record was delivered by another queue", hint="settle it through that queue"
+                            )
+                        )
                     last = lease
                     add = by_lease.setdefault(lease, []).append
                 add(delivery.offset)
@@ -458,7 +462,9 @@ class Queue:
         runner = HandlerRunner[Delivery](handler, concurrency=concurrency, for_thread=ThreadDelivery.of)
         self._open()
         if self._processing is not None:
-            raise misuse(InvalidRequest("`process` runs already", hint="raise its `concurrency`"))
+            raise misuse(
+                InvalidRequest("`process` is already running", hint="call it once, with a higher `concurrency`")
+            )
         handle: Callable[[Delivery], Awaitable[object]] = runner.__call__
         if self._context.options.traces:
             from logcluster.client.tracing import traced
@@ -483,4 +489,4 @@ def _settle_automatically(worker: Worker, delivery: Delivery, outcome: Outcome) 
 
 def _check_max_records(max_records: int | None) -> None:
     if max_records is not None and max_records < 1:
-        raise misuse(InvalidRequest("a list has at least one record"))
+        raise misuse(InvalidRequest(f"max_records must be at least 1, not {max_records}"))

@@ -138,9 +138,9 @@ class Session:
             async with asyncio.timeout(OPEN_MS_MAX / 1000):
                 self._heard(await anext(messages))
         except TimeoutError:
-            raise RequestTimedOut(f"broker {self.broker_id} does not open the session") from None
+            raise RequestTimedOut(f"broker {self.broker_id} did not open the session in time") from None
         except StopAsyncIteration:
-            raise RequestTimedOut(f"broker {self.broker_id} has ended the session") from None
+            raise RequestTimedOut(f"broker {self.broker_id} closed the session") from None
         finally:
             self._end_stream(before)  # only now, so that the session goes on
         for place in places:
@@ -205,7 +205,7 @@ class Session:
         async for message in messages:
             self._heard(message)
             self._context.metadata.request_refresh()  # perhaps other partitions are led there
-        raise RequestTimedOut(f"broker {self.broker_id} has ended the session")
+        raise RequestTimedOut(f"broker {self.broker_id} closed the session")
 
     # Records.
 

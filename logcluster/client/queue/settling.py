@@ -367,10 +367,10 @@ def refusal_at(place: Place, offsets: Sequence[int], error: LogClusterError) -> 
 
 def _timed_out(part: Part, error: LogClusterError | None) -> LogClusterError:
     place = part.lease.place
-    why = "its leader cannot be reached, or refuses this worker" if error is None else error.message
+    why = "the leader is unreachable or rejects this worker" if error is None else error.message
     told = RequestTimedOut(
-        f"nobody said whether a record of topic {place.topic!r}, partition {place.partition}, is settled: {why}",
-        hint="it is delivered again if it is not",
+        f"it is unknown whether a record of topic {place.topic!r}, partition {place.partition}, was settled: {why}",
+        hint="if it was not settled, the record is delivered again",
     )
     told.__cause__ = error
     return told

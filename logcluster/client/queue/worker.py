@@ -70,7 +70,7 @@ class Worker:
         self._failure: LogClusterError | None = None
         self._errors: dict[int, LogClusterError] = {}
         """By broker, why it hands out nothing at the moment."""
-        self._stalls = Stalls[str](context.clock, action=f"take records of group {options.group} from")
+        self._stalls = Stalls[str](context.clock, action=f"receive records for group {options.group} from")
         self._options = options
         self._context = context
         self._metadata = context.metadata
@@ -172,9 +172,11 @@ class Worker:
             async with asyncio.timeout(FLUSH_MS_MAX / 1000):
                 await self.settler.wait_all()
         except TimeoutError:
-            logger.warning("group %s: not everything that was settled is known to be", self._options.group)
+            logger.warning(
+                "group %s: the brokers did not confirm all settlements before the queue was closed", self._options.group
+            )
             self.settler.end(
-                RequestTimedOut("the queue was left before anybody said whether these records are settled")
+                RequestTimedOut("the queue was closed before the broker confirmed that these records were settled")
             )
         # Not before: a partition may have moved, and its new leader has to be told.
         self._metadata.unlisten(self._follow_metadata)
@@ -194,7 +196,7 @@ class Worker:
             stub = self._context.connections.stubs(session.broker_id).queues
             await call(stub.SettleRecords, request, timeout_ms=LEAVE_MS_MAX)
         except LogClusterError as error:
-            logger.info("broker %d did not hear that this worker leaves: %s", session.broker_id, error.message)
+            logger.info("could not notify broker %d that this worker is leaving: %s", session.broker_id, error.message)
 
     @property
     def has_problem(self) -> bool:
@@ -216,7 +218,7 @@ class Worker:
     def fail(self, name: str, error: BaseException) -> None:
         """A task has ended with a bug: whoever waits, or comes later, hears of it."""
         logger.error("a queue failed in %s", name, exc_info=error)
-        self._failure = UnknownServerError(f"the queue failed: {error!r}", hint="this is a bug of the client")
+        self._failure = UnknownServerError(f"the queue failed: {error!r}", hint="this is a bug in the client")
         self._failure.__cause__ = error
         self.settler.end(self._failure)
         self._tell(self._failure)
@@ -255,7 +257,7 @@ class Worker:
         cache = self._context.cache
         if cache.is_gone(place.topic, place.topic_id):
             if cache.is_missing(place.topic):
-                self._tell(UnknownTopicOrPartition(f"topic {place.topic!r} does not exist any more", topic=place.topic))
+                self._tell(UnknownTopicOrPartition(f"topic {place.topic!r} no longer exists", topic=place.topic))
             self.leases.drop(place)
             self.inbox.drop_lost()
             return
@@ -405,7 +407,7 @@ class Worker:
                 continue
             self.expired_count += len(offsets)
             logger.warning(
-                "group %s: not processed within %d ms, and given back: %s",
+                "group %s: released records that were not processed within %d ms: %s",
                 self._options.group,
                 self._options.processing_timeout_ms,
                 _names(lease.place, offsets),
@@ -442,8 +444,8 @@ class Worker:
                 kept = [offset for offset in offsets if (lease.place, offset) not in waiting]
                 if kept:
                     logger.warning(
-                        "group %s: the application has had these for %d s, and they stay its own until it settles "
-                        "them: %s",
+                        "group %s: the application has held these records for %d s; they stay locked until it "
+                        "settles them: %s",
                         self._options.group,
                         OLD_MS // 1000,
                         _names(lease.place, kept),

@@ -40,7 +40,8 @@ class ScheduleId(NamedTuple):
             found = None
         if found is None or not found.topic or len(found.id) != ID_SIZE_BYTES or str(found) != text:
             raise InvalidRequest(
-                f"{text!r} is no id of a schedule", hint="the acknowledgement of a scheduled record has it"
+                f"{text!r} is not a valid schedule id",
+                hint="use the `schedule_id` from the acknowledgement of the scheduled record",
             )
         return found
 
@@ -66,7 +67,9 @@ async def cancel(schedule_id: str, *, context: Context) -> None:
     # Said at once: a coordinator would be looked for until the time is over.
     count = len((await context.metadata.topic(named.topic)).partitions)
     if not 0 <= named.partition < count:
-        raise UnknownTopicOrPartition(f"topic {named.topic!r} has {count} partitions, and none is {named.partition}")
+        raise UnknownTopicOrPartition(
+            f"topic {named.topic!r} has {count} partitions; partition {named.partition} does not exist"
+        )
     doubt = Doubt("the record was cancelled", hint="cancel it again")
     request = pb.CancelSchedulesRequest(
         partition=pb.SchedulePartition(topic=named.topic, partition=named.partition),

@@ -23,15 +23,17 @@ class Timing(NamedTuple):
         """
         for name, value in self._asdict().items():
             if value is not None and (isinstance(value, bool) or not isinstance(value, int) or value < 0):
-                raise InvalidRequest(f"{name}={value!r} is no number of milliseconds")
+                raise InvalidRequest(f"{name} must be a non-negative integer number of milliseconds, not {value!r}")
         if self.ttl_ms == 0:
-            raise InvalidRequest("ttl_ms=0: nobody would read the record")
+            raise InvalidRequest("ttl_ms must be at least 1, not 0")
         if self.delay_ms is None:
             deliver_at_ms = self.deliver_at_ms
         elif self.deliver_at_ms is None:
             deliver_at_ms = now_ms + self.delay_ms
         else:
-            raise InvalidRequest("`deliver_at_ms` and `delay_ms` say the same: give one of them")
+            raise InvalidRequest("`deliver_at_ms` and `delay_ms` cannot be combined")
         if deliver_at_ms is not None and deliver_at_ms > now_ms + SCHEDULE_AHEAD_MS_MAX:
-            raise InvalidRequest("a record can be scheduled up to a year ahead", hint="`deliver_at_ms` is since 1970")
+            raise InvalidRequest(
+                "a record can be scheduled at most one year ahead", hint="`deliver_at_ms` is in milliseconds since 1970"
+            )
         return deliver_at_ms

@@ -450,7 +450,7 @@ class PartitionQueue:
         self.close_batch()
         for batch in self.unresolved:
             if batch in self.in_flight and batch.unknown_error is None:
-                batch.unknown_error = Disconnected(f"no answer was waited for: {error.message}")
+                batch.unknown_error = Disconnected(f"the producer stopped waiting for the response: {error.message}")
             self._give_up(batch, error)
         self.in_flight.clear()
         self.retries.clear()

@@ -187,7 +187,7 @@ class Batch:
         message, raised = error.message, error
         if unknown is not None and error.definite:
             raised = unknown
-            message = f"{unknown.message} (the last attempt ended with {type(error).__name__}: {error.message})"
+            message = f"{unknown.message} (the last attempt failed with {type(error).__name__}: {error.message})"
         # A copy of its own, because one error may end many batches.
         self.error = error_of(type(raised), message, raised, topic=self.topic, partition=self.partition)
         self._finish()

@@ -12,7 +12,7 @@ def explain_refusal(batch: Batch, error: LogClusterError) -> LogClusterError:
     count = batch.record_count
     if count == 1 or not isinstance(error, InvalidRecord | InvalidTimestamp):
         return error
-    message = f"the whole batch of {count} records was refused, including its valid records"
+    message = f"the whole batch of {count} records was rejected, including its valid records"
     for index, record in enumerate(decode_records(batch.builder.build(), check_crc=False)):
         if _is_invalid(record.key, record.timestamp, error):
             size_bytes = len(record.value or b"")

@@ -71,7 +71,7 @@ class Route:
             self._metadata.request_refresh()
             raise UnknownTopicOrPartition(
                 f"topic {self.topic!r} has partitions 0 to {self.partition_count - 1}, not {partition}",
-                hint="choose one of its partitions, or none",
+                hint="choose an existing partition, or omit `partition`",
                 topic=self.topic,
                 partition=partition,
             )
@@ -134,8 +134,8 @@ class Routes(dict[str, Route]):
 
     def _why_gone(self, topic: str) -> LogClusterError:
         if self._metadata.cache.topic(topic) is None:
-            return UnknownTopicOrPartition(f"topic {topic!r} does not exist any more")
+            return UnknownTopicOrPartition(f"topic {topic!r} no longer exists")
         return UnknownTopicId(
-            f"topic {topic!r} was deleted and created again; the record was meant for the one before",
-            hint="send it again if it belongs into the new topic, too",
+            f"topic {topic!r} was deleted and recreated; the record was addressed to the deleted topic",
+            hint="send the record again if it belongs in the new topic",
         )

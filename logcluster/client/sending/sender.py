@@ -54,7 +54,7 @@ def _failure(error: AioRpcError) -> LogClusterError:
 
 
 def _overtaken() -> LogClusterError:
-    return Disconnected("the broker did not answer, and another one leads now")
+    return Disconnected("the broker did not respond, and the partition now has another leader")
 
 
 class _Flight:
@@ -339,11 +339,11 @@ class Sender:
                 self.wake(queue)
             return
         if len(acks) != len(flight.batches):
-            self._flight_failed(flight, UnknownServerError("the answer does not match the request"))
+            self._flight_failed(flight, UnknownServerError("the response does not match the request"))
             return
         for (queue, batch), ack in zip(flight.batches, acks, strict=True):
             if ack.topic != batch.topic or ack.partition != batch.partition:
-                self._fail(queue, batch, UnknownServerError("the answer does not match the request"))
+                self._fail(queue, batch, UnknownServerError("the response does not match the request"))
             elif ack.HasField("error") and ack.error.code:
                 hinted = ack.HasField("leader") and self._metadata.cache.note_leader(
                     ack.topic,
@@ -473,7 +473,7 @@ class Sender:
             )
             self._accumulator.set_identity(response.producer_id, response.producer_epoch)
         except LogClusterError as error:
-            logger.warning("no producer id: %s", error)
+            logger.warning("cannot obtain a producer id: %s", error)
             self._fail_without_identity(error)
         finally:
             self._is_asking_identity = False

@@ -98,7 +98,9 @@ class UnroutedRecords:
             for field in (record.key, record.value):
                 memoryview(field or b"")
         except TypeError:
-            raise InvalidRecord("key and value of a record are bytes or None", hint="encode them first") from None
+            raise InvalidRecord(
+                "the key and value of a record must be bytes or None", hint="encode them first"
+            ) from None
         waiting = self._topics.get(topic)
         if waiting is None:
             waiting = self._topics[topic] = _Waiting(self._new_batch(topic))

@@ -31,8 +31,8 @@ def by_queue(deliveries: Delivery | Sequence[Delivery], *, context: Context) -> 
         if not isinstance(given, Delivery):
             raise misuse(
                 InvalidRequest(
-                    "only records of a queue are accepted one by one",
-                    hint="for those of a consumer, give it to `producer.transaction(consumer)`",
+                    "only deliveries from a queue can be acknowledged individually",
+                    hint="to commit the offsets of a consumer, pass it to `producer.transaction(consumer)`",
                 )
             )
         queue = given._lease.owner

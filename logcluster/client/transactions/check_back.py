@@ -41,9 +41,12 @@ class CheckBack:
     def __init__(self, name: str, decide: Decide, *, context: Context) -> None:
         given: object = name
         if not isinstance(given, str) or not given:
-            raise InvalidRequest(f"{name!r} is no name", hint="give the one that `prepare` was given")
+            raise InvalidRequest(
+                f"the check-back name must be a non-empty string, not {name!r}",
+                hint="use the name that was passed to `prepare`",
+            )
         if not callable(decide):
-            raise InvalidRequest(f"{decide!r} is no function that decides about a token")
+            raise InvalidRequest(f"`decide` must be a function that takes a token, not {decide!r}")
         self.name = name
         self._decide = decide
         self._context = context
@@ -61,7 +64,9 @@ class CheckBack:
         """
         self._context.origin.check()
         if self._scope.is_closed or self._scope.task_count:
-            raise InvalidRequest("this was begun before", hint="make another one with `client.check_back()`")
+            raise InvalidRequest(
+                "this check-back was already started", hint="create another one with `client.check_back()`"
+            )
         try:
             await self._coordinators.stub(self._key, timeout_ms=ATTEMPT_MS)
         except LogClusterError as error:
@@ -112,9 +117,9 @@ class CheckBack:
             prepared = PreparedTransaction(token, context=self._context)
             await (prepared.commit() if decision else prepared.abort())
         except (InvalidTransactionState, ProducerFenced) as error:
-            logger.debug("%s: somebody else was quicker: %s", token, error.message)
+            logger.debug("%s was decided by another client: %s", token, error.message)
         except LogClusterError as error:
-            logger.warning("%s is not decided yet, and will be asked about again: %s", token, error.message)
+            logger.warning("%s is still undecided, and the cluster will check back again: %s", token, error.message)
         finally:
             self._free.release()
 
@@ -131,8 +136,8 @@ class CheckBack:
                 if inspect.isawaitable(decision):
                     decision = await decision
             if decision is not None and not isinstance(decision, bool):
-                raise TypeError(f"the answer is True, False or None, not {decision!r}")
+                raise TypeError(f"`decide` must return True, False or None, not {decision!r}")
         except Exception:
-            logger.exception("nothing was decided about %s, it will be asked about again", token)
+            logger.exception("`decide` failed for %s; the cluster will check back again", token)
             return None
         return decision

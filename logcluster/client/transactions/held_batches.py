@@ -25,7 +25,7 @@ class HeldBatches:
             self._size_bytes += queue.pending[0].buffered_size_bytes
             if self._size_bytes > accumulator.options.buffer_size_bytes:
                 error = InvalidTransactionState(
-                    "the records of a transaction that is to be prepared exceed `buffer_size_bytes`",
+                    "the records of the transaction to prepare exceed `buffer_size_bytes`",
                     hint="prepare fewer records, or use an ordinary transaction",
                 )
                 queue.retire(error)

@@ -124,7 +124,7 @@ class Instance:
             raise misuse(
                 InvalidTransactionState(
                     "another transaction of this producer is open",
-                    hint="end it first, or use a second producer with another `transactional_id`",
+                    hint="commit or abort it first, or use a second producer with another `transactional_id`",
                 )
             )
         self.current = transaction
@@ -187,7 +187,11 @@ class Instance:
             raise
         except LogClusterError as error:
             probe("client.transaction.abort_unanswered")
-            logger.info("a transaction of %r is aborted later: %s", self.transactional_id, error.message)
+            logger.info(
+                "could not abort the transaction of %r now; it will be aborted later: %s",
+                self.transactional_id,
+                error.message,
+            )
 
     async def _end(
         self, transaction: TransactionIdentity, outcome: Outcome, doubt: Doubt, places: frozenset[Place]

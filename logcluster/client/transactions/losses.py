@@ -31,8 +31,8 @@ def loss_error(error: LogClusterError) -> LogClusterError:
         return error
     if isinstance(error, InvalidProducerEpoch):
         return _aborted(
-            "the transaction is over: it was open for longer than `transaction_timeout_ms`, an operator aborted it, or "
-            "another producer uses the transactional id",
+            "the transaction was aborted: it exceeded `transaction_timeout_ms`, an operator aborted it, or another "
+            "producer uses the transactional id",
             error,
         )
     return _aborted(error.message, error)
@@ -44,7 +44,7 @@ def sequel_error(error: LogClusterError) -> LogClusterError:
         return error
     place = error.facts.get("topic")
     what = f"a record of topic {place!r}" if place else "records or offsets"
-    return _aborted(f"the transaction has lost {what}: {error.message}", error)
+    return _aborted(f"the transaction failed to write {what}: {error.message}", error)
 
 
 def _aborted(message: str, cause: LogClusterError) -> TransactionAborted:

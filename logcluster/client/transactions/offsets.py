@@ -39,14 +39,14 @@ def offsets_of(consumer: GroupConsumer, *, context: Context) -> TransactionalOff
     if not isinstance(given, GroupConsumer):
         raise misuse(
             InvalidRequest(
-                "only a consumer of a group has offsets to commit",
-                hint='make it with `client.consumer(..., group="...")`',
+                "only a group consumer has offsets to commit",
+                hint='create it with `client.consumer(..., group="...")`',
             )
         )
     if consumer._context.connections.is_closed:
         raise misuse(InvalidRequest("the client of this consumer is closed", hint="use a consumer of an open client"))
     if consumer._context.cache.cluster_id != context.cache.cluster_id:
         raise misuse(
-            InvalidRequest("the consumer reads another cluster", hint="a transaction stays within one cluster")
+            InvalidRequest("the consumer reads from another cluster", hint="a transaction cannot span clusters")
         )
     return consumer.transactional_offsets

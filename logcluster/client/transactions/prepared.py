@@ -69,11 +69,14 @@ class PreparedTransaction:
     def __init__(self, token: str, *, context: Context) -> None:
         given: object = token
         if not isinstance(given, str) or not is_token(given):
-            raise InvalidRequest(f"{token!r} is no token", hint="`await txn.prepare()` gives it, as NAME#UUID")
+            raise InvalidRequest(
+                f"{token!r} is not a valid token of a prepared transaction",
+                hint="use the NAME#UUID value that `await txn.prepare()` returns",
+            )
         self._token = token
         self._context = context
         self._coordinators = TransactionCoordinators(context)
-        self._doubt = Doubt("the prepared transaction was committed", hint="`commit()` asks again")
+        self._doubt = Doubt("the prepared transaction was committed", hint="call `commit()` again")
 
     @property
     def token(self) -> str:
@@ -194,4 +197,4 @@ def _records(prepared: pb.PreparedRecords) -> Iterable[ConsumerRecord]:
 
 
 def _decided(state: str) -> InvalidTransactionState:
-    return InvalidTransactionState(f"the prepared transaction was {_DONE[state]} before", outcome=state)
+    return InvalidTransactionState(f"the prepared transaction was already {_DONE[state]}", outcome=state)

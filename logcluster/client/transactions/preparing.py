@@ -22,8 +22,8 @@ def check_size(written: Sequence[WrittenBatch] | None) -> Sequence[WrittenBatch]
     """
     if written is None:
         raise InvalidTransactionState(
-            f"the transaction has more than {PREPARED_SIZE_BYTES_MAX >> 10} KiB of records, too much to prepare",
-            hint="prepare a record that says where the rest is",
+            f"the records of a prepared transaction must not exceed {PREPARED_SIZE_BYTES_MAX >> 10} KiB",
+            hint="store the data elsewhere, and prepare a record that refers to it",
         )
     return written
 
@@ -43,7 +43,8 @@ async def put_aside(written: Sequence[WrittenBatch], *, name: str, context: Cont
     ]
     request = pb.PrepareTransactionRequest(token=token, records=pb.PreparedRecords(batches=batches))
     with Doubt(
-        "the transaction was prepared", hint=f"nothing of it counts; you may be asked about {token}: say False"
+        "the transaction was prepared",
+        hint=f"treat the transaction as aborted; if the cluster checks back for {token}, return False",
     ) as doubt:
         await TransactionCoordinators(context).call(
             token, lambda transactions: transactions.PrepareTransaction, request, on_failure=doubt.note

@@ -75,8 +75,8 @@ class TransactionalProducer(Producer):
         self._instance.check()
         raise misuse(
             InvalidTransactionState(
-                "a producer with a `transactional_id` sends in transactions",
-                hint="`async with producer.transaction() as txn: await txn.send(...)`",
+                "a producer with a `transactional_id` must send inside a transaction",
+                hint="use `async with producer.transaction() as txn: await txn.send(...)`",
             )
         )
 

@@ -49,15 +49,18 @@ logger = logging.getLogger("logcluster.client")
 _CLOSE_LAST: Final = "leave the transaction's block before closing the producer or its client"
 _State = Literal["new", "open", "ending", "doubtful", "commit", "abort", "prepared"]
 _ANSWERS: Final[dict[_State, tuple[str, str]]] = {
-    "new": ("the transaction has not begun", "use it with `async with producer.transaction() as txn`"),
-    "ending": ("the transaction is being ended", "wait for all that sends before the block is left"),
-    "doubtful": (
-        "nobody knows yet whether the transaction was committed",
-        "`commit()` asks again, and so does the next transaction",
+    "new": ("the transaction has not started", "use it with `async with producer.transaction() as txn`"),
+    "ending": (
+        "the transaction is being committed or aborted",
+        "wait for all tasks that send before leaving the transaction's block",
     ),
-    "commit": ("the transaction was committed", "begin another one: `producer.transaction()`"),
-    "abort": ("the transaction was aborted", "begin another one: `producer.transaction()`"),
-    "prepared": ("the transaction was prepared", "decide with `client.resume(token)`"),
+    "doubtful": (
+        "it is not yet known whether the transaction was committed",
+        "call `commit()` again; starting the next transaction also resolves the outcome",
+    ),
+    "commit": ("the transaction was committed", "start another one with `producer.transaction()`"),
+    "abort": ("the transaction was aborted", "start another one with `producer.transaction()`"),
+    "prepared": ("the transaction was prepared", "commit or abort it with `client.resume(token)`"),
 }
 
 
@@ -163,7 +166,7 @@ class Transaction(Producer):
         return offsets
 
     def _refusal(self) -> InvalidTransactionState:
-        message, hint = _ANSWERS.get(self._state, ("the transaction has begun already", ""))
+        message, hint = _ANSWERS.get(self._state, ("the transaction has already started", ""))
         error = InvalidTransactionState(message, hint=hint)
         return error if self._state == "doubtful" else misuse(error)
 
@@ -176,7 +179,8 @@ class Transaction(Producer):
     def _check_schedulable(self) -> None:
         raise misuse(
             InvalidTransactionState(
-                "a record of a transaction cannot come later", hint="send it with a producer without `transactional_id`"
+                "a delayed record cannot be sent in a transaction",
+                hint="send it with a producer that has no `transactional_id`",
             )
         )
 
@@ -226,7 +230,7 @@ class Transaction(Producer):
         assert self._identity is not None
         taking_part = self._take_part(consumer)
         had_offsets, self._has_offsets = self._has_offsets, True
-        with self._losing("offsets may be missing: committing them was interrupted"):
+        with self._losing("the transaction cannot be committed: `commit_offsets` was interrupted"):
             has_offsets = await taking_part.commit(self._identity, offsets, metadata=metadata)
         self._has_offsets = had_offsets or has_offsets
 
@@ -249,7 +253,7 @@ class Transaction(Producer):
         assert self._identity is not None
         found = by_queue(deliveries, context=self._context)
         self._has_accepted = self._has_accepted or bool(found)
-        with self._holding_up_commit(), self._losing("records may not be accepted: that was interrupted"):
+        with self._holding_up_commit(), self._losing("the transaction cannot be committed: `ack` was interrupted"):
             for queue, of_queue in found.items():
                 await queue.settle(of_queue, ACCEPT, self._identity)
                 self._accepted.setdefault(queue, []).extend(of_queue)
@@ -323,13 +327,15 @@ class Transaction(Producer):
         if self._offsets:
             raise misuse(
                 InvalidTransactionState(
-                    "offsets of a consumer cannot be prepared", hint="leave the consumer out of this transaction"
+                    "a transaction with consumer offsets cannot be prepared",
+                    hint="do not use the consumer in this transaction",
                 )
             )
         if self._has_accepted:
             raise misuse(
                 InvalidTransactionState(
-                    "records accepted from a queue cannot be prepared", hint="accept them when the token is stored"
+                    "a transaction that acknowledges queue records cannot be prepared",
+                    hint="acknowledge the records after the token is stored",
                 )
             )
         self._hold_records()
@@ -342,7 +348,7 @@ class Transaction(Producer):
         if self._accumulator.has_sent:
             logger.warning(
                 "a transaction of %r wrote records before prepare(), and read_uncommitted consumers will see these "
-                "aborted copies: begin it with `producer.transaction(prepare=True)`",
+                "aborted copies: start it with `producer.transaction(prepare=True)`",
                 self._instance.transactional_id,
             )
         # The coordinator is asked even if nothing was written, so that a fenced producer prepares nothing.

@@ -132,7 +132,7 @@ async def test_letters_whose_topic_is_gone_or_refuses_them_stay(
         await client.admin.alter_topic("refusing", config={"max.message.bytes": 100})
         receipt = await client.dead_letters.redrive("refusing")
         assert receipt.count == 0 and sum(receipt.left.values()) == 8
-        assert "refusing does not take it" in next(iter(receipt.left))
+        assert "topic refusing rejected the record" in next(iter(receipt.left))
         await client.admin.delete_topic("refusing")
         receipt = await client.dead_letters.redrive("refusing")
         assert receipt.count == 0 and receipt.left == {"refusing-0 does not exist": 8}

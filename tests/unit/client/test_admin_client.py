@@ -136,7 +136,7 @@ async def test_a_cluster_too_old_for_settings_of_groups_is_named_as_such() -> No
     cluster.before = refuse
     async with cluster.client() as client:
         for call in (client.admin.alter_group_config("jobs"), client.admin.describe_group_config("jobs")):
-            with pytest.raises(errors.UnsupportedVersion, match="knows no settings of groups") as caught:
+            with pytest.raises(errors.UnsupportedVersion, match="does not support group settings") as caught:
                 await call
             assert "upgrade every node" in caught.value.hint
 
@@ -186,11 +186,11 @@ async def test_impossible_producer_options_are_refused(options: Any) -> None:
 @pytest.mark.parametrize(
     ("counts", "error_type", "message"),
     [
-        ({"partitions": -5}, errors.InvalidPartitions, "-5 partitions: from 1 to 10000"),
-        ({"partitions": 0}, errors.InvalidPartitions, "0 partitions: from 1 to 10000"),
-        ({"partitions": 99_999_999_999}, errors.InvalidPartitions, "99999999999 partitions"),
-        ({"replication_factor": 0}, errors.InvalidReplicationFactor, "replication factor 0: from 1 to 15"),
-        ({"replication_factor": 2**31}, errors.InvalidReplicationFactor, "replication factor 2147483648"),
+        ({"partitions": -5}, errors.InvalidPartitions, "partitions must be from 1 to 10000, not -5"),
+        ({"partitions": 0}, errors.InvalidPartitions, "partitions must be from 1 to 10000, not 0"),
+        ({"partitions": 99_999_999_999}, errors.InvalidPartitions, "partitions .* not 99999999999"),
+        ({"replication_factor": 0}, errors.InvalidReplicationFactor, "factor must be from 1 to 15, not 0"),
+        ({"replication_factor": 2**31}, errors.InvalidReplicationFactor, "replication factor .* not 2147483648"),
     ],
 )
 async def test_impossible_count_is_refused_as_it_was_written(

@@ -136,7 +136,7 @@ def test_an_error_in_a_loop_names_the_record_in_hand_and_the_next_one_comes_next
             for record in consumer:
                 if record.offset == 7:
                     raise ZeroDivisionError
-    assert caught.value.__notes__ == ["in hand: topic 't', partition 0, offset 7"]
+    assert caught.value.__notes__ == ["while processing topic 't', partition 0, offset 7"]
 
 
 def test_blocking_objects_offer_what_users_call_and_nothing_else() -> None:

@@ -57,5 +57,5 @@ async def test_records_for_a_full_leader_wait_and_the_reason_is_told_once(caplog
                 await asyncio.sleep(0.001)
         fill(cluster)
         await sent
-    assert caplog.messages == ["broker 0 has its 4,096 connections; trying again"]
+    assert caplog.messages == ["broker 0 has its 4,096 connections; retrying"]
     assert partition.values() == [b"patient"]

@@ -209,7 +209,7 @@ async def test_an_exception_that_leaves_the_block_names_the_columns_in_hand() ->
                 async for columns in consumer.columns():
                     if columns.offsets[0] == 50:
                         raise ZeroDivisionError
-    assert caught.value.__notes__ == ["in hand: topic 't', partition 0, offsets 50 to 74"]
+    assert caught.value.__notes__ == ["while processing topic 't', partition 0, offsets 50 to 74"]
 
 
 async def test_stopping_ends_the_iteration_behind_the_columns_in_hand() -> None:

@@ -158,13 +158,13 @@ async def test_an_exception_that_leaves_the_block_names_the_record_in_hand() -> 
                 async for record in consumer:
                     if record.offset == 41:
                         raise ZeroDivisionError
-        assert caught.value.__notes__ == ["in hand: topic 't', partition 0, offset 41"]
+        assert caught.value.__notes__ == ["while processing topic 't', partition 0, offset 41"]
         with pytest.raises(ZeroDivisionError) as caught:
             async with client.consumer("t", start="earliest") as consumer:
                 async for records in consumer.batches(max_records=10):
                     if records[0].offset == 20:
                         raise ZeroDivisionError
-        assert caught.value.__notes__ == ["in hand: topic 't', partition 0, offsets 20 to 29"]
+        assert caught.value.__notes__ == ["while processing topic 't', partition 0, offsets 20 to 29"]
 
 
 async def test_an_exception_names_the_record_also_after_a_pause_and_none_after_the_end() -> None:
@@ -175,7 +175,7 @@ async def test_an_exception_names_the_record_also_after_a_pause_and_none_after_t
                     if record.offset == 3:
                         consumer.pause()
                         raise ZeroDivisionError
-        assert caught.value.__notes__ == ["in hand: topic 't', partition 0, offset 3"]
+        assert caught.value.__notes__ == ["while processing topic 't', partition 0, offset 3"]
         with pytest.raises(ZeroDivisionError) as caught:
             async with client.consumer("t", start="earliest", until="end") as consumer:
                 async for _ in consumer:
@@ -223,6 +223,6 @@ async def test_a_consumer_that_was_left_is_entered_as_if_newly_made() -> None:
 
 async def test_a_consumer_that_is_open_is_not_entered_again_and_goes_on() -> None:
     async with one_topic().client() as client, client.consumer("t", start="earliest") as consumer:
-        with pytest.raises(errors.InvalidRequest, match="open already"):
+        with pytest.raises(errors.InvalidRequest, match="already open"):
             await consumer.__aenter__()
         assert len(await consumer.read(5)) == 5

@@ -75,7 +75,7 @@ async def test_a_producer_that_was_left_can_be_entered_again() -> None:
         for number in range(3):
             async with producer:
                 assert (await producer.send("t", b"%d" % number)).offset == number
-                with pytest.raises(errors.InvalidRequest, match="open already"):
+                with pytest.raises(errors.InvalidRequest, match="already open"):
                     await producer.__aenter__()
             with pytest.raises(errors.ShuttingDown):
                 producer.send_nowait("t", b"x")
@@ -89,5 +89,5 @@ async def test_a_client_that_was_left_can_be_entered_again() -> None:
     for _ in range(2):
         async with client:
             assert await client.admin.list_brokers()
-            with pytest.raises(errors.InvalidRequest, match="open already"):
+            with pytest.raises(errors.InvalidRequest, match="already open"):
                 await client.__aenter__()

@@ -20,11 +20,11 @@ Connect = Callable[..., Any]
 @pytest.mark.parametrize(
     ("options", "said"),
     [
-        ({"bootstrap_servers": "a:1"}, 'the addresses come first, `logcluster.connect("host:7070", ...)`'),
-        ({"bootstrap.servers": "a:1", "client.id": "me"}, "; `client.id` is not needed here"),
-        ({"security_protocol": "SSL"}, "`security_protocol` is part of `tls` here"),
-        ({"ssl.ca.location": "ca.pem"}, "`ssl.ca.location` is part of `tls` here"),
-        ({"sasl_mechanism": "PLAIN"}, "there are no users and passwords"),
+        ({"bootstrap_servers": "a:1"}, 'replaced by positional arguments: `logcluster.connect("host:7070", ...)`'),
+        ({"bootstrap.servers": "a:1", "client.id": "me"}, "; `client.id` is not needed"),
+        ({"security_protocol": "SSL"}, "`security_protocol` is replaced by `tls`"),
+        ({"ssl.ca.location": "ca.pem"}, "`ssl.ca.location` is replaced by `tls`"),
+        ({"sasl_mechanism": "PLAIN"}, "is replaced by `user` and `password`"),
         ({"group_id": "g"}, "`group_id` is called `group` here, and belongs to `client.consumer(...)`"),
         ({"linger_ms": 5}, "`linger_ms` belongs to `client.producer(...)`"),
         ({"conect_timeout_ms": 5}, "did you mean `connect_timeout_ms`?"),
@@ -38,7 +38,7 @@ def test_connecting_with_kafkas_options(connect: Connect, options: dict[str, Any
 
 
 def test_a_dictionary_of_options_is_explained_option_by_option() -> None:
-    with pytest.raises(TypeError, match=r"`bootstrap\.servers` has no name here.*`transport` is an argument"):
+    with pytest.raises(TypeError, match=r"`bootstrap\.servers` is replaced by positional.*`transport` must be passed as a keyword"):
         logcluster.connect({"bootstrap.servers": "a:1", "transport": "lane"})  # type: ignore[arg-type]
 
 
@@ -53,7 +53,7 @@ async def test_producers_and_consumers_with_kafkas_options() -> None:
         make = client.consumer
         with pytest.raises(logcluster.InvalidRequest, match="`group_id` is called `group` here; `auto_offset"):
             make("t", group_id="g", auto_offset_reset="earliest")
-        with pytest.raises(TypeError, match="`auto_commit_interval_ms=None` leaves committing"):
+        with pytest.raises(TypeError, match="with `auto_commit_interval_ms=None`, only"):
             make("t", group="g", enable_auto_commit=False)
         assert make("t", group="g", rack_id="r") is not None
 

@@ -95,7 +95,7 @@ async def test_fingerprints_are_taken_as_openssl_writes_them() -> None:
 async def test_values_of_a_wrong_type_are_named_before_anybody_is_asked(ask: Any) -> None:
     cluster = Answering()
     async with cluster.client() as client:
-        with pytest.raises(errors.InvalidRequest, match="not a rule, a filter or a quota"):
+        with pytest.raises(errors.InvalidRequest, match="invalid ACL, ACL filter or quota"):
             await ask(client.admin)
     assert cluster.asked == []
 

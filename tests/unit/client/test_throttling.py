@@ -75,7 +75,7 @@ async def test_a_producer_and_a_consumer_keep_the_pace_they_are_told(caplog: pyt
     least_ms = 39 * 5_000 * 1_000 // RATE
     assert least_ms <= written_ms <= 1.1 * least_ms
     assert 0.5 * least_ms <= read_ms <= 1.2 * least_ms
-    told = [message for message in caplog.messages if "slows this client down" in message]
+    told = [message for message in caplog.messages if "is throttling this client" in message]
     assert len(told) == 2, "writes and reads, each once in a minute"
 
 

@@ -131,7 +131,7 @@ async def test_records_that_wait_for_a_leader_of_the_old_topic_fail_definitely()
         future = producer.send_nowait("t", b"old")
         await asyncio.sleep(0.03)
         (new,) = cluster.create_again("t")
-        with pytest.raises(errors.UnknownTopicId, match="created again") as caught:
+        with pytest.raises(errors.UnknownTopicId, match="recreated") as caught:
             await future
         assert caught.value.definite
         assert (await producer.send("t", b"1")).offset == 0
@@ -294,7 +294,7 @@ async def test_reader_that_notices_the_new_topic_itself_is_told() -> None:
         cluster.create_again("t")
         await consumer._metadata.refresh()
         consumer._subscription.state("t", 0).is_paused = False  # as a back-off's end: no `pump` says so
-        with pytest.raises(errors.UnknownTopicId, match="created again"):
+        with pytest.raises(errors.UnknownTopicId, match="recreated"):
             await consumer.read(1)
 
 

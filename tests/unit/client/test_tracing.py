@@ -504,7 +504,7 @@ def test_the_missing_extra_is_named_before_anything_is_sent() -> None:
         "except ImportError as error: print(error)"
     )
     by_connect, by_sync, by_import = run_apart(source).splitlines()
-    assert by_connect == by_sync and by_connect.startswith("True traces need OpenTelemetry")
+    assert by_connect == by_sync and by_connect.startswith("True tracing requires OpenTelemetry")
     assert "| pip install 'logcluster[traces]'" in by_connect
     assert "pip install 'logcluster[traces]'" in by_import
 

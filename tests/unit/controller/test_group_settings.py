@@ -42,7 +42,7 @@ def test_what_changes_nothing_is_not_written(bench):
         (alter(pause="true"), InvalidConfig, "unknown group setting"),
         (alter(unset=("queue.pause",)), InvalidConfig, "unknown group setting"),
         (alter(paused="perhaps"), InvalidConfig, "true or false"),
-        (alter(dead_letter_topic="__queue_state"), InvalidConfig, "cluster's own"),
+        (alter(dead_letter_topic="__queue_state"), InvalidConfig, "reserved for an internal topic"),
         (alter(paused="true", unset=("queue.paused",)), InvalidRequest, "set and unset at once"),
     ],
 )

@@ -103,13 +103,13 @@ def test_a_user_that_is_created_again_by_the_same_request_is_no_error(ruled):
 @pytest.mark.parametrize(
     ("name", "said"),
     [
-        ("", "needs a name"),
-        ("a\nb", "cannot be seen"),
-        (" alice", "cannot be seen"),
-        ("anonymous", "stands for others"),
-        ("*", "stands for others"),
-        ("__node", "cluster's own"),
-        ("User:alice", "principal, not a name"),
+        ("", "must not be empty"),
+        ("a\nb", "unprintable characters or surrounding whitespace"),
+        (" alice", "unprintable characters or surrounding whitespace"),
+        ("anonymous", "is reserved"),
+        ("*", "is reserved"),
+        ("__node", "for internal users"),
+        ("User:alice", "principal, not a user name"),
         ("ä" * 257, "at most 512 bytes"),
     ],
 )
@@ -299,20 +299,20 @@ def test_rules_are_taken_one_by_one_and_twice_is_once(bench):
 @pytest.mark.parametrize(
     ("changes", "said"),
     [
-        ({"principal": "alice"}, "no principal"),
-        ({"principal": "Group:a"}, "no principal"),
-        ({"principal": "User:"}, "needs a name"),
-        ({"principal": "Role:*"}, "for everybody"),
-        ({"host": "example.org"}, "no address"),
-        ({"host": ""}, "no address"),
-        ({"host": "::0001"}, "no address"),
+        ({"principal": "alice"}, "not a valid principal"),
+        ({"principal": "Group:a"}, "not a valid principal"),
+        ({"principal": "User:"}, "must not be empty"),
+        ({"principal": "Role:*"}, "for all users"),
+        ({"host": "example.org"}, "not a valid IP address"),
+        ({"host": ""}, "not a valid IP address"),
+        ({"host": "::0001"}, "not a valid IP address"),
         ({"resource_name": ""}, "names a topic"),
         ({"resource_name": "a b"}, "characters"),
-        ({"resource_name": "a" * 250}, "so long a name"),
-        ({"resource_name": "*"}, "only as a literal"),
-        ({"operation": AclOperation.IDEMPOTENT_WRITE}, "says nothing of a topic"),
-        ({"resource_type": ResourceType.GROUP, "operation": AclOperation.WRITE}, "says nothing of a group"),
-        ({"resource_type": ResourceType.CLUSTER}, "one cluster"),
+        ({"resource_name": "a" * 250}, "has 250 bytes; the limit is 249"),
+        ({"resource_name": "*"}, "must be a literal name"),
+        ({"operation": AclOperation.IDEMPOTENT_WRITE}, "does not apply to a topic"),
+        ({"resource_type": ResourceType.GROUP, "operation": AclOperation.WRITE}, "does not apply to a group"),
+        ({"resource_type": ResourceType.CLUSTER}, "literal resource name"),
         (
             {
                 "resource_type": ResourceType.CLUSTER,
@@ -320,7 +320,7 @@ def test_rules_are_taken_one_by_one_and_twice_is_once(bench):
                 "pattern_type": PatternType.LITERAL,
                 "operation": AclOperation.CLUSTER_ACTION,
             },
-            "no rule makes anybody a node",
+            "CLUSTER_ACTION cannot be used in an ACL",
         ),
     ],
 )
@@ -435,7 +435,7 @@ def test_certificates_are_shut_out_until_they_end_or_are_let_in_again(bench):
 
 @pytest.mark.parametrize("fingerprint", ["", "a" * 63, "A" * 64, "aa:" * 32])
 def test_a_fingerprint_has_one_form(bench, fingerprint):
-    with pytest.raises(InvalidRequest, match="no fingerprint"):
+    with pytest.raises(InvalidRequest, match="not a valid certificate fingerprint"):
         bench.do(BlockCertificates(certificates={fingerprint: 0}))
 
 

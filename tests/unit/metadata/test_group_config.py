@@ -65,7 +65,7 @@ def test_equal_settings_are_parsed_once():
     ("key", "value", "said"),
     [
         ("queue.auto.offset.reset", "none", "earliest, latest"),
-        ("queue.dead.letter.topic", "__consumer_offsets", "cluster's own"),
+        ("queue.dead.letter.topic", "__consumer_offsets", "reserved for an internal topic"),
         ("queue.dead.letter.topic", "a b", "characters"),
         ("queue.delivery.count.limit", "0", "from 1"),
         ("queue.end.action", "explode", "dead-letter, drop, block"),

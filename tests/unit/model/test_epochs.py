@@ -29,7 +29,7 @@ def test_older_epoch_is_refused() -> None:
 
 def test_start_of_an_epoch_never_moves_back() -> None:
     history = LeaderEpochHistory([(3, 10)])
-    with pytest.raises(InvariantViolation, match="does not move back"):
+    with pytest.raises(InvariantViolation, match="epoch never decreases"):
         history.assign(3, 9)
 
 

@@ -157,11 +157,11 @@ def test_what_makes_no_sense_is_refused_with_the_next_step() -> None:
             (lambda client: client.admin.add_voter(7, address="node-2:7071"), InvalidRequest, "runs node 2"),
             (lambda client: client.admin.replace_voter(2, address="node-1:7071"), InvalidRequest, "`quorum.voters`"),
             (lambda client: client.admin.add_voter(7, address="nowhere"), InvalidRequest, "not HOST:PORT"),
-            (lambda client: client.admin.add_voter(-1), InvalidRequest, "no node has the id -1"),
+            (lambda client: client.admin.add_voter(-1), InvalidRequest, "the node id must be from 0 to"),
         ):
             with pytest.raises(error, match=words) as caught:
                 await ask(world, change)
-            assert caught.value.hint or words.startswith(("runs", "no node"))
+            assert caught.value.hint or words.startswith(("runs", "the node id"))
         down(world, 2)
         await world.sleep_ms(2_000)
         with pytest.raises(InvalidRequest, match="too few of the voters that would be left"):

@@ -92,5 +92,5 @@ def test_what_a_later_version_adds_is_left_out_and_damage_is_named() -> None:
         with pytest.raises(CorruptMessage):
             CODEC.decode(key, value)
     odd = bytes.fromhex("2a03120107")  # progress with finished offsets in another form
-    with pytest.raises(CorruptMessage, match="a form that is unknown"):
+    with pytest.raises(CorruptMessage, match="an unknown format"):
         CODEC.decode(prefix + b"P", odd)

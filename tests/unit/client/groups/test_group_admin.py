@@ -188,7 +188,7 @@ async def test_refused_offset_is_an_error_that_says_what_became_of_the_others() 
     cluster = cluster_with_records(10, 10)
 
     async with cluster.client() as client:
-        with pytest.raises(errors.OffsetOutOfRange, match="1 of 2 partitions were refused, the other 1 are set"):
+        with pytest.raises(errors.OffsetOutOfRange, match="1 of 2 partitions were rejected, the other 1 were set"):
             await client.admin.groups.alter_offsets("g", {("t", 0): 99, ("t", 1): 4})
         assert committed(cluster) == {1: 4}
         await client.admin.groups.alter_offsets("g", {("t", 0): 99}, allow_out_of_range=True)

@@ -284,7 +284,7 @@ async def test_a_letter_that_cannot_be_written_ends_the_work_before_its_record()
     consumer.letter_failure = NotEnoughReplicas()
     with pytest.raises(NotEnoughReplicas) as caught:
         await consumer.process(failing_times(99, []), concurrency=2, on_error="dead-letter")
-    assert caught.value.__notes__[-1] == "not processed, and no dead letter: topic 't', partition 0, offset 1"
+    assert caught.value.__notes__[-1] == "not processed, and not dead-lettered: topic 't', partition 0, offset 1"
     assert isinstance(caught.value.__cause__, ZeroDivisionError)
     assert consumer.first() == 1
 

@@ -162,7 +162,7 @@ async def test_times_that_make_no_sense_are_refused(options: dict[str, Any]) -> 
 @pytest.mark.parametrize("text", ["", "t-0-5", "t-0-5-xy", "t-a-5-" + "0" * 32, "-0-5-" + "0" * 32, None])
 async def test_what_is_no_id_cancels_nothing(text: Any) -> None:
     async with Cluster().client() as client, client.producer() as producer:
-        with pytest.raises(errors.InvalidRequest, match="no id of a schedule"):
+        with pytest.raises(errors.InvalidRequest, match="not a valid schedule id"):
             await producer.cancel(text)
 
 
@@ -217,10 +217,10 @@ async def test_a_transaction_schedules_nothing() -> None:
     cluster = TransactionCluster()
     cluster.add_topic("t")
     async with cluster.client() as client, client.producer(transactional_id="a") as producer:
-        with pytest.raises(errors.InvalidTransactionState, match="sends in transactions"):
+        with pytest.raises(errors.InvalidTransactionState, match="must send inside a transaction"):
             await producer.send("t", b"v", delay_ms=5)
         async with producer.transaction() as txn:
-            with pytest.raises(errors.InvalidTransactionState, match="cannot come later"):
+            with pytest.raises(errors.InvalidTransactionState, match="cannot be sent in a transaction"):
                 await txn.send("t", b"v", delay_ms=5)
             await txn.send("t", b"v", ttl_ms=5_000)
 

@@ -433,10 +433,10 @@ def test_a_blocking_call_in_a_coroutine_handler_is_raised_to_the_program():
 @pytest.mark.parametrize(
     ("mistake", "text"),
     [
-        (lambda client, producer: producer.send("done", b""), "sends in transactions"),
-        (lambda client, producer: producer.transaction().send("done", b""), "has not begun"),
-        (lambda client, producer: client.producer().transaction(), "has no transactions"),
-        (lambda client, producer: producer.__enter__(), "open already"),
+        (lambda client, producer: producer.send("done", b""), "must send inside a transaction"),
+        (lambda client, producer: producer.transaction().send("done", b""), "has not started"),
+        (lambda client, producer: client.producer().transaction(), "is not transactional"),
+        (lambda client, producer: producer.__enter__(), "already open"),
     ],
 )
 def test_mistakes_with_producers_are_raised_to_the_program(mistake, text):
@@ -496,7 +496,7 @@ def test_a_group_raises_usage_errors_whatever_on_error_says(on_error):
             member.process(lambda: None, on_error=on_error)
         with pytest.raises(errors.InvalidRequest, match="on_error cannot be called"):
             member.process(handle, on_error=lambda: on_error)
-        with pytest.raises(errors.InvalidRequest, match="runs already"):
+        with pytest.raises(errors.InvalidRequest, match="already running"):
             member.process(lambda _: member.process(handle), on_error=on_error)
         assert (member.skipped_count, member.position(0)) == (0, 0)
 

@@ -274,7 +274,7 @@ async def test_what_the_application_has_for_too_long_is_given_up_and_told(caplog
         await until(lambda: cluster.record("jobs", 0, 0).failure_count)
         assert cluster.record("jobs", 0, 1).failure_count == 0, "nobody has it yet"
         assert cluster.record("jobs", 0, 0).last_reason == "not processed within 150 ms"
-        assert "not processed within 150 ms, and given back: jobs-0, offset 0" in caplog.text
+        assert "released records that were not processed within 150 ms: jobs-0, offset 0" in caplog.text
         again = next(delivery for delivery in await take(queue, 2) if delivery.offset == 0)
         assert again.delivery_count == 2
         with pytest.raises(errors.InvalidRecordState):
@@ -386,7 +386,7 @@ async def test_leaving_while_no_broker_answers_ends_and_tells_whoever_waits() ->
             cluster.silent.add(0)
             acking = asyncio.ensure_future(delivery.ack())
             await asyncio.sleep(1)
-        with pytest.raises(errors.RequestTimedOut, match="left before") as caught:
+        with pytest.raises(errors.RequestTimedOut, match="closed before") as caught:
             await acking
         assert not caught.value.definite
 
@@ -498,13 +498,13 @@ async def test_cancelled_handlers_return_their_records() -> None:
     [
         ((), {"group": "g"}, "at least one topic"),
         (("jobs", 5), {"group": "g"}, "at least one topic"),
-        (("jobs",), {}, "name of a group"),
-        (("jobs",), {"group": ""}, "name of a group"),
+        (("jobs",), {}, "`group` is required"),
+        (("jobs",), {"group": ""}, "`group` is required"),
         (("jobs",), {"group": "g", "ordered": "keys"}, "ordered='keys' is unknown"),
         (("jobs",), {"group": "g", "ordered": True}, "ordered=True is unknown"),
-        (("jobs",), {"group": "g", "prefetch": 0}, "prefetch=0"),
-        (("jobs",), {"group": "g", "prefetch": True}, "prefetch=True"),
-        (("jobs",), {"group": "g", "processing_timeout_ms": 0}, "processing_timeout_ms=0"),
+        (("jobs",), {"group": "g", "prefetch": 0}, "prefetch .* not 0"),
+        (("jobs",), {"group": "g", "prefetch": True}, "prefetch .* not True"),
+        (("jobs",), {"group": "g", "processing_timeout_ms": 0}, "processing_timeout_ms .* not 0"),
         (("jobs",), {"group_id": "g"}, "is called `group` here"),
         (("jobs",), {"group": "g", "prefetched": 5}, "did you mean `prefetch`"),
     ],
@@ -528,7 +528,7 @@ async def test_other_mistakes_are_named() -> None:
             async with client.queue("jobs", group="g", ordered="key"):
                 pass
         async with client.queue("jobs", group="g") as queue, client.queue("jobs", group="g") as other:
-            with pytest.raises(errors.InvalidRequest, match="open already"):
+            with pytest.raises(errors.InvalidRequest, match="already open"):
                 async with queue:
                     pass
             (delivery,) = await take(queue, 1)

@@ -29,7 +29,7 @@ async def test_a_lasting_error_is_reported_until_the_broker_recovers(error_type,
         cluster.before = working
         await asyncio.sleep(0.3)
         assert queue.last_error is None
-        assert "can take records of group g from broker 0 again" in caplog.text
+        assert "can receive records for group g from broker 0 again" in caplog.text
         cluster.fill("jobs", 0, [b"job"])
         await take(queue, 1)
 
@@ -42,4 +42,4 @@ async def test_a_session_that_is_simply_opened_again_is_no_stall(caplog):
         cluster.sessions.clear()
         cluster.fill("jobs", 0, [b"job"])
         await take(queue, 1)
-    assert "take records" not in caplog.text
+    assert "receive records" not in caplog.text

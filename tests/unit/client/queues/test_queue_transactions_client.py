@@ -90,7 +90,7 @@ async def test_mistakes_are_named_and_cost_nothing() -> None:
     async with working() as (_, producer, queue):
         (delivery,) = await queue.read(1)
         txn = producer.transaction()
-        with pytest.raises(errors.InvalidTransactionState, match="not begun"):
+        with pytest.raises(errors.InvalidTransactionState, match="not started"):
             await txn.ack(delivery)
         async with txn:
             with pytest.raises(errors.InvalidRequest, match="queue"):

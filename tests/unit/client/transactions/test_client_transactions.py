@@ -154,7 +154,7 @@ async def test_an_unknown_outcome_is_said_and_settled_by_the_next_transaction(wa
 
     async with cluster.client(request_timeout_ms=100) as client, transactional(client) as producer:
         setattr(cluster, "after" if was_carried_out else "before", cut)
-        with pytest.raises(errors.RequestTimedOut, match="nobody knows yet") as caught:
+        with pytest.raises(errors.RequestTimedOut, match="not yet known") as caught:
             async with producer.transaction() as first:
                 await first.send("t", b"a")
         assert not caught.value.definite
@@ -197,9 +197,9 @@ async def test_an_unknown_outcome_can_be_asked_for() -> None:
         cluster.after = cut
         with pytest.raises(errors.RequestTimedOut):
             await txn.commit()
-        with pytest.raises(errors.InvalidTransactionState, match="nobody knows yet"):
+        with pytest.raises(errors.InvalidTransactionState, match="not yet known"):
             await txn.abort()
-        with pytest.raises(errors.InvalidTransactionState, match="nobody knows yet"):
+        with pytest.raises(errors.InvalidTransactionState, match="not yet known"):
             txn.send_nowait("t", b"b")
         cluster.after = cluster.before
         await txn.commit()
@@ -289,7 +289,7 @@ async def test_after_a_lost_record_nothing_more_is_sent_and_nobody_waits() -> No
                 with pytest.raises(errors.MessageTooLarge):
                     await lost_record
                 produced = cluster.count("Produce")
-                with pytest.raises(errors.TransactionAborted, match="has lost a record of topic 't'") as caught:
+                with pytest.raises(errors.TransactionAborted, match="failed to write a record of topic 't'") as caught:
                     await txn.send("t", b"no", partition=0)
                 assert caught.value.definite
                 assert cluster.count("Produce") == produced
@@ -629,7 +629,7 @@ async def test_sending_needs_an_open_transaction() -> None:
             with pytest.raises(errors.InvalidTransactionState, match="another transaction"):
                 async with producer.transaction():
                     pass
-            with pytest.raises(errors.InvalidTransactionState, match="begun"):
+            with pytest.raises(errors.InvalidTransactionState, match="started"):
                 await txn.__aenter__()
             with pytest.raises(errors.InvalidTransactionState):
                 txn.transaction()

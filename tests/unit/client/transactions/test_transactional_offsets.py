@@ -193,7 +193,7 @@ async def test_records_in_hand_cannot_be_processed_again_in_place() -> None:
             if is_first:
                 has_failed = True
                 for _ in range(2):
-                    with pytest.raises(InvalidTransactionState, match="come again"):
+                    with pytest.raises(InvalidTransactionState, match="delivered again"):
                         async with played.transaction() as send:
                             send(record)
             if len(played.outputs) == 4:
@@ -319,9 +319,9 @@ async def test_from_the_first_transaction_on_nothing_else_commits() -> None:
             await asyncio.sleep(0.005)
             if record.offset == 5:
                 break
-        with pytest.raises(InvalidRequest, match="committed with transactions"):
+        with pytest.raises(InvalidRequest, match="through transactions"):
             await consumer.commit()
-        with pytest.raises(InvalidRequest, match="committed with transactions"):
+        with pytest.raises(InvalidRequest, match="through transactions"):
             await consumer.process(lambda record: None)
         consumer._deliveries.processed()
         await played.assignment.revoked(played.items)
