@@ -59,9 +59,7 @@ _OURS: Final[dict[str, Collection[str]]] = {}
 """By call, its options."""
 
 _TLS: Final = "is replaced by `tls`: `logcluster.connect(..., tls=True)`, or `tls=logcluster.Tls(...)` with files"
-_SASL: Final = (
-    "is replaced by `user` and `password`, or by `token`: `logcluster.connect(..., user=..., password=...)`"
-)
+_SASL: Final = "is replaced by `user` and `password`, or by `token`: `logcluster.connect(..., user=..., password=...)`"
 _NOT_NEEDED: Final = "is not needed: omit it"
 _BYTES: Final = "has no equivalent: keys and values are bytes, which the application encodes and decodes"
 

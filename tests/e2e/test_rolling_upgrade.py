@@ -176,7 +176,10 @@ async def check_newer_settings_are_refused(client: Client, level: int) -> None:
         with pytest.raises(InvalidConfig, match=r"feature level|unknown topic setting|not there yet"):
             await client.admin.alter_topic(TOPIC, {name: value})
     for name, value in defaults_above(GROUP_CONFIG_KEYS, level).items():
-        with pytest.raises((InvalidConfig, UnsupportedVersion), match=r"feature level|unknown group|no settings of|support group settings"):
+        with pytest.raises(
+            (InvalidConfig, UnsupportedVersion),
+            match=r"feature level|unknown group|no settings of|support group settings",
+        ):
             await client.admin.alter_group_config("workers", set={name: value})
 
 

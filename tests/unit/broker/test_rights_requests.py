@@ -207,7 +207,7 @@ def test_without_users_everybody_may_do_everything() -> None:
 
 @pytest.mark.parametrize("principal", ["alice", "User:", "Role:"])
 def test_a_principal_that_is_none(principal: str) -> None:
-    with pytest.raises(InvalidRequest, match="not a valid principal"):
+    with pytest.raises(InvalidRequest, match="no principal"):
         asked().explain(ROOT, AclOperation.READ, ResourceType.TOPIC, "x", principal=principal)
 
 

@@ -46,7 +46,7 @@ def test_error_says_what_why_and_what_next(capsys: pytest.CaptureFixture[str]) -
     assert said.out == ""
     assert "topic 'x' does not exist" in said.err
     assert "UnknownTopicOrPartition, code 3" in said.err
-    assert "next:  create it with `logcluster topic create NAME`" in said.err
+    assert "next:  create the topic with `logcluster topic create NAME`" in said.err
     assert "not known" not in said.err
 
 
@@ -66,7 +66,7 @@ def test_error_as_json_has_stable_fields(capsys: pytest.CaptureFixture[str]) -> 
             "name": "NotLeaderOrFollower",
             "code": 6,
             "message": "moved",
-            "hint": "",
+            "hint": NotLeaderOrFollower.default_hint,
             "retriable": True,
             "definite": True,
             "facts": {"leader_id": "2"},

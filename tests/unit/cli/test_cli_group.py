@@ -441,7 +441,7 @@ def test_reset_of_a_group_with_members_says_why_not_and_what_next(groups: FakeGr
 
     assert shown.exit_code == 1
     assert "has 2 members" in shown.stderr
-    assert "next:  stop its members first" in shown.stderr
+    assert "next:  stop the members first" in shown.stderr
 
 
 @pytest.mark.parametrize("arguments", [("--to", "tomorrow"), ("--to", "1.5"), (), ("--to", "end", "--topic", "a:x")])

@@ -38,7 +38,9 @@ def test_connecting_with_kafkas_options(connect: Connect, options: dict[str, Any
 
 
 def test_a_dictionary_of_options_is_explained_option_by_option() -> None:
-    with pytest.raises(TypeError, match=r"`bootstrap\.servers` is replaced by positional.*`transport` must be passed as a keyword"):
+    with pytest.raises(
+        TypeError, match=r"`bootstrap\.servers` is replaced by positional.*`transport` must be passed as a keyword"
+    ):
         logcluster.connect({"bootstrap.servers": "a:1", "transport": "lane"})  # type: ignore[arg-type]
 
 

@@ -37,7 +37,7 @@ def test_what_changes_nothing_is_not_written(bench):
 @pytest.mark.parametrize(
     ("request_", "error", "said"),
     [
-        (alter(group="", paused="true"), InvalidGroupId, "needs a name"),
+        (alter(group="", paused="true"), InvalidGroupId, "must not be empty"),
         (alter(group="a\nb", paused="true"), InvalidGroupId, "characters"),
         (alter(pause="true"), InvalidConfig, "unknown group setting"),
         (alter(unset=("queue.pause",)), InvalidConfig, "unknown group setting"),

@@ -110,7 +110,7 @@ def test_a_user_that_is_created_again_by_the_same_request_is_no_error(ruled):
         ("*", "is reserved"),
         ("__node", "for internal users"),
         ("User:alice", "principal, not a user name"),
-        ("ä" * 257, "at most 512 bytes"),
+        ("ä" * 257, "the limit is 512"),
     ],
 )
 def test_names_that_no_user_can_have(bench, name, said):
@@ -306,7 +306,7 @@ def test_rules_are_taken_one_by_one_and_twice_is_once(bench):
         ({"host": "example.org"}, "not a valid IP address"),
         ({"host": ""}, "not a valid IP address"),
         ({"host": "::0001"}, "not a valid IP address"),
-        ({"resource_name": ""}, "names a topic"),
+        ({"resource_name": ""}, "not a valid topic name"),
         ({"resource_name": "a b"}, "characters"),
         ({"resource_name": "a" * 250}, "has 250 bytes; the limit is 249"),
         ({"resource_name": "*"}, "must be a literal name"),

@@ -290,9 +290,9 @@ def test_a_client_uses_renewed_files_and_keeps_the_old_ones_while_they_are_broke
 
 
 def test_a_certificate_needs_its_key() -> None:
-    with pytest.raises(InvalidConfig, match="cert_file is given without key_file"):
+    with pytest.raises(InvalidConfig, match="cert_file requires key_file"):
         Tls(cert_file="a.crt")
-    with pytest.raises(InvalidConfig, match="key_file is given without cert_file"):
+    with pytest.raises(InvalidConfig, match="key_file requires cert_file"):
         Tls(key_file="a.key")
 
 
