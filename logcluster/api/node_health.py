@@ -66,6 +66,8 @@ class Observed:
     behind: tuple[str, ...] = ()
     """Partitions led by another broker whose in-sync replicas do not have this node's."""
     has_metadata: bool = True
+    component_problems: tuple[str, ...] = ()
+    """The reasons that components give why the node is not ready."""
 
 
 def not_live(seen: Observed) -> list[str]:
@@ -109,7 +111,7 @@ def not_ready(seen: Observed) -> list[str]:
         shown = ", ".join(seen.behind[:NAMES_SHOWN_MAX])
         more = f" and {len(seen.behind) - NAMES_SHOWN_MAX} more" if len(seen.behind) > NAMES_SHOWN_MAX else ""
         reasons.append(f"replicas not in sync: {shown}{more}")
-    return reasons
+    return [*reasons, *seen.component_problems]
 
 
 def serving(seen: Observed) -> dict[str, bool]:

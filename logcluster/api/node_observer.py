@@ -50,6 +50,9 @@ class ObservedNode(Protocol):
     @property
     def fatal(self) -> BaseException | None: ...
 
+    def component_problems(self) -> tuple[str, ...]:
+        """Return the reasons that the components give why the node is not ready."""
+
     def controller_view(self) -> ControllerView:
         """Who is the active controller, as the node knows."""
 
@@ -84,6 +87,7 @@ class NodeObserver:
             standstill_ms=0 if self.watch is None else self.watch.standstill_ms(),
             behind=self._partitions_behind() if config.is_broker else (),
             has_metadata=bool(node.loader.image.offset),
+            component_problems=node.component_problems(),
         )
 
     def is_draining(self) -> bool:

@@ -32,12 +32,20 @@ RETRY_POLICY: Final = RetryPolicy(backoff_ms=50, attempt_timeout_ms=5_000)
 class Forwarder:
     """Sends a batch to the leader of its partition.
 
-    Attributes:
-        produce: the handler of this broker, once it is built. Local partitions are written without an RPC.
+    Args:
+        produce: the handler of this broker. Local partitions are written without an RPC.
     """
 
-    def __init__(self, channels: Channels, *, broker_id: int, image: Callable[[], MetadataImage], clock: Clock) -> None:
-        self.produce: ProduceHandler | None = None
+    def __init__(
+        self,
+        channels: Channels,
+        *,
+        broker_id: int,
+        image: Callable[[], MetadataImage],
+        clock: Clock,
+        produce: ProduceHandler,
+    ) -> None:
+        self._produce = produce
         self._peers = Peers(channels, broker_id=broker_id, clock=clock)
         self._image = image
 
@@ -60,7 +68,7 @@ class Forwarder:
 
         return await self._peers.call(
             partial(self._find_leader, topic, topic_id, partition),
-            local=None if self.produce is None else partial(_append_locally, self.produce, item),
+            local=partial(_append_locally, self._produce, item),
             remote=partial(_append_remotely, item),
             policy=RETRY_POLICY,
             timeout_ms=timeout_ms,

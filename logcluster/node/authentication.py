@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Final, Self
 
 from logcluster.api.authentication_service import AuthenticationServicer
 from logcluster.broker.authentication.authenticator import Authenticator
 from logcluster.config import NodeConfig
 from logcluster.config.sections import SecuritySection
 from logcluster.core.metadata.rights_image import RightsImage
+from logcluster.node.component import RpcServer
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor, ThreadedDisk
 from logcluster.runtime.entropy import Entropy
@@ -81,9 +82,9 @@ class NodeAuthentication:
 
         self.authenticator.on_change(look)
 
-    def add_service(self, server: Any) -> None:
+    def add_service(self, server: RpcServer) -> None:
         """Serve it on the lane or gRPC."""
-        authentication_pb2_grpc.add_AuthenticationServiceServicer_to_server(self._servicer, server)
+        server.add_public(authentication_pb2_grpc.add_AuthenticationServiceServicer_to_server, self._servicer)
 
     async def _watch(self) -> None:
         while True:

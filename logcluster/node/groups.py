@@ -1,10 +1,8 @@
-"""The part of a node's wiring that is about consumer groups; see `node`."""
+"""The component that coordinates consumer groups."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import suppress
-
+from logcluster.api.group_service import GroupServicer
 from logcluster.broker.coordinators.groups.classic import ClassicMembers
 from logcluster.broker.coordinators.groups.end_offsets import EndOffsets
 from logcluster.broker.coordinators.groups.forwarder import GroupForwarder
@@ -12,71 +10,39 @@ from logcluster.broker.coordinators.groups.host import LocalGroupHost
 from logcluster.broker.coordinators.groups.share_members import LocalShareMembers
 from logcluster.broker.coordinators.groups.topics import CurrentTopics
 from logcluster.broker.coordinators.internal_topic import InternalTopic, InternalTopicSettings
-from logcluster.broker.coordinators.runtime import CoordinatorRuntime
-from logcluster.broker.coordinators.store import StateStore
-from logcluster.broker.metadata.controller_client import Channels, ControllerClient
-from logcluster.broker.metadata.loader import MetadataLoader
-from logcluster.broker.replication.replica_manager import ReplicaManager
-from logcluster.config import NodeConfig
+from logcluster.broker.replication.partition import Partition
+from logcluster.broker.requests.groups import GroupRequests
 from logcluster.config.sections import GroupsSection
 from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC, GroupCoordinator
 from logcluster.core.coordinators.groups.requests import GroupSettings
 from logcluster.core.coordinators.groups.share_groups import ShareGroups
-from logcluster.model.errors import StorageFailure
-from logcluster.model.transactions import AddToTransaction
-from logcluster.observability import logs
-from logcluster.runtime.clock import Clock
-from logcluster.runtime.disk import DiskExecutor
-from logcluster.runtime.scope import FaultHandler, TaskScope
-from logcluster.storage.filesystem import Filesystem
-from logcluster.storage.kv_store import KeyValueStore
-from logcluster.storage.shard_store import ShardStore, begin_anew_after_boot
+from logcluster.metrics.group_lags import GroupLags
+from logcluster.metrics.group_sources import GroupChanges, GroupSource
+from logcluster.model.ids import TopicIdPartition
+from logcluster.node.component import Component, RpcServer
+from logcluster.node.context import NodeContext
+from logcluster.node.coordinator_store import CoordinatorStore
+from logcluster.node.metrics import NodeMetrics
+from logcluster.runtime.scope import TaskScope
+from logcluster.wire.gen.logcluster.v1 import groups_pb2_grpc
 from logcluster.wire.group_records import GroupRecordCodec
 
-log = logs.get_logger("node")
 
-
-class NodeGroups:
-    """Builds what serves groups on one broker; `start` it once, `close` it once.
-
-    Args:
-        store: that of the broker's coordinators, of every kind.
-        random_id: gives 16 bytes that no other call returns.
+class Groups(Component):
+    """The group coordinator of one broker, with its service and metrics.
 
     Attributes:
-        host: groups that read partitions.
-        forwarder: for members that leave or commit where their group is not any more.
-        share_members: those of groups that take records from queues, as Kafka's consumers say it.
+        host: the consumer groups that this broker coordinates.
+        forwarder: forwards leave and commit requests for a group that has moved to another broker.
+        share_members: the members of Kafka share groups.
     """
 
-    def __init__(  # noqa: PLR0913 - everything that groups have around them
-        self,
-        config: NodeConfig,
-        *,
-        store: StateStore,
-        replicas: ReplicaManager,
-        controller: ControllerClient,
-        loader: MetadataLoader,
-        channels: Channels,
-        clock: Clock,
-        disk: DiskExecutor,
-        on_fault: FaultHandler,
-        random_id: Callable[[], bytes],
-        add_to_transaction: AddToTransaction | None = None,
-    ) -> None:
-        section = config.groups
-        topics = CurrentTopics(lambda: loader.image)
-        coordinator = GroupCoordinator(group_settings(section), topics)
-        self.runtime = CoordinatorRuntime(
-            coordinator,
-            codec=GroupRecordCodec(),
-            store=store,
-            replicas=replicas,
-            broker_id=config.node.id,
-            clock=clock,
-            disk=disk,
-            on_fault=on_fault,
-        )
+    def __init__(self, context: NodeContext) -> None:
+        self._context = context
+        section, clock = context.config.groups, context.clock
+        topics = CurrentTopics(context.image)
+        coordinator = GroupCoordinator(_settings(section), topics)
+        self.runtime = context.components.require(CoordinatorStore).runtime(coordinator, GroupRecordCodec())
         self.host = LocalGroupHost(
             coordinator,
             self.runtime,
@@ -85,19 +51,19 @@ class NodeGroups:
                 InternalTopicSettings(
                     partitions=section.partitions,
                     replication_factor=section.replication_factor,
-                    voters=len(config.voter_endpoints()),
+                    voters=len(context.config.voter_endpoints()),
                 ),
-                controller=controller,
-                metadata=loader,
+                controller=context.controller_client,
+                metadata=context.loader,
             ),
             topics=topics,
-            end_offsets=EndOffsets(replicas, channels, lambda: loader.image),
-            classic=ClassicMembers(coordinator, self.runtime, image=lambda: loader.image, random_id=random_id),
+            end_offsets=EndOffsets(context.replicas, context.channels, context.image),
+            classic=ClassicMembers(coordinator, self.runtime, image=context.image, random_id=context.entropy.random_id),
             clock=clock,
-            add_to_transaction=add_to_transaction,
+            add_to_transaction=context.add_to_transaction,
             sweep_interval_ms=section.offsets_retention_check_interval_ms,
         )
-        self.forwarder = GroupForwarder(self.host, channels, broker_id=config.node.id, clock=clock)
+        self.forwarder = GroupForwarder(self.host, context.channels, broker_id=context.node_id, clock=clock)
         self.share_members = LocalShareMembers(
             ShareGroups(session_timeout_ms=section.session_timeout_ms, members_max=section.members_max),
             self.runtime,
@@ -105,56 +71,47 @@ class NodeGroups:
             clock=clock,
             heartbeat_interval_ms=section.heartbeat_interval_ms,
         )
-        self._scope = TaskScope("groups", on_fault=on_fault)
+        self._scope = TaskScope("groups", on_fault=context.on_fault)
 
-    def start(self) -> None:
-        """Begin with the shards that are hosted here."""
+    def add_services(self, server: RpcServer) -> None:
+        requests = GroupRequests(self.host, access=self._context.access)
+        servicer = GroupServicer(requests, coordinator_id=self._context.node_id)
+        server.add_public(groups_pb2_grpc.add_GroupServiceServicer_to_server, servicer)
+
+    def add_metrics(self, metrics: NodeMetrics) -> None:
+        context, changes = self._context, GroupChanges()
+        self.runtime.listen(changes)
+        loads = context.components.require(CoordinatorStore).loads
+        metrics.add(GroupSource(lambda: self.runtime.shards, host=self.host, changes=changes, loads=loads).collect)
+        if metrics.is_measuring:
+            lags = GroupLags(
+                lambda: self.runtime.shards,
+                find=self._partition,
+                topic_name=self._topic_name,
+                clock=context.clock,
+                disk=context.disk,
+                series_max=context.config.metrics.group_series_max,
+            )
+            metrics.add(lags.collect)
+            metrics.add_task(lags.run, name="lags")
+
+    async def start(self) -> None:
         self.runtime.start()
         self._scope.spawn(self.host.run_sweeps(), name="sweeps")
 
     async def close(self) -> None:
-        """End every shard."""
         await self._scope.close()
         await self.runtime.close()
 
+    def _partition(self, key: TopicIdPartition) -> Partition:
+        return self._context.replicas.partition_by_id(key.topic_id, key.partition)
 
-def build_state_store(
-    config: NodeConfig,
-    *,
-    filesystem: Filesystem,
-    open_store: Callable[[str], KeyValueStore],
-    loader: MetadataLoader,
-    disk: DiskExecutor,
-    on_fault: FaultHandler,
-) -> StateStore:
-    """The store of the broker's coordinators, of every kind; close it after them."""
-    built = StateStore(
-        ShardStore(_open_derived_store(f"{config.data.dir}/coordinators", filesystem, open_store)),
-        broker_id=config.node.id,
-        disk=disk,
-        cache_keys_max=config.groups.cache_keys_max,
-        on_fault=on_fault,
-    )
-    loader.subscribe(built)
-    return built
+    def _topic_name(self, key: TopicIdPartition) -> str | None:
+        topic = self._context.replicas.image.topics.get(key.topic_id)
+        return None if topic is None else topic.name
 
 
-def _open_derived_store(path: str, filesystem: Filesystem, open_store: Callable[[str], KeyValueStore]) -> KeyValueStore:
-    """Open what can be read again from the logs; one that is damaged, or may lack something, is begun anew."""
-    try:
-        store = open_store(path)
-    except StorageFailure as error:
-        log.warning("coordinator_store_begun_anew", error=error.message)
-        with suppress(OSError):
-            filesystem.remove_tree(path)
-        store = open_store(path)
-    if begin_anew_after_boot(store, filesystem.boot_id()):
-        log.info("coordinator_store_of_earlier_boot", path=path)
-    return store
-
-
-def group_settings(section: GroupsSection) -> GroupSettings:
-    """The coordinator's settings out of the configuration."""
+def _settings(section: GroupsSection) -> GroupSettings:
     return GroupSettings(
         session_timeout_ms=section.session_timeout_ms,
         session_timeout_ms_min=section.session_timeout_min_ms,

@@ -1,9 +1,9 @@
-"""The part of a node's wiring that is about clients of Apache Kafka; see `node`. Loaded only where they are served."""
+"""The component that serves Kafka clients. It is imported only if `listeners.kafka_port` is set."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import Protocol
 
 from logcluster.api.kafka.admin.acls import AclRequests
 from logcluster.api.kafka.admin.broker_settings import broker_settings
@@ -33,187 +33,137 @@ from logcluster.api.kafka.share.offsets import ShareOffsetRequests
 from logcluster.api.kafka.transactions.admin import TransactionAdminRequests
 from logcluster.api.kafka.transactions.offsets import TransactionalOffsetRequests
 from logcluster.api.kafka.transactions.producers import KafkaTransactionRequests
-from logcluster.api.quorum_description import describe_quorum, find_quorum
-from logcluster.api.replica_directory import HostedReplicas
-from logcluster.broker.metadata.controller_client import ControllerClient
-from logcluster.broker.metadata.loader import MetadataLoader
-from logcluster.broker.metadata.producer_ids import ProducerIds
-from logcluster.broker.raft.driver import RaftDriver
-from logcluster.broker.replication.replica_manager import ReplicaManager
-from logcluster.broker.requests.access import Access
-from logcluster.broker.requests.admin import AdminRequests
 from logcluster.broker.requests.automatic_topics import AutomaticTopics
-from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.groups import GroupRequests
-from logcluster.broker.requests.metadata import MetadataRequests, QuorumRequests, ReplicaRequests
-from logcluster.broker.requests.offsets import OffsetRequests
-from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.broker.requests.metadata import MetadataRequests, ReplicaRequests
 from logcluster.broker.requests.producers import ProducerIdRequests, ProducerRequests
-from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.rights import RightsRequests
 from logcluster.broker.requests.share_groups import ShareGroupAdmin
 from logcluster.broker.requests.share_offsets import ShareOffsetAdmin
-from logcluster.config import NodeConfig
 from logcluster.config.sections import GroupsSection
 from logcluster.core.metadata.feature_levels import NEGATIVE_OFFSETS_LEVEL, TRANSACTIONS_LEVEL
-from logcluster.node.authentication import NodeAuthentication
-from logcluster.node.coordinators import NodeCoordinators
-from logcluster.rpc.certificates import Certificates
-from logcluster.rpc.lane.network import LaneNetwork
-from logcluster.rpc.node_tls import NodeTls
-from logcluster.runtime.clock import Clock
-from logcluster.runtime.loop_budget import LoopBudget
+from logcluster.metrics.node_sources import kafka_source, server_source
+from logcluster.metrics.requests import RequestMeasures
+from logcluster.node.component import Component, Listener
+from logcluster.node.context import NodeContext
+from logcluster.node.groups import Groups
+from logcluster.node.metrics import NodeMetrics
+from logcluster.node.queues import Queues
+from logcluster.node.transactions import Transactions
 from logcluster.runtime.scope import TaskScope
 
 
-class KafkaNode(Protocol):
-    """What the listener needs of its node; `node.Node` is one."""
+class Kafka(Component):
+    """The Kafka listener. It translates Kafka's APIs into the same requests that the other listeners use."""
 
-    @property
-    def authentication(self) -> NodeAuthentication: ...
-    @property
-    def certificates(self) -> Certificates: ...
-    @property
-    def client(self) -> ControllerClient: ...
-    @property
-    def config(self) -> NodeConfig: ...
-    @property
-    def fetch(self) -> FetchHandler: ...
-    @property
-    def hosted(self) -> HostedReplicas: ...
-    @property
-    def loader(self) -> MetadataLoader: ...
-    @property
-    def producer_ids(self) -> ProducerIds: ...
-    @property
-    def quotas(self) -> Quotas: ...
-    @property
-    def raft(self) -> RaftDriver | None: ...
-    @property
-    def replicas(self) -> ReplicaManager: ...
-    @property
-    def tls(self) -> NodeTls | None: ...
+    def __init__(self, context: NodeContext) -> None:
+        self._context = context
+        config, tls, scope = context.config, context.security.tls, TaskScope("kafka")
+        self._brokers = KafkaBrokers(context.image, broker_id=context.node_id)
+        self._fetch = FetchRequests(context.fetch, self._brokers, clock=context.clock, quotas=context.quotas)
+        self.listener = KafkaListener(
+            (*self._record_apis(), *self._cluster_apis(scope), *self._coordinator_apis()),
+            clock=context.clock,
+            cluster_id=config.cluster.id,
+            broker_id=context.node_id,
+            certificates=context.security.certificates,
+            authentication=context.authentication.authenticator,
+            access=context.access,
+            quotas=context.quotas,
+            has_transactions=lambda: context.image().feature_level >= TRANSACTIONS_LEVEL,
+            ssl=tls.server_context if tls else None,
+            connections_max=config.listeners.connections_max,
+            turns=context.turns,
+            network=context.security.network,
+            scope=scope,
+            budget=context.request_budget,
+        )
 
+    def add_metrics(self, metrics: NodeMetrics) -> None:
+        metrics.add(server_source({"kafka": self.listener}))
+        metrics.add(kafka_source(self.listener))
+        if metrics.is_measuring:
+            measures = RequestMeasures("kafka")
+            self.listener.measure_with(measures)
+            metrics.add(measures.collect)
 
-def build_kafka_listener(
-    node: KafkaNode,
-    coordinators: NodeCoordinators,
-    *,
-    produce: ProduceHandler,
-    offsets: OffsetRequests,
-    changes: AdminRequests,
-    access: Access,
-    turns: LoopBudget,
-    clock: Clock,
-    network: LaneNetwork | None,
-) -> KafkaListener:
-    """Everything that answers, in front of the same requests as the other listeners."""
-    config, loader, changes = node.config, node.loader, changes.repeating()
-    brokers = KafkaBrokers(lambda: loader.image, broker_id=config.node.id)
-    groups = GroupRequests(coordinators.groups.host, access=access, forwarder=coordinators.groups.forwarder)
-    queues = coordinators.queues.requests(access, node.quotas)
-    metadata = MetadataRequests(access=access)
-    quorum = QuorumRequests(partial(find_quorum, lambda: describe_quorum(node.raft), node.client), access=access)
-    fetch = FetchRequests(node.fetch, brokers, clock=clock, quotas=node.quotas)
-    loader.subscribe(fetch)
-    scope = TaskScope("kafka")
-    automatic = AutomaticTopics(
-        changes,
-        is_on=config.kafka.auto_create_topics_enable,
-        clock=clock,
-        scope=scope,
-        partitions=config.kafka.num_partitions,
-    )
-    served = (
-        *ProduceRequests(produce, brokers, turns=turns).served(),
-        *fetch.served(),
-        *PositionRequests(offsets).served(),
-        *KafkaMetadataRequests(brokers, automatic=automatic, metadata=metadata, clock=clock, turns=turns).served(),
-        *TopicRequests(changes, brokers, partitions=config.kafka.num_partitions).served(),
-        *PartitionRequests(changes, brokers, metadata).served(),
-        *ClusterRequests(brokers, ReplicaRequests(node.hosted, access=access), metadata).served(),
-        *KafkaQuorumRequests(quorum, clock=clock).served(),
-        *ConfigRequests(changes, brokers, broker_settings=partial(broker_settings, config), metadata=metadata).served(),
-        *_rights(changes, RightsRequests(lambda: loader.image, access=access)),
-        *CoordinatorRequests(
-            brokers, groups=groups, transactions=coordinators.transactions.requests(access), queues=queues
-        ).served(),
-        *_groups(config.groups, coordinators, groups, brokers, access=access),
-        *ShareFetchRequests(queues, brokers).served(),
-        *_transactions(node, coordinators, groups, access=access),
-    )
-    return KafkaListener(
-        served,
-        clock=clock,
-        cluster_id=config.cluster.id,
-        broker_id=config.node.id,
-        certificates=node.certificates,
-        authentication=node.authentication.authenticator,
-        access=access,
-        quotas=node.quotas,
-        has_transactions=lambda: loader.image.feature_level >= TRANSACTIONS_LEVEL,
-        ssl=node.tls.server_context if node.tls else None,
-        connections_max=config.listeners.connections_max,
-        turns=turns,
-        network=network,
-        scope=scope,
-    )
+    def listeners(self) -> Sequence[Listener]:
+        port = self._context.config.listeners.kafka_port
+        return (Listener("kafka_port", port, self.listener.start, self.listener.stop),)
 
+    async def start(self) -> None:
+        self._context.loader.subscribe(self._fetch)
 
-def _rights(changes: AdminRequests, rights: RightsRequests) -> tuple[Served, ...]:
-    """Everything that is asked about users, access lists and quotas."""
-    return (
-        *AclRequests(changes, rights).served(),
-        *ScramUserRequests(changes, rights).served(),
-        *ClientQuotaRequests(changes, rights).served(),
-    )
+    def _record_apis(self) -> Iterator[Served]:
+        context = self._context
+        yield from ProduceRequests(context.produce, self._brokers, turns=context.turns).served()
+        yield from self._fetch.served()
+        yield from PositionRequests(context.offsets).served()
 
+    def _cluster_apis(self, scope: TaskScope) -> Iterator[Served]:
+        """Metadata, topics, configs, users, ACLs and quotas."""
+        context, brokers = self._context, self._brokers
+        config, clock, access = context.config, context.clock, context.access
+        changes, metadata = context.admin.repeating(), MetadataRequests(access=access)
+        automatic = AutomaticTopics(
+            changes,
+            is_on=config.kafka.auto_create_topics_enable,
+            clock=clock,
+            scope=scope,
+            partitions=config.kafka.num_partitions,
+        )
+        rights = RightsRequests(context.image, access=access)
+        for requests in (
+            KafkaMetadataRequests(brokers, automatic=automatic, metadata=metadata, clock=clock, turns=context.turns),
+            TopicRequests(changes, brokers, partitions=config.kafka.num_partitions),
+            PartitionRequests(changes, brokers, metadata),
+            ClusterRequests(brokers, ReplicaRequests(context.hosted, access=access), metadata),
+            KafkaQuorumRequests(context.quorum.requests(access), clock=clock),
+            ConfigRequests(changes, brokers, broker_settings=partial(broker_settings, config), metadata=metadata),
+            AclRequests(changes, rights),
+            ScramUserRequests(changes, rights),
+            ClientQuotaRequests(changes, rights),
+        ):
+            yield from requests.served()
 
-def _groups(
-    section: GroupsSection,
-    coordinators: NodeCoordinators,
-    groups: GroupRequests,
-    brokers: KafkaBrokers,
-    *,
-    access: Access,
-) -> tuple[Served, ...]:
-    """Everything that is asked about groups of every kind."""
-    members, queues = coordinators.groups.share_members, coordinators.queues.everywhere
-    shares = ShareGroupAdmin(members, queues, access=access)
-    share_offsets = ShareOffsetAdmin(members, queues, image=lambda: brokers.image, access=access)
-    return (
-        *GroupOffsetRequests(
-            groups, allows_negative=lambda: brokers.image.feature_level >= NEGATIVE_OFFSETS_LEVEL
-        ).served(),
-        *GroupAdminRequests(groups, shares).served(),
-        *ClassicGroupRequests(groups).served(),
-        *ConsumerGroupRequests(
-            groups,
-            new_member_id=lambda: str(to_uuid(coordinators.random_id())),
-            session_timeout_ms=_session_timeout_ms(section),
-        ).served(),
-        *ShareGroupRequests(shares, brokers).served(),
-        *ShareOffsetRequests(share_offsets).served(),
-    )
+    def _coordinator_apis(self) -> Iterator[Served]:
+        """Consumer groups, share groups, producer IDs and transactions."""
+        context, brokers = self._context, self._brokers
+        access, random_id = context.access, context.entropy.random_id
+        group_component, queue_component = context.components.require(Groups), context.components.require(Queues)
+        groups = GroupRequests(group_component.host, access=access, forwarder=group_component.forwarder)
+        queues, transactions = queue_component.requests(), context.components.require(Transactions).requests()
+        members, all_queues = group_component.share_members, queue_component.everywhere
+        shares = ShareGroupAdmin(members, all_queues, access=access)
 
+        def allows_negative() -> bool:
+            return context.image().feature_level >= NEGATIVE_OFFSETS_LEVEL
 
-def _transactions(
-    node: KafkaNode, coordinators: NodeCoordinators, groups: GroupRequests, *, access: Access
-) -> tuple[Served, ...]:
-    """Everything that is asked about producer ids and transactions."""
-    transactions, ids = coordinators.transactions.requests(access), ProducerIdRequests(node.producer_ids, access=access)
-    return (
-        *KafkaTransactionRequests(
-            transactions, ids=ids, new_instance_id=lambda: coordinators.random_id().hex()
-        ).served(),
-        *TransactionalOffsetRequests(
-            groups, allows_negative=lambda: node.loader.image.feature_level >= NEGATIVE_OFFSETS_LEVEL
-        ).served(),
-        *TransactionAdminRequests(transactions, ProducerRequests(node.replicas, access=access)).served(),
-    )
+        for requests in (
+            CoordinatorRequests(brokers, groups=groups, transactions=transactions, queues=queues),
+            GroupOffsetRequests(groups, allows_negative=allows_negative),
+            GroupAdminRequests(groups, shares),
+            ClassicGroupRequests(groups),
+            ConsumerGroupRequests(
+                groups,
+                new_member_id=lambda: str(to_uuid(random_id())),
+                session_timeout_ms=_session_timeout_ms(context.config.groups),
+            ),
+            ShareGroupRequests(shares, brokers),
+            ShareOffsetRequests(ShareOffsetAdmin(members, all_queues, image=context.image, access=access)),
+            ShareFetchRequests(queues, brokers),
+            KafkaTransactionRequests(
+                transactions,
+                ids=ProducerIdRequests(context.producer_ids, access=access),
+                new_instance_id=lambda: random_id().hex(),
+            ),
+            TransactionalOffsetRequests(groups, allows_negative=allows_negative),
+            TransactionAdminRequests(transactions, ProducerRequests(context.replicas, access=access)),
+        ):
+            yield from requests.served()
 
 
 def _session_timeout_ms(section: GroupsSection) -> int:
-    """Of members that cannot ask for one: longer than the default of ours, as far as the limits allow."""
+    """The session timeout of members that cannot request one: at least Kafka's default, if the limits allow."""
     wanted_ms = max(section.session_timeout_ms, section.session_timeout_min_ms, SESSION_TIMEOUT_MS)
     return min(wanted_ms, section.session_timeout_max_ms)

@@ -1,42 +1,162 @@
-"""The part of a node's wiring that is about voters: where they are, how they are called and changed; see `node`."""
+"""A node's part in the metadata quorum: the Raft and controller drivers, and the addresses of the voters."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping
+from contextlib import AsyncExitStack
 from functools import partial
-from typing import Protocol, cast
+from typing import Final, cast
 
 import grpc
 import grpc.aio
 
 from logcluster.api.node_service import ControllerView
-from logcluster.api.replica_directory import HostedReplicas
+from logcluster.api.quorum_description import describe_quorum, find_quorum
 from logcluster.broker.controller.driver import ControllerDriver
+from logcluster.broker.controller.probing import LaneProber
 from logcluster.broker.controller.quorum_changes import QuorumChanges
-from logcluster.broker.metadata.controller_client import ControllerClient
-from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.raft.driver import RaftDriver
 from logcluster.broker.raft.peer import RaftStub, StubRaftPeer
 from logcluster.broker.requests.access import Access
-from logcluster.broker.requests.admin import AdminRequests
-from logcluster.broker.requests.quotas import Quotas
+from logcluster.broker.requests.metadata import QuorumRequests
 from logcluster.config import NodeConfig
+from logcluster.core.controller.controller import ControllerConfig
 from logcluster.core.raft.config import RaftConfig
 from logcluster.core.raft.messages import Voter
 from logcluster.model.errors import BrokerNotAvailable, Disconnected, LogClusterError
 from logcluster.model.ids import Endpoint
+from logcluster.node.broker import BrokerCore
+from logcluster.node.environment import Environment
+from logcluster.observability import logs
 from logcluster.rpc.channels import ChannelPool
-from logcluster.runtime.clock import Clock
+from logcluster.storage.raft_store import RaftStore
 from logcluster.wire.gen.logcluster.internal.v1 import raft_pb2_grpc
 from logcluster.wire.status import error_from_rpc
 
+RESIGN_TIMEOUT_MS: Final = 2_000
+
+log = logs.get_logger("node")
+
+
+class NodeQuorum:
+    """Builds and runs the controller of one node.
+
+    Args:
+        stack: closes the quorum's store.
+
+    Attributes:
+        raft, controller: None on a node without the controller role.
+    """
+
+    def __init__(
+        self, environment: Environment, stack: AsyncExitStack, *, broker: BrokerCore, channels: ChannelPool
+    ) -> None:
+        config = environment.config
+        self._config, self._clock, self._channels, self._client = config, environment.clock, channels, broker.client
+        self.raft: RaftDriver | None = None
+        self.controller: ControllerDriver | None = None
+        self.addresses = VoterAddresses(config.voter_endpoints(), lambda: self.raft)
+        if not config.is_controller:
+            return
+        store = environment.open_store(f"{config.data.dir}/quorum")
+        stack.callback(store.close)
+        self.controller = controller = ControllerDriver(
+            node_id=config.node.id,
+            config=_controller_config(environment),
+            clock=environment.clock,
+            prober=LaneProber(channels, cluster_id=config.cluster.id),
+            random=environment.entropy.stream("controller"),
+            snapshot_interval_entries=config.quorum.snapshot_interval_entries,
+            shared=broker.loader.shared,
+            on_fault=environment.on_fault,
+        )
+        self.raft = RaftDriver(
+            raft_config(config, directory_id=broker.logs.identity.directory_id),
+            store=RaftStore(store),
+            disk=environment.disk,
+            clock=environment.clock,
+            entropy=environment.entropy,
+            peers=partial(self._peer, controller),
+            listener=controller,
+            on_fault=environment.on_fault,
+        )
+        controller.attach(self.raft)
+
+    @property
+    def leader_id(self) -> int | None:
+        """The leader of the quorum, if this node is a voter and knows it."""
+        return None if self.raft is None else self.raft.leader_id
+
+    async def start(self, stack: AsyncExitStack) -> None:
+        """Start the controller and Raft; `stack` stops them."""
+        if self.raft is not None and self.controller is not None:
+            await stack.enter_async_context(self.controller)
+            await stack.enter_async_context(self.raft)
+
+    async def resign(self) -> None:
+        """Transfer the leadership of the quorum, so that the other voters need not wait for an election timeout."""
+        if self.raft is None or not self.raft.is_leader or len(self.raft.voters) == 1:
+            return
+        try:
+            async with asyncio.timeout(RESIGN_TIMEOUT_MS / 1000):
+                await self.raft.transfer_leadership()
+        except (LogClusterError, TimeoutError) as error:
+            log.warning("leadership_not_transferred", error=str(error))
+
+    def on_disconnect(self, endpoint: Endpoint) -> None:
+        """Shorten the election timeout when the connection to a voter is lost."""
+        if self.raft is None:
+            return
+        for node_id in self.addresses.at(endpoint):
+            if node_id != self._config.node.id:
+                self.raft.peer_connection_lost(node_id)
+
+    def controller_view(self) -> ControllerView:
+        """Return the active controller and its term, as far as this node knows."""
+        raft = self.raft
+        if raft is None or raft.is_outside:
+            return ControllerView(self._client.controller_id, 0)
+        leader_id = raft.leader_id
+        if leader_id == self._config.node.id and not (self.controller is not None and self.controller.is_active):
+            # Elected, but still loading its state, so it cannot serve requests yet.
+            leader_id = None
+        return ControllerView(leader_id, raft.term)
+
+    def requests(self, access: Access) -> QuorumRequests:
+        """Create the entry point for requests that describe the quorum."""
+        return QuorumRequests(partial(find_quorum, lambda: describe_quorum(self.raft), self._client), access=access)
+
+    def changes(self) -> QuorumChanges | None:
+        """Create the handler that adds and removes voters while this node leads; None without the controller role."""
+        raft, controller = self.raft, self.controller
+        if raft is None or controller is None:
+            return None
+        return QuorumChanges(
+            raft,
+            cluster_id=self._config.cluster.id,
+            configured=self.addresses.configured,
+            metadata=lambda: controller.committed,
+            channels=self._channels,
+            clock=self._clock,
+            silence_ms_min=self._config.quorum.election_timeout_ms * 3 // 2,
+        )
+
+    def _peer(self, controller: ControllerDriver, node_id: int) -> StubRaftPeer:
+        return StubRaftPeer(
+            partial(_stub, node_id, self.addresses, self._channels),
+            cluster_id=self._config.cluster.id,
+            translate=_translate,
+            on_answer=partial(controller.voter_answered, node_id),
+        )
+
 
 class VoterAddresses:
-    """Where voters listen: as `quorum.voters` says; for those that are not there, as the log says.
+    """The addresses of the voters, from `quorum.voters` or, for voters not listed there, from the metadata log.
 
     Args:
         configured: `quorum.voters` by node id.
-        raft: the quorum's driver; None on a node that has none, or not yet.
+        raft: returns the Raft driver, or None if the node has none.
     """
 
     def __init__(self, configured: Mapping[int, Endpoint], raft: Callable[[], RaftDriver | None]) -> None:
@@ -44,11 +164,11 @@ class VoterAddresses:
         self._raft = raft
 
     def configured(self, node_id: int) -> Endpoint | None:
-        """What `quorum.voters` says."""
+        """Return the address in `quorum.voters`."""
         return self._configured.get(node_id)
 
     def find(self, node_id: int) -> Endpoint | None:
-        """Where a voter listens, or a node that joins them or left them last."""
+        """Return the address of a voter, of a node that is joining, or of the voter that left last."""
         if node_id in self._configured:
             return self._configured[node_id]
         raft = self._raft()
@@ -56,14 +176,14 @@ class VoterAddresses:
         return Endpoint(voter.host, voter.port) if voter is not None and voter.host else None
 
     def at(self, endpoint: Endpoint) -> list[int]:
-        """The voters that listen at an address."""
+        """Return the IDs of the voters that listen on an address."""
         raft = self._raft()
         node_ids = {*self._configured, *(voter.node_id for voter in (raft.voters if raft is not None else ()))}
         return sorted(node_id for node_id in node_ids if self.find(node_id) == endpoint)
 
 
 def raft_config(config: NodeConfig, *, directory_id: bytes) -> RaftConfig:
-    """The settings of the quorum; the longer waits follow from the timeout of elections."""
+    """Build the Raft settings. The longer timeouts are derived from the election timeout."""
     timeout_ms = config.quorum.election_timeout_ms
     heartbeat_ms = config.quorum.heartbeat_interval_ms
     return RaftConfig(
@@ -82,86 +202,18 @@ def raft_config(config: NodeConfig, *, directory_id: bytes) -> RaftConfig:
     )
 
 
-def raft_peer(
-    node_id: int,
-    *,
-    addresses: VoterAddresses,
-    channels: ChannelPool,
-    cluster_id: str,
-    on_answer: Callable[[int, bool], None],
-) -> StubRaftPeer:
-    """Calls to one other voter, wherever it listens by then."""
-    return StubRaftPeer(
-        partial(_stub, node_id, addresses, channels),
-        cluster_id=cluster_id,
-        translate=_translate,
-        on_answer=on_answer,
-    )
-
-
-class QuorumNode(Protocol):
-    """What changes of the cluster need of a node; `node.Node` is one."""
-
-    @property
-    def config(self) -> NodeConfig: ...
-    @property
-    def raft(self) -> RaftDriver | None: ...
-    @property
-    def controller(self) -> ControllerDriver | None: ...
-    @property
-    def voter_addresses(self) -> VoterAddresses: ...
-    @property
-    def channels(self) -> ChannelPool: ...
-    @property
-    def client(self) -> ControllerClient: ...
-    @property
-    def loader(self) -> MetadataLoader: ...
-    @property
-    def hosted(self) -> HostedReplicas: ...
-    @property
-    def quotas(self) -> Quotas: ...
-
-
-def admin_requests(node: QuorumNode, *, clock: Clock, access: Access) -> AdminRequests:
-    """What takes changes of the cluster to the active controller, or makes them if this node is the one."""
-    return AdminRequests(
-        broker_id=node.config.node.id,
-        driver=node.controller,
-        client=node.client,
-        loader=node.loader,
-        replicas=node.hosted,
-        quorum=quorum_changes(node, clock=clock),
-        access=access,
-        quotas=node.quotas,
-        time_ms=clock.now_ms,
-    )
-
-
-def controller_view(node: QuorumNode) -> ControllerView:
-    """Who is the active controller, and in which term, as the node knows."""
-    raft = node.raft
-    if raft is None or raft.is_outside:
-        return ControllerView(node.client.controller_id, 0)
-    leader_id = raft.leader_id
-    if leader_id == node.config.node.id and not (node.controller is not None and node.controller.is_active):
-        # Elected, but its state is not complete yet: nobody should ask it.
-        leader_id = None
-    return ControllerView(leader_id, raft.term)
-
-
-def quorum_changes(node: QuorumNode, *, clock: Clock) -> QuorumChanges | None:
-    """What changes the voters while this node leads them; None on a node that never does."""
-    raft, controller = node.raft, node.controller
-    if raft is None or controller is None:
-        return None
-    return QuorumChanges(
-        raft,
-        cluster_id=node.config.cluster.id,
-        configured=node.voter_addresses.configured,
-        metadata=lambda: controller.committed,
-        channels=node.channels,
-        clock=clock,
-        silence_ms_min=node.config.quorum.election_timeout_ms * 3 // 2,
+def _controller_config(environment: Environment) -> ControllerConfig:
+    config = environment.config
+    return ControllerConfig(
+        cluster_id=config.cluster.id,
+        session_timeout_ms=config.broker.session_timeout_ms,
+        disconnect_grace_ms=config.broker.disconnect_grace_ms,
+        voter_heartbeat_interval_ms=config.quorum.heartbeat_interval_ms,
+        leader_rebalance_interval_ms=config.broker.leader_rebalance_interval_ms,
+        auto_upgrade=config.cluster.auto_upgrade,
+        feature_level_max=environment.feature_level_max,
+        changes_per_entry_max=environment.changes_per_entry_max,
+        demands_proof_of_nodes=config.demands_proof_of_nodes,
     )
 
 

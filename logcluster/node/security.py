@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from ipaddress import ip_address
 from types import TracebackType
-from typing import Any, Final, Self
+from typing import Final, Self
 
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.audit import Refusals
@@ -25,7 +25,6 @@ from logcluster.rpc.node_tls import NodeTls
 from logcluster.rpc.request_budget import RequestBudget
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
-from logcluster.runtime.open_files import open_files
 from logcluster.runtime.scope import TaskScope
 
 LOOK_INTERVAL_MS: Final = 500
@@ -74,19 +73,6 @@ class NodeSecurity:
         """Make the memory budget that the node's ports share."""
         refusal_of = partial(large_request_refusal, access=access, may_have_users=self._config.demands_proof_of_nodes)
         return RequestBudget(self._config.listeners.request_bytes_max, refusal_of=refusal_of)
-
-    def grpc_options(self, budget: RequestBudget) -> dict[str, Any]:
-        """The arguments of `build_grpc_server` that decide who comes in."""
-        config = self._config
-        is_relayed = config.demands_proof_of_nodes or self.plain_callers is not None
-        connections_max = config.listeners.connections_max
-        return {
-            "connections_max": open_files(config).relayed_connections_left if is_relayed else connections_max,
-            "plain_callers": self.plain_callers,
-            "budget": budget,
-            "callers": self.grpc_callers,
-            "limits_unauthenticated": config.demands_proof_of_nodes,
-        }
 
     def watch(self, rights: Callable[[], RightsImage | None]) -> None:
         """Follow what the metadata say of certificates and users.

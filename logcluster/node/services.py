@@ -1,83 +1,103 @@
-"""The part of a node's wiring that is about services for the cluster as a whole, and of nodes for nodes; see `node`."""
+"""The components that serve the RPCs of every node: records, cluster administration, and calls between nodes."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from functools import partial
-from typing import Any, Protocol
 
 from logcluster.api.admin_service import AdminServicer
 from logcluster.api.controller_service import ControllerServicer
+from logcluster.api.data_service import DataServicer, serve_fetch_encoded
 from logcluster.api.metadata_service import MetadataServicer
-from logcluster.api.node_service import ControllerView, NodeServicer
-from logcluster.api.node_status import NodeStatus
-from logcluster.api.quorum_description import describe_quorum, find_quorum, voters_of
+from logcluster.api.node_service import NodeServicer
+from logcluster.api.quorum_description import voters_of
 from logcluster.api.raft_service import RaftService
 from logcluster.api.replication_service import ReplicationServicer, add_replication_service
 from logcluster.api.rights_service import RightsServicer
-from logcluster.broker.replication.replica_manager import ReplicaManager
-from logcluster.broker.requests.access import Access
-from logcluster.broker.requests.admin import AdminRequests
-from logcluster.broker.requests.metadata import MetadataRequests, QuorumRequests, ReplicaRequests
+from logcluster.broker.requests.metadata import MetadataRequests, ReplicaRequests
+from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.broker.requests.rights import RightsRequests
-from logcluster.node.quorum import QuorumNode
-from logcluster.runtime.loop_budget import LoopBudget
-from logcluster.storage.log_manager import LogManager
+from logcluster.node.component import Component, RpcServer
+from logcluster.node.context import NodeContext
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2_grpc, raft_pb2_grpc
-from logcluster.wire.gen.logcluster.v1 import admin_pb2_grpc, metadata_pb2_grpc, rights_pb2_grpc
+from logcluster.wire.gen.logcluster.v1 import admin_pb2_grpc, data_pb2_grpc, metadata_pb2_grpc, rights_pb2_grpc
 
 
-class ServingNode(QuorumNode, Protocol):
-    """What these services need of a node; `node.Node` is one."""
+class DataServices(Component):
+    """Produce, fetch and offset requests."""
 
-    @property
-    def status(self) -> NodeStatus: ...
-    @property
-    def logs(self) -> LogManager: ...
-    @property
-    def replicas(self) -> ReplicaManager: ...
-    def controller_view(self) -> ControllerView: ...
+    def __init__(self, context: NodeContext) -> None:
+        self._fetch = context.fetch
+        self._servicer = DataServicer(
+            produce=context.produce,
+            fetch=context.fetch,
+            offsets=context.offsets,
+            producer_ids=ProducerIdRequests(context.producer_ids, access=context.access),
+            turns=context.turns,
+            quotas=context.quotas,
+        )
 
+    def add_services(self, server: RpcServer) -> None:
+        server.add_public(data_pb2_grpc.add_DataServiceServicer_to_server, self._servicer)
+        if server.lane is not None:
+            serve_fetch_encoded(self._servicer, server.lane)
 
-def add_admin_services(
-    node: ServingNode, servers: Iterable[Any], changes: AdminRequests, *, turns: LoopBudget, access: Access
-) -> None:
-    """Let clients ask about the cluster and change it, by all carriers."""
-    metadata = MetadataServicer(
-        MetadataRequests(access=access),
-        QuorumRequests(partial(find_quorum, lambda: describe_quorum(node.raft), node.client), access=access),
-        loader=node.loader,
-        client=node.client,
-        node_status=node.status.response,
-        turns=turns,
-    )
-    admin = AdminServicer(changes, broker_id=node.config.node.id, replicas=ReplicaRequests(node.hosted, access=access))
-    rights = RightsServicer(changes, RightsRequests(lambda: node.loader.image, access=access))
-    for server in servers:
-        metadata_pb2_grpc.add_MetadataServiceServicer_to_server(metadata, server)
-        admin_pb2_grpc.add_AdminServiceServicer_to_server(admin, server)
-        rights_pb2_grpc.add_RightsServiceServicer_to_server(rights, server)
+    def end_waits(self) -> None:
+        self._fetch.end_waits()
 
 
-def add_node_services(node: ServingNode, lane: Any, *, incarnation_id: bytes, feature_level_max: int) -> None:
-    """What brokers say among themselves is only on the lane."""
-    cluster_id, raft = node.config.cluster.id, node.raft
-    about = NodeServicer(
-        node_id=node.config.node.id,
-        cluster_id=cluster_id,
-        incarnation_id=incarnation_id,
-        directory_id=node.logs.identity.directory_id,
-        controller=node.controller_view,
-        voters=None if raft is None else partial(voters_of, raft),
-    )
-    controller_pb2_grpc.add_NodeServiceServicer_to_server(about, lane)
-    add_replication_service(ReplicationServicer(node.replicas), lane)
-    if node.controller is not None and raft is not None:
-        controller_pb2_grpc.add_ControllerServiceServicer_to_server(ControllerServicer(node.controller), lane)
+class ClusterServices(Component):
+    """Authentication, cluster metadata, administration, and users and ACLs."""
+
+    def __init__(self, context: NodeContext) -> None:
+        access = context.access
+        self._authentication = context.authentication
+        self._metadata = MetadataServicer(
+            MetadataRequests(access=access),
+            context.quorum.requests(access),
+            loader=context.loader,
+            client=context.controller_client,
+            node_status=context.status.response,
+            turns=context.turns,
+        )
+        replicas = ReplicaRequests(context.hosted, access=access)
+        self._admin = AdminServicer(context.admin, broker_id=context.node_id, replicas=replicas)
+        self._rights = RightsServicer(context.admin, RightsRequests(context.image, access=access))
+
+    def add_services(self, server: RpcServer) -> None:
+        server.add_public(metadata_pb2_grpc.add_MetadataServiceServicer_to_server, self._metadata)
+        server.add_public(admin_pb2_grpc.add_AdminServiceServicer_to_server, self._admin)
+        server.add_public(rights_pb2_grpc.add_RightsServiceServicer_to_server, self._rights)
+        self._authentication.add_service(server)
+
+
+class InternalServices(Component):
+    """Probes, replication, the controller and Raft. Only nodes call these, and only on the lane."""
+
+    def __init__(self, context: NodeContext) -> None:
+        self._context = context
+
+    def add_services(self, server: RpcServer) -> None:
+        if server.lane is None:
+            return
+        context = self._context
+        cluster_id, raft, controller = context.config.cluster.id, context.quorum.raft, context.quorum.controller
+        probes = NodeServicer(
+            node_id=context.node_id,
+            cluster_id=cluster_id,
+            incarnation_id=context.incarnation_id,
+            directory_id=context.logs.identity.directory_id,
+            controller=context.quorum.controller_view,
+            voters=None if raft is None else partial(voters_of, raft),
+        )
+        server.add_internal(controller_pb2_grpc.add_NodeServiceServicer_to_server, probes)
+        add_replication_service(ReplicationServicer(context.replicas), server.lane)
+        if controller is None or raft is None:
+            return
+        server.add_internal(controller_pb2_grpc.add_ControllerServiceServicer_to_server, ControllerServicer(controller))
         service = RaftService(
             raft,
             cluster_id=cluster_id,
-            feature_level_max=feature_level_max,
-            demands_proof_of_nodes=node.config.demands_proof_of_nodes,
+            feature_level_max=context.feature_level_max,
+            demands_proof_of_nodes=context.config.demands_proof_of_nodes,
         )
-        raft_pb2_grpc.add_RaftServiceServicer_to_server(service, lane)
+        server.add_internal(raft_pb2_grpc.add_RaftServiceServicer_to_server, service)

@@ -1,162 +1,179 @@
-"""The part of a node's wiring that is about transactions; see `node`."""
+"""The component that coordinates transactions."""
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Sequence
 
-from logcluster.api.transaction_participant_service import OffsetHost, QueueHost, TransactionParticipantServicer
+from logcluster.api.transaction_participant_service import TransactionParticipantServicer
 from logcluster.api.transaction_service import TransactionCoordinatorServicer, TransactionServicer
 from logcluster.broker.coordinators.internal_topic import InternalTopic, InternalTopicSettings, coordinator_of
-from logcluster.broker.coordinators.runtime import CoordinatorRuntime
-from logcluster.broker.coordinators.store import StateStore
 from logcluster.broker.coordinators.transactions.add_batcher import AddBatcher
 from logcluster.broker.coordinators.transactions.coordinator_client import CoordinatorClient
 from logcluster.broker.coordinators.transactions.host import LocalTransactionHost
 from logcluster.broker.coordinators.transactions.participants import ClusterParticipants
 from logcluster.broker.coordinators.transactions.prepared import LocalPreparedHost
 from logcluster.broker.coordinators.transactions.stored_ids import StoredIds
-from logcluster.broker.metadata.controller_client import Channels, ControllerClient
-from logcluster.broker.metadata.loader import MetadataLoader
-from logcluster.broker.metadata.producer_ids import ProducerIds
-from logcluster.broker.replication.replica_manager import ReplicaManager
-from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.markers import MarkerHandler
 from logcluster.broker.requests.prepared_records import PreparedRecordChecks
-from logcluster.broker.requests.quotas import Quotas
-from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.broker.requests.transactions import PreparedRequests, TransactionRequests
-from logcluster.config import NodeConfig
 from logcluster.config.sections import TransactionsSection
 from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
 from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC, TransactionCoordinator
 from logcluster.core.coordinators.transactions.requests import TransactionSettings
-from logcluster.runtime.clock import Clock
-from logcluster.runtime.disk import DiskExecutor
-from logcluster.runtime.scope import FaultHandler, TaskScope
+from logcluster.metrics.transaction_sources import TransactionSource
+from logcluster.model.ids import TopicIdPartition
+from logcluster.model.queues import QueuePartitionKey
+from logcluster.model.transactions import Outcome, TransactionIdentity
+from logcluster.node.component import Component, Components, RpcServer
+from logcluster.node.context import NodeContext
+from logcluster.node.coordinator_store import CoordinatorStore
+from logcluster.node.groups import Groups
+from logcluster.node.metrics import NodeMetrics
+from logcluster.node.queues import Queues
+from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2_grpc as internal
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2_grpc
 from logcluster.wire.transaction_records import TransactionRecordCodec
 
 
-class NodeTransactions:
-    """Builds what coordinates transactions on one broker; `start` it once, `close` it once.
-
-    Args:
-        store: that of the broker's coordinators, of every kind.
-        ids: for producers.
+class Transactions(Component):
+    """The transaction coordinator of one broker, with its services and metrics.
 
     Attributes:
-        prepared: transactions whose records wait for a decision.
-        add: how whatever this broker holds becomes part of a transaction.
-        participants: whom the coordinator tells of the end; given this broker's groups and queues once they are built.
+        prepared: the prepared transactions, whose records wait for a decision.
+        add: adds a partition, group or queue to a transaction, on whichever broker coordinates it.
     """
 
-    def __init__(
-        self,
-        config: NodeConfig,
-        *,
-        store: StateStore,
-        ids: ProducerIds,
-        replicas: ReplicaManager,
-        controller: ControllerClient,
-        loader: MetadataLoader,
-        channels: Channels,
-        clock: Clock,
-        disk: DiskExecutor,
-        on_fault: FaultHandler,
-    ) -> None:
-        section = config.transactions
-        self._broker_id = config.node.id
-        self._loader = loader
-        self._check_prepared = PreparedRecordChecks(lambda: loader.image, clock=clock, disk=disk)
-        self._markers = MarkerHandler(replicas, clock=clock)
-        self.participants = ClusterParticipants(
-            channels,
-            broker_id=config.node.id,
-            markers=self._markers,
-            image=lambda: loader.image,
-            coordinator_of=lambda group: coordinator_of(loader.image, GROUP_TOPIC, group),
-        )
-        self._scope = TaskScope("transactions", on_fault=on_fault)
-        coordinator, codec = TransactionCoordinator(transaction_settings(section)), TransactionRecordCodec()
-        self.runtime = CoordinatorRuntime(
-            coordinator,
-            codec=codec,
-            store=store,
-            replicas=replicas,
-            broker_id=config.node.id,
-            clock=clock,
-            disk=disk,
-            on_fault=on_fault,
-        )
+    def __init__(self, context: NodeContext) -> None:
+        self._context = context
+        section, clock, channels = context.config.transactions, context.clock, context.channels
+        shared = context.components.require(CoordinatorStore)
+        self._check_prepared = PreparedRecordChecks(context.image, clock=clock, disk=context.disk)
+        self._markers = MarkerHandler(context.replicas, clock=clock)
+        self._scope = TaskScope("transactions", on_fault=context.on_fault)
+        coordinator, codec = TransactionCoordinator(_settings(section)), TransactionRecordCodec()
+        self.runtime = shared.runtime(coordinator, codec)
         topic = InternalTopic(
             TRANSACTION_TOPIC,
             InternalTopicSettings(
                 partitions=section.partitions,
                 replication_factor=section.replication_factor,
                 replication_setting="transactions.replication_factor",
-                voters=len(config.voter_endpoints()),
+                voters=len(context.config.voter_endpoints()),
             ),
-            controller=controller,
-            metadata=loader,
+            controller=context.controller_client,
+            metadata=context.loader,
             shard_key=coordinator.shard_key,
+        )
+        participants = ClusterParticipants(
+            channels,
+            broker_id=context.node_id,
+            markers=self._markers,
+            offsets=context.components.require(Groups).host,
+            queues=_QueueLink(context.components),
+            image=context.image,
+            coordinator_of=lambda group: coordinator_of(context.image(), GROUP_TOPIC, group),
         )
         self.host = LocalTransactionHost(
             coordinator,
             self.runtime,
             topic=topic,
-            image=lambda: loader.image,
-            participants=self.participants,
-            ids=ids,
+            image=context.image,
+            participants=participants,
+            ids=context.producer_ids,
             clock=clock,
             scope=self._scope,
-            stored=StoredIds(store, codec),
+            stored=StoredIds(shared.store, codec),
             sweep_interval_ms=section.id_expiration_check_interval_ms,
         )
         self.prepared = LocalPreparedHost(coordinator, self.runtime, codec=codec, clock=clock, scope=self._scope)
-        client = CoordinatorClient(topic, local=self.host.add, broker_id=config.node.id, channels=channels, clock=clock)
+        client = CoordinatorClient(
+            topic, local=self.host.add, broker_id=context.node_id, channels=channels, clock=clock
+        )
         self.add = AddBatcher(client, scope=self._scope)
+        context.storage_quotas.waiting += (self.prepared.waiting_sizes,)
 
-    def start(self) -> None:
-        """Begin with the shards that are hosted here."""
+    def requests(self) -> TransactionRequests:
+        """Create the entry point for the transaction requests of one listener."""
+        return TransactionRequests(self.host, image=self._context.image, access=self._context.access)
+
+    def add_services(self, server: RpcServer) -> None:
+        context = self._context
+        prepared = PreparedRequests(
+            self.prepared,
+            access=context.access,
+            quotas=context.quotas,
+            storage=context.storage_quotas,
+            check_records=self._check_prepared,
+        )
+        servicer = TransactionServicer(self.requests(), prepared, coordinator_id=context.node_id)
+        server.add_public(transactions_pb2_grpc.add_TransactionServiceServicer_to_server, servicer)
+        coordinator = TransactionCoordinatorServicer(self.host)
+        server.add_internal(internal.add_TransactionCoordinatorServiceServicer_to_server, coordinator)
+        participants = TransactionParticipantServicer(
+            markers=self._markers,
+            offsets=context.components.require(Groups).host,
+            queues=context.components.require(Queues).host,
+        )
+        server.add_internal(internal.add_TransactionParticipantServiceServicer_to_server, participants)
+
+    def add_metrics(self, metrics: NodeMetrics) -> None:
+        source = TransactionSource(
+            lambda: self.runtime.shards, host=self.host, questions=self.prepared.questions, clock=self._context.clock
+        )
+        metrics.add(source.collect)
+
+    async def start(self) -> None:
         self.runtime.start()
         self._scope.spawn(self.host.run_sweeps(), name="sweeps")
 
     async def close(self) -> None:
-        """End every shard."""
         await self.runtime.close()
         await self._scope.close()
 
-    def requests(self, access: Access) -> TransactionRequests:
-        """The entry point for the transaction requests of any listener."""
-        return TransactionRequests(self.host, image=lambda: self._loader.image, access=access)
 
-    def add_services(
+class TransactionLink:
+    """An `AddToTransaction` that looks up the `Transactions` component on each call.
+
+    Transactions and their participants call each other, so one side has to be built before the other exists.
+    """
+
+    def __init__(self, components: Components) -> None:
+        self._components = components
+
+    async def __call__(
         self,
-        server: Any,
+        transaction: TransactionIdentity,
         *,
-        offsets: OffsetHost,
-        queues: QueueHost,
-        access: Access,
-        quotas: Quotas,
-        storage: StorageQuotas,
-        is_lane: bool,
-    ) -> None:
-        """Answer producers and tools on a server; what brokers ask one another is only on the lane."""
-        prepared = PreparedRequests(
-            self.prepared, access=access, quotas=quotas, storage=storage, check_records=self._check_prepared
+        partitions: Sequence[TopicIdPartition] = (),
+        groups: Sequence[str] = (),
+        queues: Sequence[QueuePartitionKey] = (),
+        is_announced: bool = False,
+        timeout_ms: int,
+    ) -> int:
+        return await self._components.require(Transactions).add(
+            transaction,
+            partitions=partitions,
+            groups=groups,
+            queues=queues,
+            is_announced=is_announced,
+            timeout_ms=timeout_ms,
         )
-        servicer = TransactionServicer(self.requests(access), prepared, coordinator_id=self._broker_id)
-        transactions_pb2_grpc.add_TransactionServiceServicer_to_server(servicer, server)
-        if is_lane:
-            coordinator = TransactionCoordinatorServicer(self.host)
-            internal.add_TransactionCoordinatorServiceServicer_to_server(coordinator, server)
-            participants = TransactionParticipantServicer(markers=self._markers, offsets=offsets, queues=queues)
-            internal.add_TransactionParticipantServiceServicer_to_server(participants, server)
 
 
-def transaction_settings(section: TransactionsSection) -> TransactionSettings:
-    """The coordinator's settings out of the configuration."""
+class _QueueLink:
+    """Reports the outcome of a transaction to the `Queues` component, which is built later."""
+
+    def __init__(self, components: Components) -> None:
+        self._components = components
+
+    async def end_transaction(
+        self, name: QueuePartitionKey, transaction: TransactionIdentity, outcome: Outcome, *, timeout_ms: int
+    ) -> None:
+        await self._components.require(Queues).host.end_transaction(name, transaction, outcome, timeout_ms=timeout_ms)
+
+
+def _settings(section: TransactionsSection) -> TransactionSettings:
     return TransactionSettings(
         timeout_ms=section.timeout_default_ms,
         timeout_ms_max=section.timeout_max_ms,

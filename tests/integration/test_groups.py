@@ -10,6 +10,7 @@ from support.cluster.group_scene import Scene, play
 
 from logcluster.client.connections import call
 from logcluster.model.errors import InvalidTopic, NonEmptyGroup, PartitionNotAssigned
+from logcluster.node.groups import Groups
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb
 
 
@@ -249,8 +250,7 @@ def test_the_internal_log_is_kept_short_and_still_says_everything() -> None:
         await scene.sleep(2_000)
         node = scene.world.nodes[broker_id].node
         assert node is not None
-        assert node.groups is not None
-        logs = [shard.partition.log for shard in node.groups.runtime.shards]
+        logs = [shard.partition.log for shard in node.components.require(Groups).runtime.shards]
         assert max(log.log_end_offset for log in logs) > 2_000
         assert max(log.size_bytes for log in logs) < 2_000 * 50, "and a batch alone takes 61 bytes"
         scene.world.nodes[broker_id].crash()

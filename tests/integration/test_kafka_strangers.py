@@ -24,6 +24,7 @@ from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.core.rights import scram
 from logcluster.devcluster.layout import free_ports
 from logcluster.node import Node
+from logcluster.node.kafka import Kafka
 
 TOPIC, GROUP, TRANSACTION = "orders", "shop", "pay"
 TOPIC_REFUSED, GROUP_REFUSED, CLUSTER_REFUSED, TRANSACTION_REFUSED = 29, 30, 31, 53
@@ -223,12 +224,11 @@ async def connected(node: Node, user: str) -> Asking:
 @pytest.mark.timeout(120)
 @pytest.mark.parametrize("user", ["", "eve"])
 async def test_who_has_no_right_is_told_so_and_gets_nothing(node: Node, user: str) -> None:
-    assert node.kafka is not None
     before = node.loader.image
     asking = await connected(node, user)
     expected = {**EXPECTED, **(OPEN_TO_USERS if user else {})}
     wrong: dict[str, Any] = {}
-    for served in node.kafka.served.values():
+    for served in node.components.require(Kafka).listener.served.values():
         api = served.api
         if api.name in FOR_EVERYBODY:
             continue

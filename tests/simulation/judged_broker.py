@@ -33,10 +33,10 @@ class JudgedBroker:
     """Lets its own connections in, which have no secret to show here, and judges all others as usual."""
 
     def __init__(self, node: Any) -> None:
-        self.lane = node.lane
-        self.guard = node.lane.guard
+        self.lane = node.listeners.lane
+        self.guard = node.listeners.lane.guard
         """What the lane asked before."""
-        node.lane.guard = lambda caller, path: None
+        node.listeners.lane.guard = lambda caller, path: None
         self._loader = node.loader
         # What is published here, nobody else knows: the node's voter must not apply entries in this broker's place.
         self._loader._replay._shared = None

@@ -9,6 +9,10 @@ from __future__ import annotations
 from logcluster.broker.coordinators.shard import Shard
 from logcluster.broker.coordinators.standby import BARRIER_KEY
 from logcluster.model.invariants import InvariantViolation
+from logcluster.node.coordinator_store import CoordinatorStore
+from logcluster.node.groups import Groups
+from logcluster.node.queues import Queues
+from logcluster.node.transactions import Transactions
 from logcluster.record.batch import decode_records
 from logcluster.sim.invariants.context import Context, Watch
 from logcluster.sim.invariants.stored_log import StoredLogWalk
@@ -17,7 +21,8 @@ from logcluster.sim.invariants.view import log_failure
 
 def _shards(watch: Watch) -> list[Shard]:
     """Those of every kind of coordinator."""
-    kinds = (watch.node.groups, watch.node.transactions, watch.node.queues)
+    find = watch.node.components.find
+    kinds = (find(Groups), find(Transactions), find(Queues))
     return [shard for kind in kinds if kind is not None for shard in kind.runtime.shards]
 
 
@@ -52,8 +57,7 @@ class Coordinators:
             return
         if position.next_offset != partition.high_watermark:
             return
-        assert watch.node.groups is not None
-        store = watch.node.groups.runtime.store.shard_store
+        store = watch.node.components.require(CoordinatorStore).store.shard_store
         held = dict(store.read(key, b""))
         walk = StoredLogWalk(copy.disk, copy.directory, durable=False)
         walk.is_compacted = copy.history.is_compacted

@@ -15,6 +15,7 @@ from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.core.queues.window import Window
 from logcluster.model.invariants import InvariantViolation
 from logcluster.model.queues import EndReason, QueuePartitionKey
+from logcluster.node.queues import Queues as QueuesComponent
 from logcluster.sim.invariants.context import Context, Watch
 
 
@@ -149,7 +150,7 @@ class Queues:
 
 def _queues(watch: Watch) -> Iterator[tuple[QueuePartitionDriver, QueuePartitionState]]:
     """Those that are loaded."""
-    queues = watch.node.queues
+    queues = watch.node.components.find(QueuesComponent)
     if queues is not None:
         for group in queues.host._groups.values():
             for queue in group.queues.values():

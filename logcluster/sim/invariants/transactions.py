@@ -13,6 +13,7 @@ from logcluster.broker.replication.partition import Partition
 from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.errors import CorruptMessage
+from logcluster.node.transactions import Transactions as TransactionsComponent
 from logcluster.record.batch import BatchHeader
 from logcluster.record.control import ControlType, read_marker
 from logcluster.sim.invariants.context import Context, Seen, Watch
@@ -127,9 +128,10 @@ class Transactions:
         assert topic is not None
         registration = topic.partitions[number]
         watch = None if registration.leader_id is None else self._context.watches.get(registration.leader_id)
-        if watch is None or watch.node.transactions is None:
+        coordinator = None if watch is None else watch.node.components.find(TransactionsComponent)
+        if coordinator is None:
             return None
-        for shard in watch.node.transactions.runtime.shards:
+        for shard in coordinator.runtime.shards:
             if shard.index == number and shard.state == "active" and shard.epoch == registration.leader_epoch:
                 return shard
         return None

@@ -8,6 +8,7 @@ from logcluster.client.client import Client
 from logcluster.client.queue.delivery import Delivery
 from logcluster.client.queue.queue import Queue
 from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC
+from logcluster.node.queues import Queues
 from logcluster.sim.scenarios.actors import Actor
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
@@ -165,7 +166,8 @@ async def _written_by_a_former_leader(stage: Stage) -> None:
 def _is_writing_end(stage: Stage, node: int, offset: int) -> bool:
     """Whether a leader has begun to write that a record is finished."""
     running = stage.machine(node).node
-    group = None if running is None or running.queues is None else running.queues.host.awake(GROUP)
+    component = None if running is None else running.components.find(Queues)
+    group = None if component is None else component.host.awake(GROUP)
     queues = () if group is None else group.queues.values()
     return any(queue.core is not None and offset in queue.core._backlog._finished_in_write for queue in queues)
 

@@ -17,6 +17,7 @@ from logcluster.client.group.membership import AssignedPartition
 from logcluster.client.records import ConsumerRecord
 from logcluster.core.coordinators.groups.group import Group
 from logcluster.model.errors import LogClusterError
+from logcluster.node.groups import Groups
 from logcluster.sim.workload.actor import Actor
 from logcluster.sim.workload.consuming import read_value
 from logcluster.sim.workload.group_ledger import GroupLedger, WatchedCommits
@@ -187,7 +188,8 @@ def group_in_memory(world: World, name: str) -> tuple[int, Group] | None:
     A coordinator that was replaced and has not heard of it knows an old group, and is none.
     """
     nodes = [machine.node for machine in world.nodes.values() if machine.node is not None]
-    shards = [shard for node in nodes if node.groups is not None for shard in node.groups.runtime.shards]
+    coordinators = [node.components.find(Groups) for node in nodes]
+    shards = [shard for groups in coordinators if groups is not None for shard in groups.runtime.shards]
     serving = [shard for shard in shards if shard.state == "active" and name in shard.held]
     newest = max(serving, key=lambda shard: shard.epoch or 0, default=None)
     if newest is None or newest.epoch is None:

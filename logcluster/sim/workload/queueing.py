@@ -18,6 +18,7 @@ from logcluster.client.queue.leases import Lease
 from logcluster.client.queue.queue import Queue
 from logcluster.core.metadata.feature_levels import QUEUES_LEVEL
 from logcluster.model.errors import LogClusterError
+from logcluster.node.queues import Queues as QueuesComponent
 from logcluster.runtime.scope import TaskScope
 from logcluster.sim.clock import EPOCH_MS
 from logcluster.sim.workload.actor import Actor
@@ -282,7 +283,8 @@ class QueueEnd:
     def _leader_of(self, partition: int) -> QueuePartitionDriver | None:
         """The queue at the newest leader."""
         nodes = [machine.node for machine in self._world.nodes.values() if machine.node is not None]
-        groups = [node.queues.host.awake(QUEUE_GROUP) for node in nodes if node.queues is not None]
+        components = [node.components.find(QueuesComponent) for node in nodes]
+        groups = [component.host.awake(QUEUE_GROUP) for component in components if component is not None]
         found = [
             queue
             for group in groups

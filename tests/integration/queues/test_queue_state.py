@@ -18,6 +18,7 @@ from logcluster.model.queues import (
     QueueRecordState,
     QueueStateChange,
 )
+from logcluster.node.queues import Queues
 
 SETTINGS = {"queues__partitions": 3}
 TIMEOUT_MS = 20_000
@@ -40,7 +41,7 @@ class Brokers:
         return [machine.node for machine in self.scene.world.nodes.values() if machine.node is not None]
 
     def states(self) -> list[QueueStates]:
-        return [node.queues.states for node in self.running()]
+        return [node.components.require(Queues).states for node in self.running()]
 
     def queue(self, partition: int = 0, group: str = "workers") -> QueuePartitionKey:
         return QueuePartitionKey(group, self.topic_id, partition)
@@ -52,19 +53,19 @@ class Brokers:
     def keeper(self, queue: QueuePartitionKey) -> Any:
         """The machine that keeps the state of a queue."""
         node = self.running()[0]
-        place = node.queues.states._topic.coordinator_of(name_of(queue))
+        place = node.components.require(Queues).states._topic.coordinator_of(name_of(queue))
         return self.scene.world.nodes[place.broker_id]
 
     def are_ready(self) -> bool:
         """Whether every shard is led, and loaded."""
-        states = [shard.state for node in self.running() for shard in node.queues.runtime.shards]
+        states = [shard.state for node in self.running() for shard in node.components.require(Queues).runtime.shards]
         return states.count("active") == SETTINGS["queues__partitions"]
 
     async def listed(self) -> dict[tuple[str, str], list[int]]:
         """Partitions of every queue, by group and topic, as all brokers together say it."""
         found: dict[tuple[str, str], list[int]] = {}
         for node in self.running():
-            queues, loading = await node.queues.kept.list_queues()
+            queues, loading = await node.components.require(Queues).local_states.list_queues()
             assert loading == []
             for queue in queues:
                 assert queue.topic_id == self.topic_id
@@ -73,7 +74,12 @@ class Brokers:
 
     async def delete(self, group: str, topic_ids: list[TopicId] | None = None) -> int:
         """Returns in how many partitions there was something."""
-        return sum([await node.queues.kept.delete(group, topic_ids, timeout_ms=2_000) for node in self.running()])
+        return sum(
+            [
+                await node.components.require(Queues).local_states.delete(group, topic_ids, timeout_ms=2_000)
+                for node in self.running()
+            ]
+        )
 
 
 def test_every_broker_reads_what_any_has_written() -> None:
@@ -113,7 +119,7 @@ def test_writes_go_on_when_another_broker_keeps_the_state() -> None:
         states = brokers.states()[0]
         version = (await states.read(queue, 1, timeout_ms=TIMEOUT_MS)).version
         keeper = brokers.keeper(queue)
-        states = next(node.queues.states for node in brokers.running() if node is not keeper.node)
+        states = next(node.components.require(Queues).states for node in brokers.running() if node is not keeper.node)
         await states.write(queue, 1, version + 1, change(1), timeout_ms=TIMEOUT_MS)
         keeper.crash()
         await states.write(queue, 1, version + 2, change(2), timeout_ms=TIMEOUT_MS)

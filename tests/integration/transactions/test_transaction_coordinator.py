@@ -21,6 +21,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.transactions import Outcome, TransactionIdentity
+from logcluster.node.transactions import Transactions
 
 SETTINGS = {"transactions__partitions": 2, "transactions__timeout_default_ms": 3_000}
 
@@ -65,9 +66,7 @@ class Coordinators:
 
     @staticmethod
     def host(machine: Any) -> LocalTransactionHost:
-        transactions = machine.node.transactions
-        assert transactions is not None
-        host = transactions.host
+        host = machine.node.components.require(Transactions).host
         assert isinstance(host, LocalTransactionHost)
         return host
 

@@ -24,9 +24,9 @@ class World:
         self.lost = []
         self.calls = 0
         self.slept_ms = 0
-        self.forwarder = Forwarder(self, broker_id=own_id, image=lambda: self, clock=self)
-        if own_id == 1:
-            self.forwarder.produce = self.broker.produce_handler
+        self.forwarder = Forwarder(
+            self, broker_id=own_id, image=lambda: self, clock=self, produce=self.broker.produce_handler
+        )
 
     # The metadata.
 

@@ -21,7 +21,7 @@ from logcluster.api.node_health import (
     serving,
     state_of,
 )
-from logcluster.node import PUBLIC_SERVICES
+from logcluster.node.listeners import PUBLIC_SERVICES
 
 FINE = Observed(is_broker=True, is_controller=True, is_started=True, is_shutting_down=False, silence_ms=100)
 CONTROLLER = replace(FINE, is_broker=False, silence_ms=None, has_metadata=False)

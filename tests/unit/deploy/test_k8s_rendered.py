@@ -29,6 +29,8 @@ from logcluster.api.node_observer import NodeObserver
 from logcluster.cli.app import app
 from logcluster.cli.values import duration_ms
 from logcluster.config import NodeConfig, load
+from logcluster.node.component import DRAIN_GRACE_MS
+from logcluster.node.quorum import RESIGN_TIMEOUT_MS
 
 VERSIONS = ("1.27", "1.37")
 """The oldest with StatefulSet ordinals switched on, and the newest schemas there are."""
@@ -196,7 +198,7 @@ def test_the_grace_period_covers_all_that_a_stop_may_take(name: str) -> None:
     for pod in all_pods(name):
         words = pod.container["lifecycle"]["preStop"]["exec"]["command"]
         waits_ms = duration_ms(words[words.index("--timeout") + 1])
-        stops_ms = node.SHUTDOWN_TIMEOUT_MS + node.RESIGN_TIMEOUT_MS + 2 * node.DRAIN_GRACE_MS
+        stops_ms = node.SHUTDOWN_TIMEOUT_MS + RESIGN_TIMEOUT_MS + 2 * DRAIN_GRACE_MS
         assert pod.spec["terminationGracePeriodSeconds"] * 1000 >= waits_ms + stops_ms + 30_000
 
 

@@ -9,6 +9,7 @@ from invariants_support import Scene, play
 
 from logcluster.broker.coordinators.shard import Shard
 from logcluster.model.ids import TopicPartition
+from logcluster.node.groups import Groups
 from logcluster.sim.invariants.coordinators import Coordinators
 
 
@@ -23,7 +24,7 @@ def shards(scene: Scene) -> list[Shard]:
     return [
         shard
         for machine in scene.world.nodes.values()
-        for shard in scene.node(machine).groups.runtime.shards  # type: ignore[union-attr]
+        for shard in scene.node(machine).components.require(Groups).runtime.shards
     ]
 
 

@@ -7,6 +7,7 @@ from typing import Any
 from invariants_support import Scene, found
 
 from logcluster.client.client import Client
+from logcluster.node.queues import Queues
 
 
 async def work(scene: Scene) -> Any:
@@ -31,8 +32,7 @@ async def work(scene: Scene) -> Any:
     await scene.world.sleep_ms(500)
     scene.invariants.at_checkpoint()
     assert scene.invariants.findings == []
-    queues = scene.node(scene.leader).queues
-    assert queues is not None
+    queues = scene.node(scene.leader).components.require(Queues)
     group = queues.host.awake("workers")
     assert group is not None
     return next(iter(group.queues.values())).core

@@ -7,6 +7,7 @@ from typing import Any
 from invariants_support import Scene, found
 
 from logcluster.client.client import Client
+from logcluster.node.transactions import Transactions
 from logcluster.record.builder import build_batch
 from logcluster.record.control import ControlType, build_control_batch, read_marker
 from logcluster.record.header import read_header
@@ -64,7 +65,7 @@ def test_a_coordinator_that_forgets_a_transaction_ends_it_never() -> None:
     async def act(scene: Scene) -> None:
         await begin(scene)
         for machine in scene.world.nodes.values():
-            host: Any = scene.node(machine).transactions
+            host: Any = scene.node(machine).components.require(Transactions)
             for shard in host.runtime.shards:
                 for held in shard.held.values():
                     held.entity.open = None

@@ -53,10 +53,8 @@ class ClusterParticipants:
     Args:
         markers: of the partitions that this broker leads.
         coordinator_of: where a group is; raises CoordinatorNotAvailable.
-
-    Attributes:
-        offsets: of the groups that this broker coordinates, once there is somebody who does.
-        queues: the same for the queues of partitions that this broker leads.
+        offsets: the groups that this broker coordinates.
+        queues: the queues of the partitions that this broker leads.
     """
 
     def __init__(
@@ -65,11 +63,13 @@ class ClusterParticipants:
         *,
         broker_id: int,
         markers: MarkerHandler,
+        offsets: Offsets,
+        queues: Queues,
         image: Callable[[], MetadataImage],
         coordinator_of: Callable[[str], CoordinatorAddress],
     ) -> None:
-        self.offsets: Offsets | None = None
-        self.queues: Queues | None = None
+        self._offsets = offsets
+        self._queues = queues
         self._broker_id = broker_id
         self._markers = markers
         self._channels = channels
@@ -136,8 +136,8 @@ class ClusterParticipants:
         Cancellation: it may have done it.
         """
         place = self._coordinator_of(group)
-        if place.broker_id == self._broker_id and self.offsets is not None:
-            await self.offsets.end_offsets(transaction, outcome, group, timeout_ms=timeout_ms)
+        if place.broker_id == self._broker_id:
+            await self._offsets.end_offsets(transaction, outcome, group, timeout_ms=timeout_ms)
             return
         request = pb.EndOffsetsRequest(
             transaction=transaction_to_message(transaction),
@@ -162,8 +162,8 @@ class ClusterParticipants:
         registration = self._image().partition(queue.topic_id, queue.partition)
         if registration is None or registration.leader_id is None:
             raise LeaderNotAvailable(partition=queue.partition)
-        if registration.leader_id == self._broker_id and self.queues is not None:
-            await self.queues.end_transaction(queue, transaction, outcome, timeout_ms=timeout_ms)
+        if registration.leader_id == self._broker_id:
+            await self._queues.end_transaction(queue, transaction, outcome, timeout_ms=timeout_ms)
             return
         request = pb.EndSettlementsRequest(
             transaction=transaction_to_message(transaction),

@@ -1,0 +1,50 @@
+"""The list of a node's components. This is the only module that names all of them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from logcluster.node.component import Component
+from logcluster.node.context import NodeContext
+from logcluster.node.coordinator_store import CoordinatorStore
+from logcluster.node.core_metrics import CoreMetrics
+from logcluster.node.groups import Groups
+from logcluster.node.queues import Queues
+from logcluster.node.schedules import Schedules
+from logcluster.node.services import ClusterServices, DataServices, InternalServices
+from logcluster.node.transactions import Transactions
+
+ComponentFactory = Callable[[NodeContext], Component | None]
+"""Builds a component, or returns None if the node's configuration does not call for it."""
+
+
+def on_brokers(factory: ComponentFactory) -> ComponentFactory:
+    """Omit a component on nodes that have only the controller role."""
+    return lambda context: factory(context) if context.config.is_broker else None
+
+
+def _kafka(context: NodeContext) -> Component | None:
+    if not context.config.listeners.kafka_port:
+        return None
+    from logcluster.node.kafka import Kafka  # slow to import, so only nodes with a Kafka port load it
+
+    return Kafka(context)
+
+
+COMPONENTS: Final[tuple[ComponentFactory, ...]] = (
+    CoreMetrics,
+    DataServices,
+    ClusterServices,
+    InternalServices,
+    on_brokers(CoordinatorStore),
+    on_brokers(Groups),
+    on_brokers(Transactions),
+    on_brokers(Queues),
+    on_brokers(Schedules),
+    on_brokers(_kafka),
+)
+"""Built and started from top to bottom, and closed from bottom to top.
+
+The order determines the order of tasks, so changing it changes what a simulator seed does.
+"""

@@ -1,0 +1,171 @@
+"""Builds a `NodeContext`: security, connections, the broker core, the quorum, and the shared request handlers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+
+from logcluster.api.node_status import NodeFacts, NodeStatus
+from logcluster.api.replica_directory import HostedReplicas
+from logcluster.broker.forwarding import Forwarder
+from logcluster.broker.metadata.known_rights import KnownRights, is_registered
+from logcluster.broker.metadata.loader import MetadataLoader
+from logcluster.broker.metadata.peer_connections import PeerConnections
+from logcluster.broker.metadata.producer_ids import ProducerIds
+from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.admin import AdminRequests
+from logcluster.broker.requests.fetch import FetchHandler
+from logcluster.broker.requests.offsets import OffsetRequests
+from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.node.authentication import NodeAuthentication
+from logcluster.node.broker import BrokerCore
+from logcluster.node.component import Components
+from logcluster.node.context import NodeContext
+from logcluster.node.environment import Environment
+from logcluster.node.quorum import NodeQuorum
+from logcluster.node.security import NodeSecurity
+from logcluster.node.transactions import TransactionLink
+from logcluster.rpc.channels import ChannelPool
+from logcluster.rpc.lane.network import LaneOptions
+from logcluster.runtime.loop_budget import LoopBudget
+from logcluster.runtime.turn_end import TurnEnd
+
+
+class ContextBuilder:
+    """Opens the node's data directory and builds the services that components share. It starts no listeners.
+
+    Args:
+        stack: closes what the builder opens.
+        is_clean_shutdown: returns whether the log directory may be marked as cleanly closed.
+    """
+
+    def __init__(
+        self,
+        environment: Environment,
+        stack: AsyncExitStack,
+        *,
+        security: NodeSecurity,
+        is_clean_shutdown: Callable[[], bool],
+    ) -> None:
+        self._environment, self._security = environment, security
+        self._turns, self._turn_end = LoopBudget(), TurnEnd()
+        self._channels = ChannelPool(
+            clock=environment.clock,
+            ssl=security.tls.client_context if security.tls else None,
+            on_disconnect=lambda endpoint, _reason: self._quorum.on_disconnect(endpoint),
+            options=LaneOptions(is_node=True, turn_end=self._turn_end),
+            network=security.network,
+            identity=security.identity,
+        )
+        stack.push_async_callback(self._channels.close)
+        self._broker = broker = BrokerCore(
+            environment,
+            stack,
+            channels=self._channels,
+            quorum_leader=lambda: self._quorum.leader_id,
+            is_clean_shutdown=is_clean_shutdown,
+        )
+        if security.identity is not None:
+            peer_connections = PeerConnections(self._channels)
+            stack.push_async_callback(peer_connections.close)
+            broker.loader.subscribe(peer_connections)
+        self._quorum: NodeQuorum = NodeQuorum(environment, stack, broker=broker, channels=self._channels)
+
+    def build(self, components: Components, *, facts: Callable[[], NodeFacts]) -> NodeContext:
+        """Build authentication, authorization and the request handlers, and return the context."""
+        environment, broker, security, turns = self._environment, self._broker, self._security, self._turns
+        config, clock, disk = environment.config, environment.clock, environment.disk
+        rights = _known_rights(environment, broker.loader, self._quorum)
+        security.watch(rights)
+        access = security.access(rights)
+        hosted, link = HostedReplicas(broker.replicas, clock), TransactionLink(components)
+        produce = ProduceHandler(
+            broker.replicas,
+            clock=clock,
+            disk=disk,
+            turns=turns,
+            access=access,
+            deep_check=config.broker.validate_records,
+            add_to_transaction=link if config.is_broker else None,
+            storage=broker.storage_quotas,
+            new_logs=broker.replicas.new_logs,
+            end_turn=self._turn_end.run,
+        )
+        return NodeContext(
+            config=config,
+            incarnation_id=environment.incarnation_id,
+            feature_level_max=environment.feature_level_max,
+            components=components,
+            on_fault=environment.on_fault,
+            status=NodeStatus(node_id=config.node.id, cluster_id=config.cluster.id, clock=clock, facts=facts),
+            facts=facts,
+            clock=clock,
+            entropy=environment.entropy,
+            disk=disk,
+            filesystem=environment.filesystem,
+            open_store=environment.open_store,
+            turns=turns,
+            turn_end=self._turn_end,
+            channels=self._channels,
+            quorum=self._quorum,
+            controller_client=broker.client,
+            loader=broker.loader,
+            lifecycle=broker.lifecycle,
+            producer_ids=ProducerIds(broker.client),
+            logs=broker.logs,
+            replicas=broker.replicas,
+            hosted=hosted,
+            security=security,
+            authentication=NodeAuthentication(
+                config,
+                rights=rights,
+                clock=clock,
+                disk=disk,
+                entropy=environment.entropy,
+                node_secrets=security.secrets,
+            ),
+            access=access,
+            quotas=broker.quotas,
+            storage_quotas=broker.storage_quotas,
+            request_budget=security.request_budget(access),
+            produce=produce,
+            fetch=FetchHandler(broker.replicas, clock=clock, disk=disk, turns=turns, access=access),
+            offsets=OffsetRequests(broker.replicas, disk=disk, access=access),
+            admin=self._admin_requests(hosted, access),
+            forwarder=self._forwarder(produce),
+            add_to_transaction=link,
+        )
+
+    def _admin_requests(self, hosted: HostedReplicas, access: Access) -> AdminRequests:
+        return AdminRequests(
+            broker_id=self._environment.config.node.id,
+            driver=self._quorum.controller,
+            client=self._broker.client,
+            loader=self._broker.loader,
+            replicas=hosted,
+            quorum=self._quorum.changes(),
+            access=access,
+            quotas=self._broker.quotas,
+            time_ms=self._environment.clock.now_ms,
+        )
+
+    def _forwarder(self, produce: ProduceHandler) -> Forwarder:
+        environment, loader = self._environment, self._broker.loader
+        return Forwarder(
+            self._channels,
+            broker_id=environment.config.node.id,
+            image=lambda: loader.image,
+            clock=environment.clock,
+            produce=produce,
+        )
+
+
+def _known_rights(environment: Environment, loader: MetadataLoader, quorum: NodeQuorum) -> KnownRights:
+    """A broker reads users and ACLs from its metadata image, and a dedicated controller from the committed log."""
+    controller, raft, own_id = quorum.controller, quorum.raft, environment.config.node.id
+    if controller is None or raft is None or environment.config.is_broker:
+        incarnation_id = environment.incarnation_id
+        return KnownRights(
+            lambda: loader.image, lambda image: is_registered(image, own_id, incarnation_id=incarnation_id)
+        )
+    return KnownRights(lambda: controller.committed, lambda _: raft.is_up_to_date)

@@ -1,0 +1,34 @@
+"""What a node is given from outside: its configuration, and the adapters that the simulator replaces."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from logcluster.config import NodeConfig
+from logcluster.rpc.lane.network import LaneNetwork
+from logcluster.runtime.clock import Clock
+from logcluster.runtime.disk import DiskExecutor
+from logcluster.runtime.entropy import Entropy
+from logcluster.runtime.processor import Processor
+from logcluster.runtime.scope import FaultHandler
+from logcluster.storage.filesystem import Filesystem
+from logcluster.storage.kv_store import KeyValueStore
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Environment:
+    """The arguments of `Node` with defaults applied. Components use `NodeContext` instead."""
+
+    config: NodeConfig
+    clock: Clock
+    entropy: Entropy
+    disk: DiskExecutor
+    processor: Processor
+    filesystem: Filesystem
+    open_store: Callable[[str], KeyValueStore]
+    network: LaneNetwork | None
+    incarnation_id: bytes
+    feature_level_max: int
+    changes_per_entry_max: int
+    on_fault: FaultHandler

@@ -1,0 +1,141 @@
+"""The ports of a node: the lane, gRPC and HTTP servers that every node has, and the listeners of its components."""
+
+from __future__ import annotations
+
+from contextlib import AsyncExitStack
+from typing import Final
+
+from logcluster.api.authentication_service import judge_grpc_calls
+from logcluster.api.http_endpoint import HttpEndpoint
+from logcluster.api.http_gate import HttpGate
+from logcluster.api.node_observer import NodeObserver
+from logcluster.api.operations import guard
+from logcluster.metrics.node_sources import lane_source, server_source
+from logcluster.metrics.requests import MeasuringInterceptor, RequestMeasures
+from logcluster.model.errors import InvalidConfig
+from logcluster.node.component import DRAIN_GRACE_MS, Listener, RpcServer
+from logcluster.node.context import NodeContext
+from logcluster.node.metrics import NodeMetrics
+from logcluster.rpc.admission import GrpcAdmission
+from logcluster.rpc.grpc_carrier import GrpcServer, build_grpc_server
+from logcluster.rpc.interceptors import Boundary
+from logcluster.rpc.lane.network import LaneOptions
+from logcluster.rpc.lane.server import LaneServer
+from logcluster.runtime.open_files import open_files
+
+PUBLIC_SERVICES: Final = tuple(
+    f"logcluster.v1.{name}Service"
+    for name in ("Data", "Metadata", "Admin", "Group", "Transaction", "Queue", "Schedule", "Rights", "Authentication")
+)
+"""The services that gRPC reflection lists."""
+
+
+class NodeListeners:
+    """Builds the node's own servers, and opens all ports.
+
+    Args:
+        lane_only: omit the gRPC and HTTP servers, which need real sockets.
+    """
+
+    def __init__(self, context: NodeContext, *, observer: NodeObserver, metrics: NodeMetrics, lane_only: bool) -> None:
+        self._context = context
+        judge_grpc_calls(context.security.grpc_callers, context.authentication.authenticator)
+        self.lane = _lane_server(context, metrics)
+        self.grpc = None if lane_only else _grpc_server(context, metrics)
+        self._http = None if lane_only else _http_server(context, observer, metrics)
+        context.authentication.on_first_user(self.lane.rights_changed)
+
+    @property
+    def rpc_servers(self) -> list[RpcServer]:
+        """The servers on which components register their services."""
+        return [RpcServer(server) for server in (self.lane, self.grpc) if server is not None]
+
+    async def open(self, stack: AsyncExitStack) -> None:
+        """Open every port, the lane last; `stack` closes them in reverse order.
+
+        Raises:
+            InvalidConfig: a port cannot be bound.
+        """
+        section, http = self._context.config.listeners, self._http
+        listeners: list[Listener] = []
+        if http is not None:
+            listeners.append(Listener("http_port", section.http_port, http.start, lambda _grace_ms: http.stop()))
+        if self.grpc is not None:
+            listeners.append(Listener("grpc_port", section.grpc_port, self.grpc.start, self.grpc.stop))
+        for component in self._context.components:
+            listeners += component.listeners()
+        listeners.append(Listener("lane_port", section.lane_port, self.lane.start, self.lane.stop))
+        for listener in listeners:
+            try:
+                await listener.start(section.host, listener.port)
+            except (OSError, RuntimeError) as error:
+                raise InvalidConfig(
+                    f"cannot listen on {section.host}:{listener.port} (listeners.{listener.setting}): {error}",
+                    hint="stop the process that uses the port, or choose another",
+                    port=listener.port,
+                ) from error
+            stack.push_async_callback(listener.stop, DRAIN_GRACE_MS)
+
+
+def _lane_server(context: NodeContext, metrics: NodeMetrics) -> LaneServer:
+    config, security = context.config, context.security
+    lane = LaneServer(
+        clock=context.clock,
+        boundary=Boundary(turns=context.turns, shares=context.quotas),
+        connected=context.quotas.connected,
+        guard=guard(context.access),
+        ssl=security.tls.server_context if security.tls else None,
+        name=f"{'broker' if config.is_broker else 'controller'} {config.node.id}",
+        options=LaneOptions(connections_max=config.listeners.connections_max, turn_end=context.turn_end),
+        network=security.network,
+        certificates=security.certificates,
+        budget=context.request_budget,
+    )
+    metrics.add(server_source({"lane": lane}))
+    metrics.add(lane_source(lane))
+    if metrics.is_measuring:
+        # Set before any service is registered, because each method is bound to its measure only once.
+        lane.measures = measures = RequestMeasures("lane")
+        metrics.add(measures.collect)
+    return lane
+
+
+def _grpc_server(context: NodeContext, metrics: NodeMetrics) -> GrpcServer:
+    config, security, measures = context.config, context.security, RequestMeasures("grpc")
+    is_relayed = config.demands_proof_of_nodes or security.plain_callers is not None
+    server = build_grpc_server(
+        clock=context.clock,
+        interceptors=(
+            *((MeasuringInterceptor(measures),) if metrics.is_measuring else ()),
+            GrpcAdmission(context.quotas.connected, clock=context.clock),
+        ),
+        boundary=Boundary(turns=context.turns, shares=context.quotas),
+        credentials=security.tls.grpc_credentials() if security.tls else None,
+        reflected_services=PUBLIC_SERVICES,
+        connections_max=open_files(config).relayed_connections_left if is_relayed else config.listeners.connections_max,
+        plain_callers=security.plain_callers,
+        budget=context.request_budget,
+        callers=security.grpc_callers,
+        limits_unauthenticated=config.demands_proof_of_nodes,
+    )
+    metrics.add(server_source({"grpc": server}))
+    if metrics.is_measuring:
+        metrics.add(measures.collect)
+    return server
+
+
+def _http_server(context: NodeContext, observer: NodeObserver, metrics: NodeMetrics) -> HttpEndpoint:
+    config, security = context.config, context.security
+    probes = observer.pages(context.status.readiness)
+    return HttpEndpoint(
+        {**probes, "/metrics": metrics.answer},
+        gate=HttpGate(
+            context.authentication.authenticator,
+            access=context.access,
+            certificates=security.certificates,
+            may_have_users=config.demands_proof_of_nodes,
+        ),
+        open_paths={*probes, "/metrics"} if config.security.open_metrics else probes,
+        ssl=security.tls.http_context() if security.tls and config.tls.http else None,
+        network=security.network,
+    )
