@@ -1,30 +1,25 @@
-"""Safeguards of replication, each as a patch that takes it away, and the damage that must then be seen.
+"""Ablations of the replication simulator: each removes one safeguard, and names the finding that must result.
 
-Production code has no such switches: a patch replaces a method for the time of one run. `REPLICATION_ABLATIONS` says
-which finding proves that the safeguard was missed.
+Production code has no switches for this. A `Patch` of `sim.ablations.editing` changes functions for one run.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 from logcluster.broker.replication.following import Following
-from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.stream import ReplicaStream
 from logcluster.core.controller import alter_partitions, partitions
-from logcluster.core.controller.partitions import Election
-from logcluster.core.controller.requests import AlterPartition, IsrMember
-from logcluster.core.metadata.topic_config import TopicConfig
-from logcluster.core.replication.follower import AskAgain, FollowerDecision, FollowerState, Truncate
-from logcluster.core.replication.in_sync import ProposalKind
+from logcluster.core.replication.follower import FollowerState
 from logcluster.core.replication.leader import LeaderState
 from logcluster.core.replication.producer_state import ProducerStates
-from logcluster.model.epochs import EpochEnd, LeaderEpochHistory
+from logcluster.model.epochs import LeaderEpochHistory
+from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.cores.replication_options import SHORT_MEMORY, UNLUCKY_JOINERS, ReplicationOptions
 
 REPLICATION_ABLATIONS: Final = {
@@ -94,200 +89,71 @@ def patched(ablations: frozenset[str]) -> Iterator[None]:
         raise ValueError(f"no such safeguards: {', '.join(unknown)}")
     with ExitStack() as stack:
         for name in sorted(ablations):
-            for owner, attribute, replacement in _PATCHES.get(name, ()):
-                stack.enter_context(_replaced(owner, attribute, replacement))
+            stack.enter_context(_PATCHES[name]())
         yield
 
 
-@contextmanager
-def _replaced(owner: Any, attribute: str, replacement: Callable[..., Any]) -> Iterator[None]:
-    original = getattr(owner, attribute)
-    setattr(owner, attribute, replacement)
-    try:
-        yield
-    finally:
-        setattr(owner, attribute, original)
-
-
-# KIP-101: a follower cuts at its high watermark, and asks for what follows.
-
-_begin_following = Following.begin
-_position = FollowerState.position
-
-
-def _begin_at_high_watermark(self: Following) -> None:
-    self.truncate_to(self.replica.high_watermark)
-    _begin_following(self)
-
-
-def _position_without_epoch(self: FollowerState, *arguments: Any, **words: Any) -> Any:
-    return replace(_position(self, *arguments, **words), last_epoch=None)
-
-
-# P1: what was appended counts as held before it is on disk.
-
-_set_config = Replica.set_config
-
-
-def _report_at_once(self: Replica, config: TopicConfig) -> None:
-    _set_config(self, config)
-    self.is_synced_before_report = False
-
-
-# KIP-320: whoever leads, leads for everybody, and what belongs to an ended subscription is taken for present.
-
-_require_leader = Partition.require_leader
-
-
-def _require_any_leader(self: Partition, leader_epoch: int | None = None) -> Leadership:
-    del leader_epoch
-    return _require_leader(self)
-
-
-_drop_subscription = ReplicaStream._drop_subscription
-
-
-def _listen_on(self: ReplicaStream, following: Following) -> None:
-    subscription = self._followed.get(following)
-    _drop_subscription(self, following)
-    if subscription is not None:
-        self._by_handle[subscription.handle] = subscription
-
-
-# KIP-279: the leader answers with an offset only, and nobody asks which epoch it belongs to.
-
-
-def _divergence_by_offset(
-    self: LeaderEpochHistory, *, last_epoch: int | None, position: int, log_end_offset: int
-) -> EpochEnd | None:
-    end = None if last_epoch is None else self.end_offset_for(last_epoch, log_end_offset)
-    return None if end is None or end.end_offset >= position else end
-
-
-def _cut_to_offset(
-    self: FollowerState,
-    leader_end: EpochEnd,
-    history: LeaderEpochHistory,
-    *,
-    log_start_offset: int,
-    log_end_offset: int,
-) -> FollowerDecision:
-    del history, log_start_offset
-    if leader_end.end_offset >= log_end_offset:
-        return AskAgain()
-    return Truncate(offset=leader_end.end_offset, is_below_high_watermark=leader_end.end_offset < self.high_watermark)
-
-
-# KIP-966: the high watermark moves although too few are in sync.
-
-
-def _advance_with_any(self: LeaderState, now_ms: int) -> bool:
-    del now_ms
-    held = [self.reported_offset, *(remote.reported_offset for remote in self._in_sync_remotes)]
-    if min(held) <= self.high_watermark:
-        return False
-    self.high_watermark = min(held)
-    return True
-
-
-# KIP-903: whoever reports under the id of an active broker may join.
-
-
-def _is_active(self: LeaderState, remote: Any) -> bool:
-    return remote.broker_id in self._active
-
-
-def _check_any_process(item: AlterPartition, state: Any) -> None:
-    members = tuple(
-        IsrMember(broker_id=member.broker_id, broker_epoch=broker.broker_epoch) if broker is not None else member
-        for member in item.new_in_sync_replicas
-        for broker in (state.broker(member.broker_id),)
-    )
-    _check_eligible(replace(item, new_in_sync_replicas=members), state)
-
-
-_check_eligible = alter_partitions._check_eligible
-
-
-# KIP-98: every batch is taken for the next one.
-
-
-def _accept(self: ProducerStates, *arguments: Any) -> None:
-    del self, arguments
-
-
-# KIP-966: nobody is remembered as eligible; the last leader is elected as if it had everything.
-
-_elect = partitions.elect
-
-
-def _elect_last_leader(before: Any, *, live: Any, last_known: Any, **words: Any) -> Election:
-    words["eligible"] = ()
-    election = _elect(before, live=live, last_known=last_known, **words)
-    if election.is_unclean and election.leader_id in last_known:
-        return election._replace(is_unclean=False)
-    return election
-
-
-# KIP-497: a proposed leaver counts no more before the controller has said so.
-
-
-def _derive_sets_at_once(self: LeaderState) -> None:
-    members = dict.fromkeys(self.in_sync_replicas)
-    pending = self._pending
-    if pending is not None:
-        proposed = dict.fromkeys(broker_id for broker_id, _ in pending.members)
-        members = proposed if pending.kind is ProposalKind.SHRINK else {**members, **proposed}
-    self._in_sync_remotes = tuple(remote for key, remote in self._remotes.items() if key in members)
-    self._outsiders = tuple(remote for key, remote in self._remotes.items() if key not in members)
-
-
-# KAFKA-14154 and its neighbours: an old proposal is as good as a new one.
-
-
-def _check_members_only(item: Any, before: Any, request: Any, state: Any) -> None:
-    if request.broker_id == before.leader_id:
-        alter_partitions._check_set(item, before)
-        alter_partitions._check_eligible(item, state)
-    else:
-        _check(item, before, request, state)
-
-
-_check = alter_partitions._check
-
-
-# KIP-497: a refusal is taken for proof about every copy of the proposal, also after an unknown outcome.
-
-_on_ineligible = LeaderState._on_ineligible
-
-
-def _roll_back_at_once(self: LeaderState, proposal: Any, now_ms: int) -> Any:
-    self._has_unknown_outcome = False
-    return _on_ineligible(self, proposal, now_ms)
-
-
-_PATCHES: Final[dict[str, tuple[tuple[Any, str, Callable[..., Any]], ...]]] = {
-    "truncation-by-epoch": (
-        (Following, "begin", _begin_at_high_watermark),
-        (FollowerState, "position", _position_without_epoch),
+_PATCHES: Final = {
+    # KIP-101: a follower truncates to its high watermark, and fetches from there.
+    "truncation-by-epoch": Patch(
+        Edit(
+            Following.begin,
+            "    self._stream.follow(self)\n",
+            "    self.truncate_to(self.replica.high_watermark)\n    self._stream.follow(self)\n",
+        ),
+        Edit(FollowerState.position, "last_epoch=last_epoch", "last_epoch=None"),
     ),
-    "flush-before-ack": ((Replica, "set_config", _report_at_once),),
-    "leader-epoch-check": (
-        (Partition, "require_leader", _require_any_leader),
-        (ReplicaStream, "_drop_subscription", _listen_on),
+    # KIP-279: the leader responds with an offset only, and the follower ignores the epoch that it belongs to.
+    "epoch-in-reply": Patch(
+        Edit(LeaderEpochHistory.divergence, "end.leader_epoch >= last_epoch and ", ""),
+        Edit(
+            FollowerState.on_diverging_epoch,
+            "offset, _ = history.truncation_offset(leader_end, log_end_offset)",
+            "offset = leader_end.end_offset",
+        ),
     ),
-    "epoch-in-reply": (
-        (LeaderEpochHistory, "divergence", _divergence_by_offset),
-        (FollowerState, "on_diverging_epoch", _cut_to_offset),
+    # KIP-966: the high watermark advances although the ISR is below its minimum size.
+    "min-in-sync-freeze": Patch(
+        Edit(LeaderState._advance, "< min(self.min_in_sync_replicas, len(self.replicas))", "< 1"),
+        Edit(LeaderState._advance, "for remote in self._outsiders:", "for remote in ():"),
     ),
-    "min-in-sync-freeze": ((LeaderState, "_advance", _advance_with_any),),
-    "broker-epoch-in-join": (
-        (LeaderState, "_is_eligible", _is_active),
-        (alter_partitions, "_check_eligible", _check_any_process),
+    # KIP-903: any process that reports under the ID of an active broker may join the ISR.
+    "broker-epoch-in-join": Patch(
+        Edit(LeaderState._is_eligible, "== remote.broker_epoch", "is not None"),
+        Edit(alter_partitions._check_eligible, "broker.broker_epoch != member.broker_epoch", "False"),
     ),
-    "sequence-check": ((ProducerStates, "check_append", _accept),),
-    "eligible-leader-replicas": ((partitions, "elect", _elect_last_leader),),
-    "shrink-after-commit": ((LeaderState, "_derive_sets", _derive_sets_at_once),),
-    "doubt-until-newer-epoch": ((LeaderState, "_on_ineligible", _roll_back_at_once),),
-    "partition-epoch-check": ((alter_partitions, "_check", _check_members_only),),
+    # P1: a replica reports records before they are on disk.
+    "flush-before-ack": Patch(Edit(Replica.set_config, 'config.flush_mode == "sync"', "False")),
+    # KIP-98: every batch is treated as the next one of its producer.
+    "sequence-check": Patch(Edit(ProducerStates.check_append, "self._entries.get(producer_id)", "None")),
+    # KIP-966: eligible replicas are ignored, and the last leader is elected as if it had every record.
+    "eligible-leader-replicas": Patch(
+        Edit(partitions.elect, "for member in eligible:", "for member in ():"),
+        Edit(partitions.elect, "if not eligible:", "if True:"),
+        Edit(partitions.elect, "is_unclean=not rules.is_synced", "is_unclean=False"),
+    ),
+    # KIP-320: a leader accepts requests of any epoch, and a follower accepts data of an ended subscription.
+    "leader-epoch-check": Patch(
+        Edit(Partition.require_leader, "leader_epoch is not None and leader_epoch != role.leader_epoch", "False"),
+        Edit(ReplicaStream._drop_subscription, "self._by_handle.pop(subscription.handle, None)", "pass"),
+    ),
+    # KIP-497: a replica stops counting as soon as its removal is proposed, before the controller commits that.
+    "shrink-after-commit": Patch(
+        Edit(
+            LeaderState._derive_sets,
+            "    if self._pending is not None:\n",
+            "    if self._pending is not None:\n"
+            "        if self._pending.kind is ProposalKind.SHRINK:\n"
+            "            members = {}\n",
+        )
+    ),
+    # KAFKA-14154 and related bugs: the controller accepts an outdated proposal from the current leader.
+    "partition-epoch-check": Patch(
+        Edit(alter_partitions._check, "item.leader_epoch < leader_epoch", "False"),
+        Edit(alter_partitions._check, "item.partition_epoch < partition_epoch", "False"),
+    ),
+    # KIP-497: one rejection counts for every copy of a proposal, even after an unknown outcome.
+    "doubt-until-newer-epoch": Patch(
+        Edit(LeaderState._on_ineligible, "if newcomers and self._has_unknown_outcome:", "if False:")
+    ),
 }
