@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from logcluster.api.deadlines import remaining_ms
 from logcluster.api.typed_records import add_records, typed_record
-from logcluster.broker.queues.answers import AcquiredPart, Limits
 from logcluster.broker.queues.inspection import DescribedPartition
+from logcluster.broker.queues.responses import AcquiredPart, Limits
 from logcluster.broker.queues.sessions import HeldRange
 from logcluster.broker.requests.fetch import FetchPartition
 from logcluster.broker.requests.queues import QueueRequests, checked_ranges

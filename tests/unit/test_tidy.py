@@ -21,6 +21,7 @@ LONG_FILES = {
     "broker/controller/driver.py": "one loop orders every change of the active controller",
     "broker/replication/stream.py": "both directions of one replication stream share its credit and state",
     "client/producer.py": "the public class with the documentation of its methods",
+    "core/queues/queue_partition.py": "each transition of a record changes the locks, backlog and archiver together",
     "storage/log.py": "append, truncate, roll and flush maintain the same invariants",
 }
 """Files that are one idea and may exceed the usual limit, each with its reason."""

@@ -23,8 +23,7 @@ from logcluster.broker.queues.state_writer import RETRY_PAUSE_MS, STATE_TIMEOUT_
 from logcluster.broker.queues.window import Portion
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.queues.deliveries import Acquired, Refusal, Settlement, by_delivery_count
-from logcluster.core.queues.disposal import Decision
-from logcluster.core.queues.queue_partition import QueuePartitionState
+from logcluster.core.queues.queue_partition import Decision, QueuePartitionState
 from logcluster.model.errors import (
     FencedQueueState,
     LogClusterError,

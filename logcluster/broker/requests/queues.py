@@ -10,11 +10,11 @@ from typing import Final, NamedTuple
 
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.coordinators.queues.host import LocalQueueStates, QueueListing
-from logcluster.broker.queues.answers import AcquiredPart, AnswerMaker, Limits
 from logcluster.broker.queues.group_queues import Taken
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.inspection import DescribedPartition, DescribedSession, PeekedRecord, QueueInspector
 from logcluster.broker.queues.partition_driver import Notify
+from logcluster.broker.queues.responses import AcquiredPart, AnswerMaker, Limits
 from logcluster.broker.queues.sessions import Connection, HeldRange, OpenSession
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited

@@ -35,7 +35,7 @@ class Backlog:
     """
 
     def __init__(self, progress: QueueProgress, states: Sequence[QueueRecordState], *, is_ordered: bool) -> None:
-        self.histories = DeliveryStates(states)
+        self.delivery_states = DeliveryStates(states)
         self.window = Window(progress.start_offset, progress.finished)
         self.order = KeyOrder(is_kept=is_ordered)
         self.ready = ReadyRecords()
@@ -50,10 +50,12 @@ class Backlog:
         self._finished_in_write: list[int] = []
         self._finished_early: set[int] = set()
         """Finished before their turn, which may come before that is written."""
-        kept = self.histories.kept
+        kept = self.delivery_states.kept
         # A write in parts that came to no end may have left histories that the progress knows nothing of.
         beyond = progress.start_offset + WINDOW_LENGTH_MAX
-        self.histories.remove([offset for offset in kept if offset >= beyond and not self.window.is_passed(offset)])
+        self.delivery_states.remove(
+            [offset for offset in kept if offset >= beyond and not self.window.is_passed(offset)]
+        )
         offsets = sorted(kept)
         for offset in offsets:
             if not self.window.is_passed(offset):
@@ -119,20 +121,22 @@ class Backlog:
 
     def is_unfinished(self, offset: int) -> bool:
         """Whether it was read, or is kept, and is not finished."""
-        return offset in self.histories.kept or (offset < self.window.read_offset and not self.window.is_passed(offset))
+        return offset in self.delivery_states.kept or (
+            offset < self.window.read_offset and not self.window.is_passed(offset)
+        )
 
     def keep(self, offset: int) -> DeliveryHistory:
         """The history of an unfinished record; it gets one if it has none, and the start offset can pass it."""
-        history = self.histories.kept.get(offset)
+        history = self.delivery_states.kept.get(offset)
         if history is None:
-            history = self.histories.begin(offset, self.order.key_of(offset), self._expiries.get(offset, 0))
+            history = self.delivery_states.begin(offset, self.order.key_of(offset), self._expiries.get(offset, 0))
             self.window.pass_read((offset,))
             self.window.advance()
         return history
 
     def is_ready(self, offset: int) -> bool:
         """Whether an unfinished record that nobody has could be handed out now."""
-        history = self.histories.kept.get(offset)
+        history = self.delivery_states.kept.get(offset)
         return not (
             offset in self.order.waiting
             or offset in self.delayed
@@ -144,7 +148,7 @@ class Backlog:
         return offset in self._resting or offset in self._resting_in_write
 
     def _row_of(self, offset: int) -> ReadyRecords:
-        history = self.histories.kept.get(offset)
+        history = self.delivery_states.kept.get(offset)
         return self.ready if history is None or history.lost_count < LOST_ALONE_COUNT else self.alone
 
     def withdraw(self, offset: int) -> None:
@@ -156,15 +160,15 @@ class Backlog:
 
     def rest(self, history: DeliveryHistory) -> None:
         """A delivery has ended: the record is in nobody's hands, and goes on when that is written."""
-        self.histories.change(history)
+        self.delivery_states.change(history)
         self._resting.add(history.offset)
 
     def finish(self, offsets: Sequence[int]) -> None:
         """Done with records that are in no place and in nobody's hands."""
         self.window.pass_read(offsets)
         self.window.advance()
-        if self.histories.kept:
-            self.histories.remove(offsets)
+        if self.delivery_states.kept:
+            self.delivery_states.remove(offsets)
         if self._expiries:
             for offset in offsets:
                 self._expiries.pop(offset, None)
@@ -178,7 +182,7 @@ class Backlog:
 
     def _resume(self, offsets: Iterable[int]) -> None:
         """Find places for records that nobody has and that their turn, or the end of a delivery, does not hold back."""
-        kept = self.histories.kept
+        kept = self.delivery_states.kept
         fresh: list[int] = []
         back: list[int] = []
         for offset in offsets:
@@ -204,22 +208,22 @@ class Backlog:
 
     def move_delays(self, by_ms: int) -> None:
         """The wall clock was set ahead by so much, or back."""
-        for history in self.histories.kept.values():
+        for history in self.delivery_states.kept.values():
             if history.not_before_ms:
                 history.not_before_ms = max(1, history.not_before_ms + by_ms)
-                self.histories.change(history)
+                self.delivery_states.change(history)
         self._order_delays()
 
     def bound_delays(self, wall_ms: int) -> None:
         """Let no record wait for longer than its delay, whatever the clock said by which that began."""
-        for history in self.histories.kept.values():
+        for history in self.delivery_states.kept.values():
             if history.delay_ms and history.not_before_ms > wall_ms + history.delay_ms:
                 history.not_before_ms = wall_ms + history.delay_ms
-                self.histories.change(history)
+                self.delivery_states.change(history)
         self._order_delays()
 
     def _order_delays(self) -> None:
-        kept = self.histories.kept
+        kept = self.delivery_states.kept
         self.delayed = {offset: kept[offset].not_before_ms for offset in self.delayed}
         self._delays = sorted((not_before_ms, offset) for offset, not_before_ms in self.delayed.items())
 
@@ -258,24 +262,24 @@ class Backlog:
 
     @property
     def is_changed(self) -> bool:
-        return bool(self._finished) or self.histories.is_changed
+        return bool(self._finished) or self.delivery_states.is_changed
 
     def take_changes(self) -> tuple[tuple[QueueRecordState, ...], tuple[int, ...]]:
         """What is to be written of records that are kept."""
         self._finished_in_write, self._finished = self._finished, []
         self._resting_in_write, self._resting = self._resting, set()
-        return self.histories.take_changes()
+        return self.delivery_states.take_changes()
 
     def on_written(self) -> None:
         """Make way for those who waited for it."""
         finished, self._finished_in_write = self._finished_in_write, []
         rested, self._resting_in_write = self._resting_in_write, set()
-        self.histories.on_written()
+        self.delivery_states.on_written()
         turns = self.order.finish(finished)
         if self._finished_early:
             turns = [offset for offset in turns if offset not in self._finished_early]
             self._finished_early.difference_update(finished)
-        if self.histories.kept:
+        if self.delivery_states.kept:
             self._resume(dict.fromkeys([*turns, *rested]))  # a record may get its turn and be written at once
         else:
             self.ready.add(turns)
@@ -285,7 +289,7 @@ class Backlog:
         self._finished = self._finished_in_write + self._finished
         self._resting |= self._resting_in_write
         self._finished_in_write, self._resting_in_write = [], set()
-        self.histories.on_not_written()
+        self.delivery_states.on_not_written()
 
     def check(self, held: Iterable[int]) -> None:
         """Raises `InvariantViolation` if a record is in another place than it should be, or in none."""
@@ -293,7 +297,7 @@ class Backlog:
         self.order.check()
         ready, alone = sorted(self.ready), sorted(self.alone)
         window = self.window
-        unheld = {*window.open_offsets(window.start_offset, window.open_count), *self.histories.kept} - set(held)
+        unheld = {*window.open_offsets(window.start_offset, window.open_count), *self.delivery_states.kept} - set(held)
         expected = [offset for offset in unheld if self.is_ready(offset)]
         if ready != sorted(offset for offset in expected if self._row_of(offset) is self.ready):
             raise InvariantViolation("what can be handed out is ready", ready=ready, expected=expected)

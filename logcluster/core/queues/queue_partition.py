@@ -12,31 +12,35 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Container, Iterable, Sequence
-from typing import Final
+from dataclasses import replace
+from typing import Final, Literal
 
 from logcluster.core.queues.acquisition_locks import AcquisitionLocks, Lock, Session, offsets_within
-from logcluster.core.queues.answers import ENDED_OTHERWISE, join_refusals, refusal_of_ended, refusal_of_finished
 from logcluster.core.queues.archiving import Archiver
 from logcluster.core.queues.backlog import LOST_ALONE_COUNT, WINDOW_LENGTH_MAX, Backlog
 from logcluster.core.queues.clock_jumps import ClockJumps
 from logcluster.core.queues.counts import QueueCounts
-from logcluster.core.queues.deliveries import Acquired, Refusal, Settlement
+from logcluster.core.queues.deliveries import Acquired, QueueDescription, RecordDescription, Refusal, Settlement
 from logcluster.core.queues.delivery_states import DeliveryHistory, next_deliveries
-from logcluster.core.queues.disposal import Decision, QueueDisposal
+from logcluster.core.queues.description import describe_queue, describe_record
 from logcluster.core.queues.idleness import IDLE_MS_MAX, Idleness
 from logcluster.core.queues.read_ahead import ReadAhead
-from logcluster.core.queues.retry import delay_after_failure
+from logcluster.core.queues.refusals import ENDED_OTHERWISE, join_refusals, refusal_of_ended, refusal_of_finished
+from logcluster.core.queues.retry import action_after, delay_after_failure
 from logcluster.core.queues.transactions import TransactionalAccepts
 from logcluster.model.queues import (
+    DeadLetterBatch,
+    EndReason,
     QueueOrder,
     QueuePolicy,
     QueueProgress,
+    QueueRecordState,
     QueueStateChange,
     StoredQueue,
 )
 from logcluster.model.transactions import Outcome, TransactionIdentity
 
-__all__ = ["Decision", "QueuePartitionState"]
+Decision = Literal["retry", "dead-letter", "drop"]
 
 RETURN_TIME_MS: Final = 1_000
 """How long a new leader waits for the sessions that were there, before it hands out what they may still have."""
@@ -47,7 +51,7 @@ DELAY_MS_MAX: Final = 100 * 366 * 24 * 3_600 * 1_000
 _NOTHING: Final = Acquired([], [])
 
 
-class QueuePartitionState(QueueDisposal):
+class QueuePartitionState:
     """See above.
 
     Args:
@@ -62,6 +66,7 @@ class QueuePartitionState(QueueDisposal):
 
     Attributes:
         end_offset: where the readable log ends; to be kept up to date from outside.
+        has_abandoned: expired records have been dropped because the queue has no workers.
         log_start_offset: as last given to `forget_deleted`.
         written_change: the number of the last change that was written.
         transactions: with records that are accepted when they are committed.
@@ -88,30 +93,33 @@ class QueuePartitionState(QueueDisposal):
         self._first_partition_count = progress.first_partition_count
         self._idleness = Idleness(progress, idle_ms_max)
         self.log_start_offset = 0
+        self.has_abandoned = False
+        self._expiring_offset = 0
+        """Retention is about to delete the records below this offset."""
         self._deleted_in_use: list[int] = []
         self._policy = policy
         self._random = random
         self._backlog = Backlog(progress, stored.records, is_ordered=order == "key")
-        self._hands = AcquisitionLocks()
+        self._locks = AcquisitionLocks()
         self._clocks = ClockJumps(self._backlog)
-        self._pace = ReadAhead(self._backlog, self._hands, policy.in_flight_count_max)
-        self._endings = Archiver(progress.rejected_offsets, progress.dead_letters)
-        self.transactions = TransactionalAccepts(self._backlog, self._hands)
-        self._expected_sessions = self._told_sessions = progress.session_count
+        self._read_ahead = ReadAhead(self._backlog, self._locks, policy.in_flight_count_max)
+        self._archiver = Archiver(progress.rejected_offsets, progress.dead_letters)
+        self.transactions = TransactionalAccepts(self._backlog, self._locks)
+        self._expected_sessions = self._stored_session_count = progress.session_count
         self._return_until_ms = now_ms + RETURN_TIME_MS
         self._emptying: tuple[Session, int] | None = None
         """A session that gets nothing until it holds nothing, and how long others wait for that."""
         self._refused_unread: dict[int, int] = {}
         """Deliveries of a former leader that were released or rejected before this one read the record, by offset."""
-        self._is_begun = stored.progress is not None
-        self._is_changed = not self._is_begun
+        self._is_initialized = stored.progress is not None
+        self._is_changed = not self._is_initialized
         self._change = 0
         self._is_writing = False
         self.written_change = 0
         self.end_offset = end_offset
         self._apply_policy()
 
-    # What the log has.
+    # Reading the log.
 
     @property
     def read_offset(self) -> int:
@@ -126,13 +134,13 @@ class QueuePartitionState(QueueDisposal):
     @policy.setter
     def policy(self, policy: QueuePolicy) -> None:
         self._policy = policy
-        self._pace.set_in_flight_count_max(policy.in_flight_count_max)
+        self._read_ahead.set_in_flight_count_max(policy.in_flight_count_max)
         self._apply_policy()
         self._track_idleness(0)
 
     def room(self) -> int:
         """How many more records it wants now."""
-        return self._pace.room()
+        return self._read_ahead.room()
 
     def add(
         self,
@@ -157,10 +165,10 @@ class QueuePartitionState(QueueDisposal):
             key_hashes = [key_hashes[index] for index in new]
             expiries = [expiry for expiry in expiries if expiry[0] >= read_offset]
         turns = self._backlog.add(offsets, key_hashes, next_offset, expiries)
-        self._pace.on_added(offsets, turns)
+        self._read_ahead.on_added(offsets, turns)
         self.end_offset = max(self.end_offset, next_offset)
-        if self._hands.claims:
-            for offset in self._hands.read_claims(turns, range(read_offset, self.read_offset)):
+        if self._locks.claims:
+            for offset in self._locks.read_claims(turns, range(read_offset, self.read_offset)):
                 self._backlog.withdraw(offset)
         if self._refused_unread:
             for offset in offsets_within(self._refused_unread, range(read_offset, self.read_offset)):
@@ -173,10 +181,10 @@ class QueuePartitionState(QueueDisposal):
 
         A record that a worker holds is finished by a later call, if its delivery fails.
         """
-        offsets, window, histories = self._deleted_in_use, self._backlog.window, self._backlog.histories
+        offsets, window, delivery_states = self._deleted_in_use, self._backlog.window, self._backlog.delivery_states
         if log_start_offset > self.log_start_offset:
             self.log_start_offset = log_start_offset
-            offsets = histories.offsets.first(len(histories.kept), below_offset=log_start_offset)
+            offsets = delivery_states.offsets.first(len(delivery_states.kept), below_offset=log_start_offset)
             opened = window.open_offsets(0, max(0, log_start_offset - window.start_offset))
             offsets += opened[: bisect_left(opened, log_start_offset)]
             offsets += [offset for offset in self._deleted_in_use if offset >= log_start_offset]
@@ -196,78 +204,78 @@ class QueuePartitionState(QueueDisposal):
 
     def open_session(self, session_id: str) -> None:
         """A worker is there. Settling needs no session."""
-        self._hands.open(session_id)
+        self._locks.open(session_id)
         self._track_idleness(0)
 
     def end_session(self, session_id: str, now_ms: int, wall_ms: int) -> None:
         """A worker is lost, and what it holds has failed. Of one that leaves, `keep_only` nothing before."""
         self._clocks.follow(now_ms, wall_ms)
-        for offset in self._hands.held_by(session_id):
-            self._fail(offset, self._hands.drop(offset), wall_ms, reason="the worker was lost", is_lost=True)
-        self._hands.end(session_id)
+        for offset in self._locks.held_by(session_id):
+            self._fail(offset, self._locks.drop(offset), wall_ms, reason="the worker was lost", is_lost=True)
+        self._locks.end(session_id)
         self._track_idleness(wall_ms)
 
     def claim(self, session_id: str, first_offset: int, last_offset: int, delivery_count: int, now_ms: int) -> None:
         """Give a session back what it got of another leader, as far as nobody else has it."""
-        hands, backlog = self._hands, self._backlog
-        session = hands.open(session_id)
+        locks, backlog = self._locks, self._backlog
+        session = locks.open(session_id)
         end = min(last_offset + 1, self.end_offset, first_offset + SETTLED_AT_ONCE_MAX)
         free_count = self._free_count()
         given: list[int] = []
         unread: list[int] = []
         for offset in range(max(first_offset, 0), end):
-            lock = hands.held.get(offset)
+            lock = locks.held.get(offset)
             if lock is not None:
                 if lock.session is session and lock.delivery_count != delivery_count:
-                    self._return(offset, hands.drop(offset))
+                    self._return(offset, locks.drop(offset))
             elif len(given) + len(unread) >= free_count:
                 continue
             elif offset >= self.read_offset:
-                if offset not in hands.claims and not backlog.window.is_passed(offset):
+                if offset not in locks.claims and not backlog.window.is_passed(offset):
                     unread.append(offset)
-            elif self._can_go_on(offset, delivery_count):
+            elif self._can_resume(offset, delivery_count):
                 backlog.withdraw(offset)
                 given.append(offset)
         if given:
-            hands.give(self._lock(session, given, delivery_count, now_ms, 0))
+            locks.give(self._lock(session, given, delivery_count, now_ms, 0))
         if unread:
-            hands.claim(self._lock(session, unread, delivery_count, now_ms, 0))
+            locks.claim(self._lock(session, unread, delivery_count, now_ms, 0))
 
     def keep_only(self, session_id: str, offsets: Container[int], now_ms: int, wall_ms: int) -> None:
         """Take back everything else that a session holds: it never got it, or wants it no more. That is no failure."""
-        for offset in self._hands.held_by(session_id):
+        for offset in self._locks.held_by(session_id):
             if offset not in offsets:
-                self._return(offset, self._hands.drop(offset), wall_ms)
-        self._hands.give_up_claims(session_id, offsets)
+                self._return(offset, self._locks.drop(offset), wall_ms)
+        self._locks.give_up_claims(session_id, offsets)
 
-    def _can_go_on(self, offset: int, delivery_count: int) -> bool:
+    def _can_resume(self, offset: int, delivery_count: int) -> bool:
         """Whether a delivery that a former leader began can go on: no other one has begun since."""
         backlog = self._backlog
         return (
-            offset not in self._hands.held
+            offset not in self._locks.held
             and backlog.is_unfinished(offset)
             and delivery_count == self._ended_deliveries(offset) + 1
             and backlog.is_ready(offset)
         )
 
     def _ended_deliveries(self, offset: int) -> int:
-        history = self._backlog.histories.kept.get(offset)
+        history = self._backlog.delivery_states.kept.get(offset)
         return 0 if history is None else history.delivery_count
 
     def _lock(self, session: Session, offsets: list[int], delivery_count: int, now_ms: int, wall_ms: int) -> Lock:
         deadline_ms = now_ms + self._policy.lock_duration_ms
         return Lock(session, offsets, delivery_count, now_ms, wall_ms, deadline_ms)
 
-    # Handing out.
+    # Acquisition.
 
     def _free_count(self) -> int:
         """How many more records may be in flight."""
-        return self._policy.in_flight_count_max - len(self._hands.held) - len(self._hands.claims)
+        return self._policy.in_flight_count_max - len(self._locks.held) - len(self._locks.claims)
 
     @property
     def ready_count(self) -> int:
         """How many records could be handed out now; cheap, since it is asked before each `acquire`."""
-        if self._is_standing_still():
+        if self._is_halted():
             return 0
         backlog = self._backlog
         return max(0, min(len(backlog.ready) + len(backlog.alone), self._free_count()))
@@ -275,23 +283,23 @@ class QueuePartitionState(QueueDisposal):
     def is_at_in_flight_limit(self, now_ms: int) -> bool:
         """Whether records have waited for a whole lock duration because too many others are in flight."""
         is_held_up = self._free_count() <= 0 and len(self._backlog.ready) > 0
-        return is_held_up and now_ms - self._pace.active_ms >= self._policy.lock_duration_ms
+        return is_held_up and now_ms - self._read_ahead.active_ms >= self._policy.lock_duration_ms
 
     @property
     def is_at_retry_limit(self) -> bool:
         """Whether new records wait because too many are kept one by one."""
-        return self._pace.is_full and self.read_offset < self.end_offset
+        return self._read_ahead.is_full and self.read_offset < self.end_offset
 
     def acquire(self, session_id: str, count_max: int, now_ms: int, wall_ms: int) -> Acquired:
         """Hand out records that are available; nothing to a session that is not open."""
         self._clocks.follow(now_ms, wall_ms)
-        if self._hands.is_due(now_ms) or self._backlog.is_due(wall_ms) or self._expected_sessions:
+        if self._locks.is_due(now_ms) or self._backlog.is_due(wall_ms) or self._expected_sessions:
             self.expire(now_ms, wall_ms)
         else:
-            self._pace.pass_slow(now_ms)
-        if self._is_standing_still():
+            self._read_ahead.pass_slow(now_ms)
+        if self._is_halted():
             return _NOTHING
-        session = self._hands.sessions.get(session_id)
+        session = self._locks.sessions.get(session_id)
         count = min(count_max, self._free_count())
         if session is None or session.is_alone or count <= 0:
             return _NOTHING
@@ -306,11 +314,11 @@ class QueuePartitionState(QueueDisposal):
         offsets = backlog.ready.take(count)
         return self._hand_out(session, offsets, now_ms, wall_ms) if offsets else _NOTHING
 
-    def _is_standing_still(self) -> bool:
-        if not self._is_begun or self._policy.is_paused or self._endings.blocked:
+    def _is_halted(self) -> bool:
+        if not self._is_initialized or self._policy.is_paused or self._archiver.blocked:
             return True
         if self._expected_sessions:
-            if len(self._hands.sessions) < self._expected_sessions:
+            if len(self._locks.sessions) < self._expected_sessions:
                 return True
             self._expected_sessions = 0
         return False
@@ -323,15 +331,15 @@ class QueuePartitionState(QueueDisposal):
 
     def _hand_out(self, session: Session, offsets: list[int], now_ms: int, wall_ms: int) -> Acquired:
         offsets.sort()
-        self._pace.active_ms = now_ms
+        self._read_ahead.active_ms = now_ms
         self._counts.delivered += len(offsets)
-        deliveries, by_count = next_deliveries(self._backlog.histories.kept, offsets)
+        deliveries, by_count = next_deliveries(self._backlog.delivery_states.kept, offsets)
         self._counts.redelivered += len(offsets) - len(by_count.get(1, ()))
         for delivery_count, together in by_count.items():
-            self._hands.give(self._lock(session, together, delivery_count, now_ms, wall_ms))
+            self._locks.give(self._lock(session, together, delivery_count, now_ms, wall_ms))
         return Acquired(offsets, deliveries)
 
-    # How deliveries end.
+    # Settlement.
 
     def settle(self, session_id: str, settlement: Settlement, now_ms: int, wall_ms: int) -> list[Refusal]:
         """Say how deliveries ended; returns those that could not be settled so, the others are."""
@@ -339,21 +347,21 @@ class QueuePartitionState(QueueDisposal):
         offsets, delivery_count, kind = settlement[:3]
         if len(offsets) > SETTLED_AT_ONCE_MAX:
             return [Refusal(offsets[0], offsets[-1], f"more than {SETTLED_AT_ONCE_MAX} records at once")]
-        hands = self._hands
+        locks = self._locks
         if kind == "renew":
-            others = hands.renew(session_id, offsets, delivery_count, now_ms + self._policy.lock_duration_ms)
+            others = locks.renew(session_id, offsets, delivery_count, now_ms + self._policy.lock_duration_ms)
         elif kind == "accept":
-            accepted, others = hands.take_back(session_id, offsets, delivery_count)
+            accepted, others = locks.take_back(session_id, offsets, delivery_count)
             if accepted:
                 self._counts.accepted += len(accepted)
-                self._pace.active_ms = now_ms
+                self._read_ahead.active_ms = now_ms
                 self._backlog.finish(accepted)
         else:
             others = []
             for offset in offsets:
-                lock = hands.held.get(offset)
+                lock = locks.held.get(offset)
                 if lock and lock.session.session_id == session_id and lock.delivery_count == delivery_count:
-                    self._end_badly(offset, hands.drop(offset), settlement, wall_ms)
+                    self._release_or_reject(offset, locks.drop(offset), settlement, wall_ms)
                 else:
                     others.append(offset)
         if not others:
@@ -362,7 +370,7 @@ class QueuePartitionState(QueueDisposal):
             [(offset, self._settle_other(session_id, offset, settlement, now_ms, wall_ms)) for offset in others]
         )
 
-    def _end_badly(self, offset: int, lock: Lock, settlement: Settlement, wall_ms: int) -> None:
+    def _release_or_reject(self, offset: int, lock: Lock, settlement: Settlement, wall_ms: int) -> None:
         self._backlog.keep(offset).refused_delivery = lock.delivery_count
         if settlement.kind == "reject":
             history = self._end_delivery(offset, lock)
@@ -379,39 +387,39 @@ class QueuePartitionState(QueueDisposal):
     def _settle_other(self, session_id: str, offset: int, settlement: Settlement, now_ms: int, wall_ms: int) -> str:
         """Settle a record that the session does not hold: why that is refused, or nothing."""
         if settlement.kind in ("release", "reject"):
-            self._backlog.histories.note_refusal(offset, settlement.delivery_count)
-        lock = self._hands.held.get(offset) or self._hands.claims.get(offset)
-        if lock and (lock.session.session_id != session_id or offset in self._hands.held):
+            self._backlog.delivery_states.note_refusal(offset, settlement.delivery_count)
+        lock = self._locks.held.get(offset) or self._locks.claims.get(offset)
+        if lock and (lock.session.session_id != session_id or offset in self._locks.held):
             return "another delivery has begun"
         backlog, kind = self._backlog, settlement.kind
         if not backlog.is_unfinished(offset):
             if backlog.window.is_passed(offset):
-                return refusal_of_finished(settlement, is_accepted=offset not in self._endings.remembered)
+                return refusal_of_finished(settlement, is_accepted=offset not in self._archiver.remembered)
             return self._settle_unread(offset, settlement)
-        history = backlog.histories.kept.get(offset)
+        history = backlog.delivery_states.kept.get(offset)
         if history is not None and history.transaction is not None:
             return self.transactions.note(history, settlement)
         if kind == "accept" and history is not None and history.is_refused(settlement.delivery_count):
             return ENDED_OTHERWISE
-        if kind == "accept" and offset not in self._endings.archiving:
+        if kind == "accept" and offset not in self._archiver.archiving:
             # Nobody else has it, so the work is done, whoever did it.
             backlog.withdraw(offset)
-            self._endings.remove(offset)
+            self._archiver.remove(offset)
             backlog.finish((offset,))
             self._counts.accepted += 1
             return ""
-        session = self._hands.sessions.get(session_id)
+        session = self._locks.sessions.get(session_id)
         cannot_hold = session is None or self._free_count() <= 0
-        if not self._can_go_on(offset, settlement.delivery_count) or (kind == "renew" and cannot_hold):
+        if not self._can_resume(offset, settlement.delivery_count) or (kind == "renew" and cannot_hold):
             return "that delivery has ended" if history is None else refusal_of_ended(settlement, history)
         # A former leader began this delivery.
         backlog.withdraw(offset)
         session = session or Session(session_id)
         lock = self._lock(session, [offset], settlement.delivery_count, now_ms, wall_ms)
         if kind == "renew":
-            self._hands.give(lock)
+            self._locks.give(lock)
         else:
-            self._end_badly(offset, lock, settlement, wall_ms)
+            self._release_or_reject(offset, lock, settlement, wall_ms)
         return ""
 
     def _settle_unread(self, offset: int, settlement: Settlement) -> str:
@@ -424,7 +432,7 @@ class QueuePartitionState(QueueDisposal):
         elif settlement.kind == "accept" and offset in self._refused_unread:
             return ENDED_OTHERWISE
         if settlement.kind in ("accept", "release"):
-            self._hands.claims.pop(offset, None)
+            self._locks.claims.pop(offset, None)
         if settlement.kind == "accept":
             window.pass_unread(offset)
             window.advance()
@@ -488,29 +496,228 @@ class QueuePartitionState(QueueDisposal):
             if settlement is None:
                 self._return(offset, lock, wall_ms)  # its worker may accept it in another transaction
             else:
-                self._end_badly(offset, lock, settlement, wall_ms)
+                self._release_or_reject(offset, lock, settlement, wall_ms)
+
+    # Records that end without being accepted.
+
+    def _apply_policy(self) -> None:
+        ended = [history for history in self._backlog.delivery_states.kept.values() if history.end_reason is not None]
+        for history in ended:
+            if not self._archiver.is_copied(history.offset):
+                self._archiver.remove(history.offset)
+                self._dispose(history)
+            else:
+                self._archiver.add(history.offset, "dead-letter")
+
+    def _end(self, history: DeliveryHistory, reason: EndReason) -> None:
+        """An unfinished record that is in no place is not delivered again."""
+        history.end_reason = reason
+        self._backlog.delivery_states.change(history)
+        self._dispose(history)
+
+    def _dispose(self, history: DeliveryHistory) -> None:
+        """Do with an ended record what the policy says."""
+        assert history.end_reason is not None
+        action = action_after(self._policy, history.end_reason)
+        if action == "drop":
+            self._backlog.finish((history.offset,))
+            self._archiver.remember((history.offset,))
+            self._counts.dropped += 1
+        else:
+            self._archiver.add(history.offset, action)
+
+    @property
+    def dead_letters(self) -> DeadLetterBatch | None:
+        """What is being copied, or with which sequence the next batch is. To be sent only when it is stored."""
+        return self._archiver.dead_letters
+
+    def archiving(self, count_max: int) -> list[QueueRecordState]:
+        """Records that wait to be copied to the dead letters and are in no batch, by offset."""
+        return self._backlog.delivery_states.states(self._archiver.waiting(count_max))
+
+    def archiving_offsets(self, count_max: int, *, below_offset: int) -> list[int]:
+        """The offsets of `archiving` that lie below one."""
+        return self._archiver.waiting(count_max, below_offset)
+
+    def is_waiting_for_archive(self, offset: int) -> bool:
+        """Whether the next batch of dead letters may take this record."""
+        return self._archiver.is_waiting(offset)
+
+    def postpone_archiving(self, offset: int) -> None:
+        """Leave a record out of `archiving` until `resume_archiving`. This is not stored."""
+        self._archiver.postpone(offset)
+
+    def resume_archiving(self) -> None:
+        """Let `archiving` list the postponed records again."""
+        self._archiver.resume_postponed()
+
+    @property
+    def postponed_count(self) -> int:
+        """How many records `archiving` leaves out."""
+        return len(self._archiver.postponed)
+
+    def copying(self) -> list[QueueRecordState]:
+        """Those that are in the batch, by offset."""
+        return self._backlog.delivery_states.states(self._archiver.copied)
+
+    def begin_archiving(self, batch: DeadLetterBatch) -> None:
+        """Decide how these records are copied; those that are being copied may go elsewhere, all together."""
+        self._archiver.begin(batch)
+
+    def finish_archiving(self) -> None:
+        """The dead letters have the batch: its records are finished."""
+        offsets = self._archiver.finish()
+        self._counts.dead_lettered += len(offsets)
+        self._backlog.finish(offsets)
+        self._archiver.remember(offsets)
+
+    def requeue(self, offset: int, key_hash: int | None) -> str:
+        """Deliver a finished record of the log again, as if it were new; return why not, or an empty string.
+
+        A record that is going to be delivered anyway is left as it is, so the call can be repeated.
+        """
+        backlog = self._backlog
+        if offset < self._expiring_offset:
+            return "retention is about to delete the original record"
+        history = backlog.delivery_states.kept.get(offset)
+        if not self.is_finished(offset) and (history is None or history.end_reason is None):
+            return ""
+        if offset in backlog.order:  # its end is not stored yet, or an earlier record with its key is unfinished
+            return "the queue has not finished the record yet; try again"
+        if self._read_ahead.is_full:
+            return "the queue has too many unfinished records; try again when its workers have caught up"
+        self._idleness.end()  # an abandoned queue would drop the record when it expires
+        self._archiver.remembered.pop(offset, None)
+        backlog.order.add((offset,), (key_hash,))
+        backlog.rest(backlog.delivery_states.begin(offset, key_hash, 0))
+        return ""
+
+    def decide(self, offset: int, decision: Decision) -> bool:
+        """Say from outside what becomes of a record. False: it is finished, in somebody's hands, or being copied."""
+        backlog = self._backlog
+        if offset in self._locks.held or not backlog.is_unfinished(offset) or self._archiver.is_copied(offset):
+            return False
+        history = backlog.delivery_states.kept.get(offset)
+        if history is not None and history.transaction is not None:
+            return False
+        backlog.withdraw(offset)
+        self._archiver.remove(offset)
+        if decision == "drop":
+            self._counts.dropped += 1
+            backlog.finish((offset,))
+            self._archiver.remember((offset,))
+            return True
+        history = backlog.keep(offset)
+        history.not_before_ms = 0
+        if decision == "dead-letter":
+            self._end(history, "operator")
+        else:
+            history.end_reason = None
+            backlog.rest(history)
+        return True
+
+    # Expiry.
+
+    def _track_idleness(self, wall_ms: int) -> None:
+        if self._locks.sessions and not self._policy.is_paused:
+            self._idleness.end()
+        elif wall_ms:
+            self._idleness.begin(wall_ms)
+
+    def _is_abandoned(self, wall_ms: int) -> bool:
+        self._track_idleness(wall_ms)
+        return self._idleness.is_abandoned(wall_ms, self._policy.idle_expired_count_max)
+
+    def _is_in_use(self, offset: int) -> bool:
+        """Whether a worker, a transaction or the dead letters decide how an unfinished record ends."""
+        history = self._backlog.delivery_states.kept.get(offset)
+        is_in_transaction = history is not None and history.transaction is not None
+        return is_in_transaction or offset in self._locks.held or offset in self._archiver.archiving
+
+    def _expire(self, offset: int, wall_ms: int) -> None:
+        """End an unfinished record that is not in use."""
+        self._backlog.withdraw(offset)
+        self._archiver.remove(offset)
+        history = self._backlog.keep(offset)
+        history.not_before_ms = 0
+        if self._policy.expired_action == "dead-letter" and not history.failure_count:
+            if self._is_abandoned(wall_ms):
+                self.has_abandoned = True
+                self._counts.dropped += 1
+                self._backlog.finish((offset,))
+                self._archiver.remember((offset,))
+                return
+            self._idleness.on_expired()
+        self._end(history, "expired")
+
+    def expire_below(self, end_offset: int, count_max: int, wall_ms: int) -> bool:
+        """End records that retention is about to delete; returns whether it may. Call it again until then.
+
+        Args:
+            count_max: of records that are on their way to the dead letters at a time.
+        """
+        self._expiring_offset = max(self._expiring_offset, end_offset)
+        delivery_states = self._backlog.delivery_states
+        if self._is_abandoned(wall_ms):
+            # The others need not even be read: `forget_deleted` finishes them.
+            self.has_abandoned = self.has_abandoned or self._backlog.window.start_offset < end_offset
+            kept = delivery_states.offsets.first(len(delivery_states.kept), below_offset=end_offset)
+            offsets = [
+                offset for offset in kept if delivery_states.kept[offset].failure_count or self._is_in_use(offset)
+            ]
+            is_done = not offsets and min(self._locks.held, default=end_offset) >= end_offset
+        else:
+            offsets = [offset for offset in self.unfinished(0, count_max) if offset < end_offset]
+            is_done = not offsets and self._backlog.window.read_offset >= end_offset
+        for offset in offsets[:count_max]:
+            if not self._is_in_use(offset):
+                self._expire(offset, wall_ms)
+        return is_done
+
+    # Deletion.
+
+    def _drop_deleted(self, offsets: Iterable[int]) -> list[int]:
+        """Finish records that the log has lost; returns those that a worker or a transaction still has."""
+        backlog, archiver = self._backlog, self._archiver
+        left: list[int] = []
+        dropped: list[int] = []
+        for offset in offsets:
+            if not backlog.is_unfinished(offset) or offset in archiver.archiving:
+                continue  # the copier reports lost dead letters
+            if self._is_in_use(offset):
+                left.append(offset)
+                continue
+            if offset in archiver.blocked:
+                archiver.remove(offset)
+                archiver.remember((offset,))
+            backlog.withdraw(offset)
+            dropped.append(offset)
+        if dropped:
+            backlog.finish(dropped)
+            self._counts.dropped += len(dropped)
+        return left
 
     # Time.
 
     def expire(self, now_ms: int, wall_ms: int) -> None:
         """Do what is due: locks, delays, time to live; and let slow records pass when they hold up others."""
         self._clocks.follow(now_ms, wall_ms)
-        hands, backlog = self._hands, self._backlog
-        if hands.is_due(now_ms):
-            for offset in hands.take_expired(now_ms):
-                self._fail(offset, hands.drop(offset), wall_ms, reason="the lock ran out", is_lost=True)
+        locks, backlog = self._locks, self._backlog
+        if locks.is_due(now_ms):
+            for offset in locks.take_expired(now_ms):
+                self._fail(offset, locks.drop(offset), wall_ms, reason="the lock ran out", is_lost=True)
         if backlog.is_due(wall_ms):
             backlog.wake(wall_ms)
             for offset in backlog.take_expired(wall_ms):
                 self._end_expired(offset, wall_ms)
         if self._expected_sessions and self._return_until_ms <= now_ms:
             self._expected_sessions = 0
-        self._pace.pass_slow(now_ms)
+        self._read_ahead.pass_slow(now_ms)
 
     def _end_expired(self, offset: int, wall_ms: int) -> None:
         """Whoever has it may still finish it; if not, it ends then."""
-        history = self._backlog.histories.kept.get(offset)
-        if offset in self._hands.held or not self._backlog.is_unfinished(offset):
+        history = self._backlog.delivery_states.kept.get(offset)
+        if offset in self._locks.held or not self._backlog.is_unfinished(offset):
             return
         if history is not None and (history.end_reason is not None or history.transaction is not None):
             return
@@ -519,7 +726,7 @@ class QueuePartitionState(QueueDisposal):
     def next_deadline_ms(self, now_ms: int, wall_ms: int) -> int | None:
         """When `expire` has something to do, or `acquire` may have more to give, in terms of `now_ms`."""
         self._clocks.follow(now_ms, wall_ms)
-        times = [self._hands.next_deadline_ms(), self._pace.next_time_ms()]
+        times = [self._locks.next_deadline_ms(), self._read_ahead.next_time_ms()]
         time_ms = self._backlog.next_time_ms()
         if time_ms is not None:
             times.append(now_ms + max(0, time_ms - wall_ms))
@@ -527,7 +734,50 @@ class QueuePartitionState(QueueDisposal):
             times.append(self._return_until_ms)
         return min([time for time in times if time is not None], default=None)
 
-    # What is stored.
+    # Queries.
+
+    def describe(self) -> QueueDescription:
+        """Cheap enough for every scrape of metrics."""
+        described = describe_queue(
+            self._backlog, self._locks, self._archiver, end_offset=self.end_offset, is_full=self._read_ahead.is_full
+        )
+        # What waits for the end of a transaction is its worker's, too.
+        return replace(described, in_flight_count=described.in_flight_count + self.transactions.count)
+
+    def describe_record(self, offset: int) -> RecordDescription | None:
+        """None: it is finished, or was not read."""
+        return describe_record(self._backlog, self._locks, self._archiver, offset)
+
+    @property
+    def blocked_offset(self) -> int | None:
+        """The queue stands still here until an operator decides."""
+        return self._archiver.blocked.smallest()
+
+    def is_finished(self, offset: int) -> bool:
+        """Whether the queue is done with a record, read or not: a former leader may have written it down."""
+        return self._backlog.window.is_passed(offset) and not self._backlog.is_unfinished(offset)
+
+    def unfinished(self, from_offset: int, count_max: int) -> list[int]:
+        """Offsets of unfinished records that have been read, ascending."""
+        kept = self._backlog.delivery_states.offsets.first(count_max, from_offset=from_offset)
+        return sorted([*self._backlog.window.open_offsets(from_offset, count_max), *kept])[:count_max]
+
+    def held_deliveries(self, session_id: str, offsets: Iterable[int]) -> dict[int, list[int]]:
+        """The offsets by their delivery count; 0: the session does not hold them."""
+        held = self._locks.held
+        found: dict[int, list[int]] = {}
+        for offset in offsets:
+            lock = held.get(offset)
+            count = 0 if lock is None or lock.session.session_id != session_id else lock.delivery_count
+            found.setdefault(count, []).append(offset)
+        return found
+
+    def held_count(self, session_id: str) -> int:
+        """How many records it has."""
+        session = self._locks.sessions.get(session_id)
+        return 0 if session is None else session.held_count
+
+    # Persistence.
 
     @property
     def pending_change(self) -> int:
@@ -535,30 +785,30 @@ class QueuePartitionState(QueueDisposal):
         return self._change + self._has_changed()
 
     def _has_changed(self) -> bool:
-        is_changed = self._is_changed or self._told_sessions != self._session_count
-        return is_changed or self._endings.is_changed or self._backlog.is_changed or self._idleness.is_changed
+        is_changed = self._is_changed or self._stored_session_count != self._session_count
+        return is_changed or self._archiver.is_changed or self._backlog.is_changed or self._idleness.is_changed
 
     @property
     def _session_count(self) -> int:
         """Those that may still come back are there."""
-        return max(len(self._hands.sessions), self._expected_sessions)
+        return max(len(self._locks.sessions), self._expected_sessions)
 
     def take_change(self) -> QueueStateChange | None:
         """What is to be written; None: nothing, or a change is on its way."""
         if self._is_writing or not self._has_changed():
             return None
         self._is_writing = True
-        self._is_changed = self._endings.is_changed = self._idleness.is_changed = False
+        self._is_changed = self._archiver.is_changed = self._idleness.is_changed = False
         self._change += 1
-        self._told_sessions = self._session_count
+        self._stored_session_count = self._session_count
         records, removed_offsets = self._backlog.take_changes()
         window = self._backlog.window
         progress = QueueProgress(
             start_offset=window.start_offset,
             finished=window.finished(),
-            rejected_offsets=tuple(self._endings.remembered),
-            session_count=self._told_sessions,
-            dead_letters=self._endings.dead_letters,
+            rejected_offsets=tuple(self._archiver.remembered),
+            session_count=self._stored_session_count,
+            dead_letters=self._archiver.dead_letters,
             first_partition_count=self._first_partition_count,
             idle_since_ms=self._idleness.since_ms,
             idle_expired_count=self._idleness.expired_count,
@@ -568,7 +818,7 @@ class QueuePartitionState(QueueDisposal):
     def on_written(self) -> None:
         """The change is stored."""
         self._is_writing = False
-        self._is_begun = True
+        self._is_initialized = True
         self.written_change = self._change
         self._backlog.on_written()
 
@@ -584,8 +834,8 @@ class QueuePartitionState(QueueDisposal):
         Raises:
             InvariantViolation: it does not.
         """
-        self._hands.check()
-        self._backlog.check(self._hands.held)
+        self._locks.check()
+        self._backlog.check(self._locks.held)
 
 
 def _final_reason(error: str, reason: str) -> str:

@@ -40,8 +40,8 @@ class ReadAhead:
     __slots__ = (
         "_backlog",
         "_fresh",
-        "_hands",
         "_in_flight_count_max",
+        "_locks",
         "_pause_ms",
         "_start_offset",
         "_start_since_ms",
@@ -49,9 +49,9 @@ class ReadAhead:
         "open_count_max",
     )
 
-    def __init__(self, backlog: Backlog, hands: AcquisitionLocks, in_flight_count_max: int) -> None:
+    def __init__(self, backlog: Backlog, locks: AcquisitionLocks, in_flight_count_max: int) -> None:
         self._backlog = backlog
-        self._hands = hands
+        self._locks = locks
         self.set_in_flight_count_max(in_flight_count_max)
         self._start_offset = -1
         self._start_since_ms = 0
@@ -72,7 +72,7 @@ class ReadAhead:
     @property
     def is_full(self) -> bool:
         """Whether too many records are kept one by one."""
-        return len(self._backlog.histories.kept) >= KEPT_COUNT_MAX
+        return len(self._backlog.delivery_states.kept) >= KEPT_COUNT_MAX
 
     def on_added(self, offsets: Sequence[int], ready: Sequence[int]) -> None:
         """Records were read, and some of them need not wait for others with their keys; both ascend."""
@@ -111,7 +111,7 @@ class ReadAhead:
         return (
             self._backlog.window.open_count >= self.open_count_max
             and len(self._backlog.ready) < READY_LOW
-            and len(self._hands.held) < self._in_flight_count_max
+            and len(self._locks.held) < self._in_flight_count_max
         )
 
     def pass_slow(self, now_ms: int) -> None:
@@ -126,7 +126,7 @@ class ReadAhead:
         open_count, length = self.open_count_max // 2, self.open_count_max * LENGTH_FACTOR // 2
         while (window.open_count > open_count or (window.open_count and window.length > length)) and not self.is_full:
             offset = window.start_offset
-            lock = self._hands.held.get(offset)
+            lock = self._locks.held.get(offset)
             if now_ms < lock.acquired_ms + SLOW_MS if lock else backlog.is_ready(offset):
                 break
             backlog.keep(offset)

@@ -9,38 +9,38 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from logcluster.core.queues.acquisition_locks import AcquisitionLocks
-from logcluster.core.queues.answers import ENDED_OTHERWISE, join_refusals
 from logcluster.core.queues.backlog import Backlog
 from logcluster.core.queues.deliveries import Refusal, Settlement
 from logcluster.core.queues.delivery_states import DeliveryHistory
+from logcluster.core.queues.refusals import ENDED_OTHERWISE, join_refusals
 from logcluster.model.transactions import Outcome, TransactionIdentity
 
 
 class TransactionalAccepts:
     """See above; the histories of the records say which transaction each belongs to."""
 
-    __slots__ = ("_backlog", "_endings", "_hands")
+    __slots__ = ("_accepted", "_backlog", "_locks")
 
-    def __init__(self, backlog: Backlog, hands: AcquisitionLocks) -> None:
+    def __init__(self, backlog: Backlog, locks: AcquisitionLocks) -> None:
         self._backlog = backlog
-        self._hands = hands
-        self._endings: dict[TransactionIdentity, dict[int, Settlement | None]] = {}
+        self._locks = locks
+        self._accepted: dict[TransactionIdentity, dict[int, Settlement | None]] = {}
         """How each delivery ends if its transaction is aborted; None: its worker has not said, so it is returned."""
-        for offset, history in backlog.histories.kept.items():
+        for offset, history in backlog.delivery_states.kept.items():
             if history.transaction is not None:
                 self._add(offset, history.transaction)
 
     def _add(self, offset: int, transaction: TransactionIdentity) -> None:
-        self._endings.setdefault(transaction, {})[offset] = None
+        self._accepted.setdefault(transaction, {})[offset] = None
 
     def __contains__(self, transaction: TransactionIdentity) -> bool:
         """Whether something waits for its end: then its coordinator knows the queue."""
-        return transaction in self._endings
+        return transaction in self._accepted
 
     @property
     def count(self) -> int:
         """How many records wait for the end of a transaction."""
-        return sum(map(len, self._endings.values()))
+        return sum(map(len, self._accepted.values()))
 
     def accept(self, session_id: str, settlement: Settlement, transaction: TransactionIdentity) -> list[Refusal]:
         """Accept records when a transaction is committed, whose coordinator knows that; returns those that cannot be.
@@ -54,16 +54,16 @@ class TransactionalAccepts:
 
     def _accept(self, session_id: str, offset: int, delivery_count: int, transaction: TransactionIdentity) -> str:
         """Why a record cannot be accepted; nothing: it is."""
-        backlog, hands = self._backlog, self._hands
-        lock = hands.held.get(offset)
+        backlog, locks = self._backlog, self._locks
+        lock = locks.held.get(offset)
         if lock is not None:
             if lock.session.session_id != session_id or lock.delivery_count != delivery_count:
                 return "another delivery has begun"
-            hands.drop(offset)
+            locks.drop(offset)
         elif not backlog.is_unfinished(offset):
             return "it is finished" if backlog.window.is_passed(offset) else "there is no such record"
         else:
-            known = backlog.histories.kept.get(offset)
+            known = backlog.delivery_states.kept.get(offset)
             if known is not None and known.transaction is not None:
                 return "" if known.transaction == transaction else "it is accepted in another transaction"
             if known is not None and known.end_reason is not None:
@@ -77,7 +77,7 @@ class TransactionalAccepts:
             history.first_delivered_ms = history.first_delivered_ms or lock.acquired_wall_ms
         history.not_before_ms = 0
         history.transaction = transaction
-        backlog.histories.change(history)
+        backlog.delivery_states.change(history)
         self._add(offset, transaction)
         return ""
 
@@ -91,16 +91,16 @@ class TransactionalAccepts:
             return "it is accepted in a transaction"
         if settlement.kind == "accept":
             return ""
-        endings = self._endings[history.transaction]
-        first = endings[history.offset] = endings[history.offset] or settlement
+        accepted_records = self._accepted[history.transaction]
+        first = accepted_records[history.offset] = accepted_records[history.offset] or settlement
         return "" if first.kind == settlement.kind else ENDED_OTHERWISE
 
     def end(self, transaction: TransactionIdentity, outcome: Outcome) -> Iterable[tuple[int, Settlement | None]]:
         """A transaction has ended; returns the deliveries that end by that without being accepted, and how."""
-        ended = self._endings.pop(transaction, {})
+        ended = self._accepted.pop(transaction, {})
         if outcome == "commit":
             self._backlog.finish(list(ended))
             return ()
         for offset in ended:
-            self._backlog.histories.kept[offset].transaction = None
+            self._backlog.delivery_states.kept[offset].transaction = None
         return ended.items()

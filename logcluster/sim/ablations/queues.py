@@ -98,8 +98,8 @@ ABLATIONS: Final = (
         patch=Patch(
             Edit(
                 Backlog.take_changes,
-                "return self.histories.take_changes()",
-                "changes = self.histories.take_changes()\n"
+                "return self.delivery_states.take_changes()",
+                "changes = self.delivery_states.take_changes()\n"
                 "    finished, rested = self._finished_in_write, self._resting_in_write\n"
                 "    self._finished_in_write, self._resting_in_write = [], set()\n"
                 "    self._resume([*self.order.finish(finished), *rested])\n"

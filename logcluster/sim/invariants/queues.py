@@ -33,10 +33,10 @@ class _Picture:
 
     def __init__(self, core: QueuePartitionState) -> None:
         backlog = core._backlog
-        window, kept = backlog.window, backlog.histories.kept
+        window, kept = backlog.window, backlog.delivery_states.kept
         self.end_offset = window.start_offset + window.length
         self.unfinished = {*kept, *_open_offsets(window)}
-        self.ended: dict[int, EndedRecord] = dict.fromkeys(core._endings.remembered, EndedRecord(None, 0))
+        self.ended: dict[int, EndedRecord] = dict.fromkeys(core._archiver.remembered, EndedRecord(None, 0))
         for offset, history in kept.items():
             if history.end_reason is not None:
                 self.ended[offset] = EndedRecord(history.end_reason, history.failure_count)
@@ -93,8 +93,8 @@ class Queues:
                 self._stored(watch, queue, seen)
             if core._change != seen.change:
                 seen.change, seen.picture = core._change, _Picture(core)
-            if core._hands._lock_count != seen.held_mark:
-                seen.held_mark = core._hands._lock_count
+            if core._locks._lock_count != seen.held_mark:
+                seen.held_mark = core._locks._lock_count
                 self._check_held(watch, queue, core)
 
     def check_node(self, watch: Watch) -> None:
@@ -131,7 +131,7 @@ class Queues:
     def _check_held(self, watch: Watch, queue: QueuePartitionDriver, core: QueuePartitionState) -> None:
         """Nobody is given what is finished, or two records with one key."""
         account = self._accounts.get(queue.name)
-        held = core._hands.held
+        held = core._locks.held
         if account is not None and account.picture is not None and account.epoch <= queue.leadership.leader_epoch:
             finished = [offset for offset in held if account.picture.is_finished(offset)]
             if finished:

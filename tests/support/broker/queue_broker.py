@@ -12,10 +12,10 @@ from dataclasses import replace
 from types import SimpleNamespace, TracebackType
 from typing import Any, Self, cast
 
-from logcluster.broker.queues.answers import AcquiredPart, AnswerMaker, Limits
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTarget, DeadLetterTopics
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
+from logcluster.broker.queues.responses import AcquiredPart, AnswerMaker, Limits
 from logcluster.broker.queues.sessions import Connection, HeldRange, OpenSession
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.requests.typed_records import Unpacker

@@ -92,7 +92,7 @@ def test_a_claim_is_bounded():
     bench = Bench([None], in_flight_count_max=10**9)
     bench.queue.end_offset = 1_000_000
     bench.queue.claim("s", 0, 10**18, 1, bench.now_ms)
-    assert len(bench.queue._hands.claims) == 100_000
+    assert len(bench.queue._locks.claims) == 100_000
 
 
 def test_a_session_that_says_what_it_holds_gives_the_rest_back():

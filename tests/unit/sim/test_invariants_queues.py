@@ -41,16 +41,16 @@ async def work(scene: Scene) -> Any:
 def test_a_queue_at_work_is_nothing_to_complain_of() -> None:
     async def act(scene: Scene) -> None:
         core = await work(scene)
-        assert core._backlog.window.start_offset == 4 and 4 in core._hands.held
+        assert core._backlog.window.start_offset == 4 and 4 in core._locks.held
 
     assert found(act) == []
 
 
 def test_a_finished_record_is_handed_out() -> None:
     async def act(scene: Scene) -> None:
-        hands = (await work(scene))._hands
-        hands.held[0] = hands.held[4]
-        hands._lock_count += 1
+        locks = (await work(scene))._locks
+        locks.held[0] = locks.held[4]
+        locks._lock_count += 1
         scene.look(scene.leader)
 
     assert found(act) == ["queue-went-back"]
@@ -60,8 +60,8 @@ def test_two_records_of_one_key_are_handed_out() -> None:
     async def act(scene: Scene) -> None:
         core = await work(scene)
         core._backlog.order._keys.update({4: 7, 5: 7})
-        core._hands.held[5] = core._hands.held[4]
-        core._hands._lock_count += 1
+        core._locks.held[5] = core._locks.held[4]
+        core._locks._lock_count += 1
         scene.look(scene.leader)
 
     assert found(act) == ["queue-key-order"]

@@ -16,7 +16,7 @@ from logcluster.api.kafka.errors import error_code
 from logcluster.api.kafka.requests import Request, Served
 from logcluster.api.kafka.share.records import acknowledged, acquired_ranges, settlements
 from logcluster.api.kafka.share.sessions import FINAL_EPOCH, OPENING_EPOCH, ShareSession, ShareSessions
-from logcluster.broker.queues.answers import AcquiredPart, Limits
+from logcluster.broker.queues.responses import AcquiredPart, Limits
 from logcluster.broker.requests.fetch import FetchPartition
 from logcluster.broker.requests.queues import Acquisition, QueueRequests, QueueWorker
 from logcluster.core.queues.deliveries import Refusal
