@@ -140,7 +140,7 @@ ABLATIONS: Final = (
         expected=frozenset({"partition-not-writable"}),
         profile="full-disks",
         dormant="writes go on when the lag time is over, and at the end of a run every disk has room",
-        patch=Patch(Edit(LeaderState._is_in_time, "if remote.room is Room.NONE:", "if False:")),
+        patch=Patch(Edit(LeaderState._is_in_time, "if remote.room is DiskSpaceLevel.NONE:", "if False:")),
     ),
     Ablation(
         name="retention-by-last-write",
