@@ -101,47 +101,73 @@ BootstrapOption = Annotated[
     typer.Option(
         "--bootstrap",
         metavar="HOST:PORT",
-        help=f"A broker of the cluster; several with commas. [env: {BOOTSTRAP_VARIABLE}; default: {BOOTSTRAP_DEFAULT}]",
+        help=f"Broker addresses (gRPC), separated by commas. [env: {BOOTSTRAP_VARIABLE}; default: {BOOTSTRAP_DEFAULT}]",
     ),
 ]
-OutputOption = Annotated[
-    OutputFormat | None, typer.Option("-o", "--output", help="How to print results. [default: table]")
-]
+OutputOption = Annotated[OutputFormat | None, typer.Option("-o", "--output", help="Output format. [default: table]")]
 TimeoutOption = Annotated[
     str | None,
-    typer.Option("--timeout", metavar="TIME", help=f"How long to wait: 500ms, 10s, 2m. [default: {TIMEOUT_DEFAULT}]"),
+    typer.Option(
+        "--timeout",
+        metavar="TIME",
+        help=f"Time limit for the command, such as 500ms, 10s or 2m. [default: {TIMEOUT_DEFAULT}]",
+    ),
 ]
 TlsOption = Annotated[
     bool | None,
     typer.Option(
         "--tls/--no-tls",
-        help=f"Speak TLS; without --tls-ca the system's authorities are trusted. [default: if {TLS_CA_VARIABLE} is]",
+        help=(
+            "Connect with or without TLS. Without --tls-ca, the system's CAs are trusted. [default: TLS if "
+            f"{TLS_CA_VARIABLE} is set]"
+        ),
     ),
 ]
 TlsCaOption = Annotated[
     str | None,
-    typer.Option("--tls-ca", metavar="FILE", help=f"Speak TLS; authorities to trust. [env: {TLS_CA_VARIABLE}]"),
+    typer.Option(
+        "--tls-ca",
+        metavar="FILE",
+        help=f"CA certificates that verify the brokers. Enables TLS. [env: {TLS_CA_VARIABLE}]",
+    ),
 ]
 TlsCertOption = Annotated[
     str | None,
-    typer.Option("--tls-cert", metavar="FILE", help=f"Own certificate, with --tls-key. [env: {TLS_CERT_VARIABLE}]"),
+    typer.Option(
+        "--tls-cert",
+        metavar="FILE",
+        help=f"Client certificate for mutual TLS. Requires --tls-key. [env: {TLS_CERT_VARIABLE}]",
+    ),
 ]
 TlsKeyOption = Annotated[
-    str | None, typer.Option("--tls-key", metavar="FILE", help=f"Key to --tls-cert. [env: {TLS_KEY_VARIABLE}]")
+    str | None,
+    typer.Option("--tls-key", metavar="FILE", help=f"Private key of the client certificate. [env: {TLS_KEY_VARIABLE}]"),
 ]
 UserOption = Annotated[
     str | None,
-    typer.Option("--user", metavar="NAME", help=f"Who you are; asks for the password. [env: {USER_VARIABLE}]"),
+    typer.Option(
+        "--user",
+        metavar="NAME",
+        help=(
+            f"User to authenticate as. Prompts for the password unless --password-file is given. [env: {USER_VARIABLE}]"
+        ),
+    ),
 ]
 PasswordFileOption = Annotated[
     str | None,
     typer.Option(
-        "--password-file", metavar="FILE", help=f"Its first line is the password of --user. [env: {PASSWORD_VARIABLE}]"
+        "--password-file",
+        metavar="FILE",
+        help=f"File whose first line is the password of --user. [env: {PASSWORD_VARIABLE}]",
     ),
 ]
 TokenFileOption = Annotated[
     str | None,
-    typer.Option("--token-file", metavar="FILE", help=f"A bearer token, instead of --user. [env: {TOKEN_VARIABLE}]"),
+    typer.Option(
+        "--token-file",
+        metavar="FILE",
+        help=f"File with a bearer token to authenticate with, instead of --user. [env: {TOKEN_VARIABLE}]",
+    ),
 ]
 GLOBAL_OPTIONS: Final[tuple[tuple[str, Any], ...]] = (
     ("bootstrap", BootstrapOption),
@@ -215,7 +241,7 @@ def _with_login(settings: Settings, *, user: str | None, password_file: str | No
     """
     if token_file is not None:
         if user is not None or password_file is not None:
-            raise typer.BadParameter("--token-file says who you are; leave out --user and --password-file")
+            raise typer.BadParameter("--token-file cannot be combined with --user or --password-file")
         return replace(settings, user=None, password_file=None, token_file=token_file)
     if user is not None:
         is_other = settings.user is not None and user != settings.user

@@ -74,8 +74,8 @@ async def client_within(settings: Settings, *, pause_ms: int = 0) -> AsyncIterat
                 yield client
         except TimeoutError as error:
             raise RequestTimedOut(
-                f"not done within {settings.timeout_ms / 1000:g} s",
-                hint="`logcluster doctor` looks for the reason; --timeout gives it longer",
+                f"the command did not complete within {settings.timeout_ms / 1000:g} s",
+                hint="run `logcluster doctor` to find the cause, or increase --timeout",
             ) from error
 
 

@@ -25,7 +25,7 @@ from logcluster.cli.terminal import echo
 if TYPE_CHECKING:
     from logcluster.devcluster.state import DevCluster
 
-app = new_group("A local cluster of real broker processes: no containers, no Java.")
+app = new_group("Run a local cluster for development and testing.")
 
 NODES_DEFAULT: Final = 3
 NODES_MAX: Final = 32
@@ -38,11 +38,11 @@ DataOption = Annotated[
         "--data",
         metavar="DIR",
         envvar="LOGCLUSTER_DEV_DIR",
-        help="The cluster's directory. [default: ~/.local/state/logcluster/dev]",
+        help="Directory of the cluster. [default: $XDG_STATE_HOME/logcluster/dev, or ~/.local/state/logcluster/dev]",
     ),
 ]
 NodeArgument = Annotated[
-    int, typer.Argument(metavar="ID", help="Broker id, from 0.", autocompletion=complete_local_brokers)
+    int, typer.Argument(metavar="ID", help="Broker id, starting at 0.", autocompletion=complete_local_brokers)
 ]
 
 
@@ -56,25 +56,48 @@ def _directory(data: Path | None) -> Path:
 async def up(
     settings: Settings,
     nodes: Annotated[
-        int, typer.Option("-n", "--nodes", min=1, max=NODES_MAX, help="How many brokers.")
+        int, typer.Option("-n", "--nodes", min=1, max=NODES_MAX, help="Number of brokers.")
     ] = NODES_DEFAULT,
     data: DataOption = None,
     port: Annotated[
-        int, typer.Option("--port", min=1, max=65535, help="gRPC port of node 0; node i takes 10*i more, +1, +2.")
+        int, typer.Option("--port", min=1, max=65535, help="gRPC port of broker 0. Each further broker adds 10.")
     ] = PORT_DEFAULT,
     machines: Annotated[
         int | None,
-        typer.Option("--machines", min=1, max=NODES_MAX, help="Let them pretend to run on so many; one for each core."),
+        typer.Option(
+            "--machines",
+            min=1,
+            max=NODES_MAX,
+            help=(
+                "Number of machines to simulate. Broker i runs on machine i modulo this number, and the replicas "
+                "of a partition are placed on different machines."
+            ),
+        ),
     ] = None,
-    detach: Annotated[bool, typer.Option("--detach", help="Leave the brokers running and return.")] = False,
+    detach: Annotated[
+        bool,
+        typer.Option(
+            "--detach", help="Leave the brokers running in the background. Without it, they run until Ctrl-C."
+        ),
+    ] = False,
     overrides: Annotated[
         list[str] | None,
-        typer.Option("--set", metavar="SECTION.KEY=VALUE", help="Node setting for all brokers; may be repeated."),
+        typer.Option(
+            "--set", metavar="SECTION.KEY=VALUE", help="Override a node setting on all brokers. Can be repeated."
+        ),
     ] = None,
 ) -> None:
-    """Start brokers on this machine and wait until they are ready.
+    """Start a local cluster and wait until it is ready.
 
-    Data of an earlier `dev up` in the same directory is used again; `dev down --purge` deletes it.
+    Broker i listens for gRPC on port + 10*i, and on the next three ports for the lane, HTTP and Kafka clients. The
+    first three nodes are controllers and brokers; further nodes are brokers only.
+
+    The directory contains `dev.json`, `cluster.secret` and, for each node, `node.toml`, `node.log` and `data/`. Data
+    from an earlier run is reused; `dev down --purge` deletes it.
+
+    With the default port and the default directory (or `LOGCLUSTER_DEV_DIR`), other commands find any running broker
+    automatically. Otherwise, set `LOGCLUSTER_BOOTSTRAP` as the output shows. Applications connect to the addresses on
+    the `bootstrap` line.
     """
     from logcluster.devcluster.state import locked
     from logcluster.runtime.clock import perf_counter_ns
@@ -112,14 +135,14 @@ async def _stay(directory: Path, stop_requested: asyncio.Event) -> None:
             note("the cluster was deleted")
             return
         if all(processes.state(node_id) is ProcessState.STOPPED for node_id in processes.plans):
-            note("no broker is left")
+            note("all brokers have stopped")
             return
         with suppress(TimeoutError):
             await asyncio.wait_for(stop_requested.wait(), timeout=0.5)
     note("stopping the brokers ...")
     with locked(directory):
         await DevCluster.load(directory).processes.stop()
-    note(f"stopped; the data stays in {directory}")
+    note(f"stopped; the data is kept in {directory}")
 
 
 def _stop_on_signals() -> asyncio.Event:
@@ -153,15 +176,15 @@ def _open_or_create(directory: Path, nodes: int, port: int, machines: int | None
         running = [node for node in old.processes.plans if old.processes.state(node) is not ProcessState.STOPPED]
         if running:
             raise InvalidRequest(
-                f"the cluster in {directory} already runs: broker {', '.join(map(str, running))}",
-                hint="`logcluster dev status` shows it, `logcluster dev down` stops it; or use another --data",
+                f"the cluster in {directory} is already running (broker {', '.join(map(str, running))})",
+                hint="show it with `logcluster dev status`, stop it with `logcluster dev down`, or use another --data",
             )
         old_ports = [plan.ports for plan in old.plans]
         same_controllers = old_ports[:CONTROLLERS_MAX] == ports[:CONTROLLERS_MAX]
         if not same_controllers or ports[: len(old_ports)] != old_ports[:nodes] or nodes < len(old_ports):
             raise InvalidRequest(
-                f"{directory} holds a cluster of {len(old_ports)} nodes from port {old_ports[0].grpc} on, "
-                f"not {nodes} from {port} on",
+                f"{directory} contains a cluster of {len(old_ports)} nodes starting at port {old_ports[0].grpc}, not "
+                f"{nodes} starting at port {port}",
                 hint="use the same -n and --port, delete it with `logcluster dev down --purge`, or use another --data",
             )
         cluster_id = old.cluster_id
@@ -275,7 +298,10 @@ async def _status_rows(cluster: DevCluster) -> list[dict[str, object]]:
 
 @command(app, "status", example="logcluster dev status -o json")
 async def status(settings: Settings, data: DataOption = None) -> None:
-    """Show the brokers of the local cluster. Exit code 5 when not all of them are ready."""
+    """Show the brokers of the local cluster.
+
+    Exits with code 5 if any broker is not ready.
+    """
     from logcluster.devcluster.state import DevCluster
 
     cluster = DevCluster.load(_directory(data))
@@ -289,17 +315,20 @@ async def status(settings: Settings, data: DataOption = None) -> None:
 async def kill(
     settings: Settings,
     node_id: Annotated[
-        int | None, typer.Argument(metavar="[ID]", help="Broker id, from 0.", autocompletion=complete_local_brokers)
+        int | None,
+        typer.Argument(metavar="ID", help="Broker id, starting at 0.", autocompletion=complete_local_brokers),
     ] = None,
     machine: Annotated[
         int | None,
-        typer.Option("--machine", help="All brokers of this machine at once, from 0; see `dev up --machines`."),
+        typer.Option(
+            "--machine", help="Kill all brokers of this simulated machine, numbered from 0. See `dev up --machines`."
+        ),
     ] = None,
     data: DataOption = None,
 ) -> None:
-    """kill -9 one broker, or all of a machine: no warning, no flush, no goodbye."""
+    """Kill a broker with SIGKILL to simulate a crash."""
     if (node_id is None) == (machine is None):
-        raise typer.BadParameter("name a broker, or a machine with --machine")
+        raise typer.BadParameter("specify either a broker id or --machine")
     if node_id is None:
         assert machine is not None
         await _kill_machine(settings, machine, data)
@@ -324,11 +353,17 @@ async def _kill_machine(settings: Settings, machine: int, data: Path | None) -> 
     with _loaded(data) as cluster:
         there = [plan.node_id for plan in cluster.plans if plan.machine == name]
         if not there:
-            known = f"there are {cluster.machines}, from 0" if cluster.machines else "make some: `dev up --machines 3`"
-            raise NotFound(f"no broker runs on machine {machine}", hint=known)
+            known = (
+                f"the cluster has {cluster.machines} machines, numbered from 0"
+                if cluster.machines
+                else "simulate machines with `logcluster dev up --machines 3`"
+            )
+            raise NotFound(f"machine {machine} has no brokers", hint=known)
         running = [node_id for node_id in there if cluster.processes.state(node_id) is not ProcessState.STOPPED]
         if not running:
-            raise InvalidRequest(f"no broker of machine {machine} runs", hint="start one: `logcluster dev start ID`")
+            raise InvalidRequest(
+                f"no broker of machine {machine} is running", hint="start one with `logcluster dev start ID`"
+            )
         await cluster.processes.kill(*running)
     names = ", ".join(map(str, running))
     done(settings, {"machine": machine, "broker_ids": running, "process": "stopped"}, f"killed brokers {names}")
@@ -336,19 +371,22 @@ async def _kill_machine(settings: Settings, machine: int, data: Path | None) -> 
 
 @command(app, "pause", example="logcluster dev pause 1")
 async def pause(settings: Settings, node_id: NodeArgument, data: DataOption = None) -> None:
-    """Freeze one broker (SIGSTOP): it keeps its connections and answers nothing."""
+    """Suspend a broker with SIGSTOP to simulate a hang.
+
+    Its connections stay open, but it does not respond.
+    """
     with _loaded(data) as cluster:
         await cluster.processes.pause(node_id)
     done(
         settings,
         {"broker_id": node_id, "process": "paused", "pid": cluster.processes.pid(node_id)},
-        f"paused broker {node_id}   go on: logcluster dev resume {node_id}{_data_option(cluster.directory)}",
+        f"paused broker {node_id}   resume it: logcluster dev resume {node_id}{_data_option(cluster.directory)}",
     )
 
 
 @command(app, "resume", example="logcluster dev resume 1")
 async def resume(settings: Settings, node_id: NodeArgument, data: DataOption = None) -> None:
-    """Let a paused broker go on (SIGCONT)."""
+    """Resume a paused broker with SIGCONT."""
     with _loaded(data) as cluster:
         await cluster.processes.resume(node_id)
     done(
@@ -364,10 +402,14 @@ async def start(
     node_id: NodeArgument,
     data: DataOption = None,
     overrides: Annotated[
-        list[str] | None, typer.Option("--set", metavar="SECTION.KEY=VALUE", help="Node setting; may be repeated.")
+        list[str] | None,
+        typer.Option("--set", metavar="SECTION.KEY=VALUE", help="Override a node setting. Can be repeated."),
     ] = None,
 ) -> None:
-    """Start a broker that was killed or stopped, on its old data, and wait until it is ready."""
+    """Start a stopped broker and wait until it is ready.
+
+    The broker keeps its existing data.
+    """
     with _loaded(data) as cluster:
         cluster.processes.spawn_noted([node_id], note=cluster.save, overrides=overrides or [])
         await cluster.processes.wait_ready([node_id], timeout_ms=settings.timeout_ms)
@@ -382,9 +424,13 @@ async def start(
 async def down(
     settings: Settings,
     data: DataOption = None,
-    purge: Annotated[bool, typer.Option("--purge", help="Delete the cluster's data as well.")] = False,
+    purge: Annotated[bool, typer.Option("--purge", help="Also delete the cluster's data.")] = False,
 ) -> None:
-    """Stop all brokers cleanly (SIGTERM; kill -9 after --timeout, 15 s). The data stays, unless --purge is given."""
+    """Stop the local cluster.
+
+    Brokers receive SIGTERM, and SIGKILL if they are still running after --timeout (default: 15s). The data is kept
+    unless --purge is given.
+    """
     from logcluster.devcluster.cluster import STOP_TIMEOUT_MS
 
     timeout_ms = settings.timeout_ms if settings.has_timeout else STOP_TIMEOUT_MS
@@ -402,7 +448,14 @@ async def down(
     what = f"stopped {count} broker{'s' if count > 1 else ''}" + (
         f", of which {len(killed)} had to be killed" if killed else ""
     )
-    rest = "deleted the data" if purge else f"the data stays in {cluster.directory} (delete it: dev down --purge)"
+    rest = (
+        "deleted the data"
+        if purge
+        else (
+            f"the data is kept in {cluster.directory} (delete it: logcluster dev down "
+            f"--purge{_data_option(cluster.directory)})"
+        )
+    )
     done(settings, facts, f"{what}; {rest}")
 
 

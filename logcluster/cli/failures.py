@@ -74,34 +74,36 @@ def exit_code_of(error: LogClusterError) -> ExitCode:
     return ExitCode.FAILED
 
 
-_SPACE_HINT: Final = "free some space (`df` shows how much is left), or write to another place"
-_RIGHTS_HINT: Final = "`ls -ld` shows whose it is; run as that user, or name another place"
+_SPACE_HINT: Final = "free disk space (check with `df`), or write to another location"
+_RIGHTS_HINT: Final = "check the owner with `ls -ld`, then run as that user or use another location"
 _WRITE_PROBLEMS: Final = {
     errno.ENOSPC: ("the disk is full", _SPACE_HINT),
-    errno.EDQUOT: ("the disk quota is used up", _SPACE_HINT),
-    errno.EFBIG: ("the file may not grow further", "`ulimit -f` shows the limit; or write to another place"),
-    errno.EROFS: ("the file system is read-only", "write to another place"),
+    errno.EDQUOT: ("the disk quota is exceeded", _SPACE_HINT),
+    errno.EFBIG: ("the file size limit is exceeded", "check the limit with `ulimit -f`, or write to another location"),
+    errno.EROFS: ("the file system is read-only", "write to another location"),
 }
 _PROBLEMS: Final = {
-    errno.ENOENT: ("there is no such file or directory", "check the path"),
+    errno.ENOENT: ("no such file or directory", "check the path"),
     errno.ENOTDIR: ("a part of the path is not a directory", "check the path"),
-    errno.EISDIR: ("it is a directory", "name a file"),
+    errno.EISDIR: ("it is a directory", "specify a file"),
     errno.EACCES: ("permission denied", _RIGHTS_HINT),
     errno.EPERM: ("the operation is not permitted", _RIGHTS_HINT),
     errno.EMFILE: ("this process has too many open files", "raise the limit: `ulimit -n 4096`"),
-    errno.ENFILE: ("the machine has too many open files", "stop something, or raise fs.file-max"),
-    errno.EIO: ("the device reports an error", "the kernel's log says more: `dmesg`"),
+    errno.ENFILE: ("the machine has too many open files", "stop other processes, or raise fs.file-max"),
+    errno.EIO: ("the device reported an I/O error", "check the kernel log with `dmesg`"),
 }
 
 
 def failure_of(error: OSError) -> CommandFailed:
     """A sentence for an error of the operating system: which file, why, and what next."""
     if isinstance(error, TimeoutError) and error.errno is None:
-        return CommandFailed("no answer in time", exit_code=ExitCode.TIMEOUT, hint="wait longer with --timeout")
+        return CommandFailed("the request timed out", exit_code=ExitCode.TIMEOUT, hint="increase --timeout")
     reason = error.strerror or str(error) or type(error).__name__
     if isinstance(error, ConnectionError | socket.gaierror):
         return CommandFailed(
-            f"the connection failed: {reason}", exit_code=ExitCode.UNAVAILABLE, hint="`logcluster doctor` looks why"
+            f"the connection failed: {reason}",
+            exit_code=ExitCode.UNAVAILABLE,
+            hint="run `logcluster doctor` to find the cause",
         )
     is_write = error.errno in _WRITE_PROBLEMS or error.filename is None
     path = _text(error.filename) if error.filename is not None else _name_of(sys.stdout)

@@ -56,13 +56,13 @@ async def as_utf8(chunks: AsyncIterator[bytes], say: Say) -> AsyncIterator[bytes
     if encoding is not None:
         first, is_text = await _first_line(first, chunks, encoding)
         if is_text:
-            say("the input is UTF-16: it is sent as UTF-8; --raw sends its bytes as they are")
+            say("the input is UTF-16 and is converted to UTF-8; use --raw to send it unchanged")
             async for text in _decoded(first[2:], chunks, encoding):
                 yield text
             return
-        say("the input begins with a UTF-16 byte order mark but is not UTF-16 text: its bytes are sent unchanged")
+        say("the input starts with a UTF-16 byte order mark but is not UTF-16 text; its bytes are sent unchanged")
     elif first.startswith(codecs.BOM_UTF8):
-        say("the input begins with a byte order mark, which is left out; --raw keeps it in the first record")
+        say("removed the byte order mark at the start of the input; use --raw to keep it in the first record")
         first = first[len(codecs.BOM_UTF8) :]
     else:
         _warn_of_unmarked_utf16(first, say)
@@ -126,6 +126,6 @@ async def _decoded(first: bytes, chunks: AsyncIterator[bytes], encoding: str) ->
         decoder.decode(b"", final=True)
     except UnicodeDecodeError as error:
         raise InputRefused(
-            f"the input begins as UTF-16 and is none within its first {size_bytes + 2:,} bytes: {error.reason}",
-            hint="perhaps another program has appended to it; --raw sends the bytes as they are",
+            f"the input starts as UTF-16 but is invalid within its first {size_bytes + 2:,} bytes: {error.reason}",
+            hint="check whether another program appended to the file, or use --raw to send the bytes unchanged",
         ) from error

@@ -28,7 +28,7 @@ def login_options(settings: Settings) -> dict[str, Any]:
     if settings.token_file is not None:
         if settings.user is not None:
             raise CommandFailed(
-                "both a user and a token say who you are",
+                "both a user and a token are configured; only one is allowed",
                 exit_code=ExitCode.USAGE,
                 hint="unset LOGCLUSTER_USER or LOGCLUSTER_TOKEN_FILE",
             )
@@ -36,9 +36,9 @@ def login_options(settings: Settings) -> dict[str, Any]:
     if settings.user is None:
         if settings.password_file is not None:
             raise CommandFailed(
-                "there is a password, and no user",
+                "a password file is given without a user",
                 exit_code=ExitCode.USAGE,
-                hint="say --user NAME; what a user's password is to be comes from --new-password-file",
+                hint="add --user NAME; to set a user's new password, use --new-password-file",
             )
         return {}
     if settings.password_file is not None:
@@ -51,11 +51,11 @@ def _typed_password(user: str) -> str:
     """Asked for at the terminal, since standard input may carry records."""
     if not has_terminal():
         raise CommandFailed(
-            f"no password for {user}: there is no terminal to ask at",
+            f"no password for {user}, and no terminal to prompt for one",
             exit_code=ExitCode.USAGE,
-            hint="--password-file FILE, or LOGCLUSTER_PASSWORD_FILE",
+            hint="use --password-file FILE, or set LOGCLUSTER_PASSWORD_FILE",
         )
-    return str(ask(f"Password of {user}", hide_input=True))
+    return str(ask(f"Password for {user}", hide_input=True))
 
 
 def has_terminal() -> bool:
@@ -91,7 +91,7 @@ def new_password(name: str, path: str | None) -> str:
         OSError: the file cannot be read.
     """
     if path is None and sys.stdin.isatty():
-        return str(ask(f"New password of {name}", hide_input=True, confirmation_prompt="The same again"))
+        return str(ask(f"New password for {name}", hide_input=True, confirmation_prompt="Repeat the password"))
     is_piped = path is None or path == STANDARD_INPUT
     source = "standard input" if is_piped else str(path)
     try:
@@ -105,7 +105,7 @@ def new_password(name: str, path: str | None) -> str:
         raise CommandFailed(
             f"no password for {name} in {source}",
             exit_code=ExitCode.USAGE,
-            hint="its first line is the password: --new-password-file FILE",
+            hint="put the password on the first line of a file and use --new-password-file FILE",
         )
     return password
 
@@ -113,5 +113,8 @@ def new_password(name: str, path: str | None) -> str:
 NewPasswordFileOption = typer.Option(
     "--new-password-file",
     metavar="FILE",
-    help="Whose first line is the new password; -: standard input. By default you are asked.",
+    help=(
+        "File whose first line is the new password, or - for standard input. [default: prompt on a terminal, "
+        "otherwise standard input]"
+    ),
 )

@@ -33,7 +33,7 @@ _PLAUSIBLE_MS: Final = range(1_000_000_000_000, 4_102_444_800_000)
 
 
 class PositionKind(StrEnum):
-    """What a place in a log is given by."""
+    """What a position in a log is given by."""
 
     BEGINNING = "beginning"
     END = "end"
@@ -44,7 +44,7 @@ class PositionKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """A place in every partition: its beginning, its end, some records before the end, an offset, or a time."""
+    """A position in every partition: its beginning, its end, some records before the end, an offset, or a time."""
 
     kind: PositionKind
     value: int = 0
@@ -61,12 +61,12 @@ class Position:
     def hint(self) -> str:
         """What to write instead of an offset that no log has."""
         if not self.looks_like_a_time:
-            return "`end` is the end of each partition; `logcluster topic describe TOPIC` shows offsets"
+            return "use `end` for the end of each partition; `logcluster topic describe TOPIC` shows the offsets"
         moment = datetime.fromtimestamp(_since_1970_ms(self.value) // 1000, UTC)
-        return f"a time begins with @; did you mean `@{self.value}` ({moment:%Y-%m-%dT%H:%M:%SZ})?"
+        return f"a Unix timestamp must start with @; did you mean `@{self.value}` ({moment:%Y-%m-%dT%H:%M:%SZ})?"
 
 
-def place(text: str, *, now_ms: int) -> Position:
+def position(text: str, *, now_ms: int) -> Position:
     """Read `beginning`, `end`, an offset, `-5` (the last five of each partition), or a time; see `time_ms`.
 
     Raises:
@@ -86,7 +86,9 @@ def place(text: str, *, now_ms: int) -> Position:
 
 def _offset(text: str, digits: str) -> int:
     if len(digits) > 19 or int(digits) > OFFSET_MAX:
-        raise typer.BadParameter(f"{text} is larger than any offset; a time begins with @, as in @1700000000")
+        raise typer.BadParameter(
+            f"{text} exceeds the maximum offset; a Unix timestamp must start with @, as in @1700000000"
+        )
     return int(digits)
 
 
@@ -112,8 +114,8 @@ def time_ms(text: str, *, now_ms: int) -> int:
         return max(0, int(datetime.fromisoformat(text.upper()).astimezone().timestamp() * 1000))
     except (ValueError, OverflowError, typer.BadParameter) as error:
         raise typer.BadParameter(
-            f"{text!r} is neither beginning, end, an offset, -5 for the last five, nor a time; "
-            "times are -15m, -1h30m, today, yesterday, now, 2026-11-22T08:00 or @1700000000"
+            f"{text!r} is not a valid position; use beginning, end, an offset, -5 (the last five records), or a time "
+            "such as -15m, -1h30m, today, yesterday, now, 2026-11-22T08:00 or @1700000000"
         ) from error
 
 
@@ -135,10 +137,10 @@ def _number_ms(text: str, digits: str, fraction: str | None) -> int:
     found_ms = _since_1970_ms(number)
     if fraction is not None:
         if number >= _UNITS[-1][0]:
-            raise typer.BadParameter(f"{text}: only seconds have a fraction")
+            raise typer.BadParameter(f"{text}: only a timestamp in seconds can have a fraction")
         found_ms += int(float(fraction) * 1000)
     if found_ms > TIME_MS_MAX:
-        raise typer.BadParameter(f"{text} lies beyond the year 9999")
+        raise typer.BadParameter(f"{text} is after the year 9999")
     return found_ms
 
 

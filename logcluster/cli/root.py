@@ -76,12 +76,12 @@ def build(name: str | None = None) -> typer.Typer:
     """The command line, with all commands or the one of that name only; with all, too, if there is none."""
     root = typer.Typer(
         name="logcluster",
-        help="A replicated, partitioned commit log: run a cluster, write to it, read from it, look after it.",
+        help="Run, use and administer logcluster, a replicated commit log and queue.",
         no_args_is_help=True,
         rich_markup_mode=None,
         pretty_exceptions_enable=False,
         context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
-        epilog="Try: logcluster dev up -n 3 --detach",
+        epilog="Get started: logcluster dev up -n 3 --detach",
     )
     root.callback()(taking_global_options({"version": VersionOption}))
     for part in [part for part in PARTS if name in part.names] or PARTS:

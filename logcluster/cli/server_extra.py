@@ -22,6 +22,6 @@ def require_server_extra(what: str) -> None:
     missing = [name for name in _PACKAGES if find_spec(name) is None]
     if missing:
         raise CommandFailed(
-            f"{what} runs broker code, and its packages are not installed: {', '.join(missing)}",
+            f"{what} requires server packages that are not installed: {', '.join(missing)}",
             hint="pip install 'logcluster[server]'",
         )

@@ -30,7 +30,7 @@ def duration_ms(text: str) -> int:
     if _SECONDS.fullmatch(word):
         return round(float(word) * 1000)
     if _SPANS.fullmatch(word) is None:
-        raise typer.BadParameter(f"{text!r} is not a duration; write 500ms, 10s, 2m, 1h30m or 7d")
+        raise typer.BadParameter(f"{text!r} is not a duration; use a value such as 500ms, 10s, 2m, 1h30m or 7d")
     return round(sum(float(number) * _UNITS_MS[unit] for number, unit in _SPAN.findall(word)))
 
 
@@ -42,7 +42,7 @@ def size_bytes(text: str) -> int:
     """
     match = _SIZE.fullmatch(text.strip().lower())
     if match is None or match[2] not in _SIZES:
-        raise typer.BadParameter(f"{text!r} is not a size; write 100, 64KiB or 10MB")
+        raise typer.BadParameter(f"{text!r} is not a size; use a value such as 100, 64KiB or 10MB")
     return round(float(match[1]) * _SIZES[match[2]])
 
 
@@ -86,7 +86,7 @@ def separator_bytes(text: str) -> bytes:
     """
     separator = unescape(text)
     if not separator:
-        raise typer.BadParameter("the separator is empty")
+        raise typer.BadParameter("the separator must not be empty")
     return separator
 
 
@@ -115,5 +115,7 @@ def unescape(text: str) -> bytes:
             result.append(int(digits, 16))
             position += 4
         else:
-            raise typer.BadParameter(rf"unknown escape \{letter} in {text!r}; known: \n \t \r \0 \\ \xNN")
+            raise typer.BadParameter(
+                f"unknown escape \\{letter} in {text!r}; valid escapes: \\n \\t \\r \\0 \\\\ \\xNN"
+            )
     return bytes(result)

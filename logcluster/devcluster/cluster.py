@@ -112,13 +112,13 @@ class NodeProcesses:
     def _spawn(self, node_id: int, overrides: Sequence[str], *, is_held: bool) -> subprocess.Popen[bytes]:
         plan = self.plan(node_id)
         if self.state(node_id) is not ProcessState.STOPPED:
-            raise InvalidRequest(f"broker {node_id} already runs (pid {self.pid(node_id)})")
+            raise InvalidRequest(f"broker {node_id} is already running (pid {self.pid(node_id)})")
         check_ports([plan])
         child = spawn_node(plan, overrides=overrides, dies_with_parent=self._dies_with_parent, is_held=is_held)
         self._children[node_id] = child
         identity = identify(child.pid)
         if identity is None:
-            raise NotReady(f"broker {node_id} ended at once\n{log_tail(plan.log_path)}")
+            raise NotReady(f"broker {node_id} exited immediately\n{log_tail(plan.log_path)}")
         self.identities[node_id] = identity
         return child
 
@@ -132,7 +132,7 @@ class NodeProcesses:
         self.plan(node_id)
         if not send_signal(self.identities.get(node_id), number):
             raise InvalidRequest(
-                f"broker {node_id} does not run", hint=f"start it with `logcluster dev start {node_id}`"
+                f"broker {node_id} is not running", hint=f"start it with `logcluster dev start {node_id}`"
             )
 
     async def kill(self, *node_ids: int) -> None:
@@ -223,8 +223,8 @@ class NodeProcesses:
         if self.state(node_id) is ProcessState.STOPPED:
             plan = self.plans[node_id]
             raise NotReady(
-                f"broker {node_id} ended while it started; the end of its log:\n{log_tail(plan.log_path)}",
-                hint=f"the whole log is {plan.log_path}",
+                f"broker {node_id} exited during startup; last lines of its log:\n{log_tail(plan.log_path)}",
+                hint=f"see the full log in {plan.log_path}",
             )
 
     def _late(
@@ -233,7 +233,7 @@ class NodeProcesses:
         parts = []
         for node_id in waiting:
             if node_id not in ready:
-                reasons = ", ".join(last[node_id].reasons) or "no answer on its HTTP port"
+                reasons = ", ".join(last[node_id].reasons) or "no response on its HTTP port"
                 parts.append(f"broker {node_id}: {reasons} (log: {self.plans[node_id].log_path})")
         return RequestTimedOut(f"not ready after {timeout_ms / 1000:g} s\n" + "\n".join(parts))
 
@@ -256,6 +256,6 @@ def check_ports(plans: Sequence[NodePlan]) -> None:
         names = ", ".join(str(port) for port in taken)
         raise InvalidRequest(
             f"port {names} of {plans[0].host} is in use by another process",
-            hint="choose other ports with --port, or stop what listens there",
+            hint="choose other ports with --port, or stop that process",
             ports=names,
         )

@@ -95,7 +95,7 @@ def dev_ports(first_port: int, count: int) -> list[NodePorts]:
     last_port = first_port + PORT_STEP * (count - 1) + 3
     if first_port < 1 or last_port > 65535:
         raise InvalidRequest(
-            f"ports {first_port} to {last_port} are not all within 1..65535", hint="choose another --port"
+            f"ports {first_port} to {last_port} must all be within 1..65535", hint="choose another --port"
         )
     starts = [first_port + PORT_STEP * index for index in range(count)]
     return [NodePorts(grpc=start, lane=start + 1, http=start + 2) for start in starts]
@@ -115,7 +115,7 @@ def free_ports(count: int, randomness: Random, *, host: str = "127.0.0.1") -> li
         ports = NodePorts(grpc=start, lane=start + 1, http=start + 2)
         if ports not in found and all(port_is_free(host, port) for port in (*ports, ports.kafka)):
             found.append(ports)
-    raise InvalidRequest(f"no {count} free groups of ports between {FREE_PORT_FIRST} and {FREE_PORT_LAST}")
+    raise InvalidRequest(f"cannot find free ports for {count} nodes between {FREE_PORT_FIRST} and {FREE_PORT_LAST}")
 
 
 def port_is_free(host: str, port: int) -> bool:

@@ -65,7 +65,7 @@ async def _get(host: str, port: int, path: str, connection: socket.socket | None
     if not answer.startswith(b"HTTP/") and connection is None:
         answer = await _ask(host, port, path, ssl=_unverified())  # `tls.http` may be on
     if not answer.startswith(b"HTTP/"):
-        raise ValueError("not an answer in HTTP")
+        raise ValueError("not an HTTP response")
     head, _, body = answer.partition(b"\r\n\r\n")
     return int(head.split(None, 2)[1]), body
 

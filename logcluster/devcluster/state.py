@@ -96,17 +96,17 @@ class DevCluster:
         except FileNotFoundError:
             raise NotFound(
                 f"there is no dev cluster in {directory}",
-                hint="start one with `logcluster dev up`, or name its directory with --data",
+                hint="start one with `logcluster dev up`, or specify its directory with --data",
             ) from None
         except OSError as error:
             raise InvalidRequest(
-                f"cannot read {path}: {error.strerror}", hint="name another place with --data"
+                f"cannot read {path}: {error.strerror}", hint="specify another directory with --data"
             ) from error
         except (ValueError, KeyError, TypeError) as error:
             found = cls._found_again(directory)
             if found is None:
                 raise InvalidRequest(
-                    f"{path} is damaged, and no node.toml beside it says what the cluster was",
+                    f"{path} is damaged, and there is no readable node.toml to recover it from",
                     hint=f"delete {directory} and start again",
                 ) from error
             return found
@@ -212,6 +212,6 @@ def locked(directory: Path) -> Iterator[None]:
             fcntl.flock(lock_file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise InvalidRequest(
-                f"another `logcluster dev` command is changing {directory}", hint="wait for it to end"
+                f"another `logcluster dev` command is changing {directory}", hint="wait for it to complete"
             ) from None
         yield

@@ -49,7 +49,10 @@ def undecided(found: Sequence[PreparedFacts], now_ms: int) -> list[Check]:
     if not waiting:
         return [passed(name, "", f"{count(len(found), 'transaction')} prepared, none for over an hour")]
     shown = names([f"{facts.token} ({span_text(now_ms - facts.prepared_ms)})" for facts in waiting])
-    step = "look whether the database that each belongs to has committed; `logcluster txn commit TOKEN`, or `abort`"
+    step = (
+        "check whether each database transaction has committed, then run `logcluster txn commit TOKEN` or "
+        "`logcluster txn abort TOKEN`"
+    )
     return [warned(name, "", f"{count(len(waiting), 'prepared transaction')} without a decision: {shown}", step)]
 
 
@@ -74,15 +77,16 @@ def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
     ]
     if blocked:
         step = (
-            "`logcluster queue peek GROUP TOPIC` shows why; `logcluster queue retry`, `drop` or `dead-letter` decides"
+            "inspect it with `logcluster queue peek GROUP TOPIC`, then run `logcluster queue retry`, `drop` or "
+            "`dead-letter`"
         )
-        found_text = f"{count(len(blocked), 'partition')} stopped at a record that failed: {names(blocked)}"
+        found_text = f"{count(len(blocked), 'partition')} blocked by a failed record: {names(blocked)}"
         results[0] = warned("queues-blocked", "", found_text, step)
     if alone:
-        step = "start workers, or `logcluster queue delete GROUP` if nobody uses it any more"
-        results[1] = warned("queues-without-workers", "", f"work and no workers: {names(alone)}", step)
+        step = "start workers, or run `logcluster queue delete GROUP` if the queue is no longer used"
+        results[1] = warned("queues-without-workers", "", f"unfinished records but no workers: {names(alone)}", step)
     if stalled := [stall_name(stall) for facts in found for stall in facts.stalls if stall.reason != "blocked"]:
-        step = "`logcluster queue describe GROUP` says why, and what to do"
+        step = "run `logcluster queue describe GROUP` for the cause and the remedy"
         results[2] = warned("queues-stalled", "", f"no progress: {names(stalled)}", step)
     return results
 
@@ -98,10 +102,13 @@ def dead_letters(found: Sequence[DeadLetterListing], now_ms: int) -> list[Check]
         return [passed("dead-letters", "", "none")]
     shown = []
     for listing in waiting:
-        age = "" if listing.oldest_ms is None else f", for {span_text(max(0, now_ms - listing.oldest_ms))}"
+        age = "" if listing.oldest_ms is None else f", oldest {span_text(max(0, now_ms - listing.oldest_ms))}"
         shown.append(f"{listing.group} ({listing.undecided_count:,}{age})")
-    step = "`logcluster dlq show GROUP` says why; then `logcluster dlq redrive GROUP`, or `purge`"
-    return [warned("dead-letters", "", f"records that nobody could process: {names(shown)}", step)]
+    step = (
+        "inspect them with `logcluster dlq show GROUP`, then run `logcluster dlq redrive GROUP` or "
+        "`logcluster dlq purge GROUP`"
+    )
+    return [warned("dead-letters", "", f"undecided dead letters: {names(shown)}", step)]
 
 
 QUESTIONS: Final = (
@@ -113,4 +120,4 @@ QUESTIONS: Final = (
 
 def not_answered(question: Question, problem: str) -> Check:
     """There was no answer in time: there may just be much to count."""
-    return warned(question.name, "", f"not checked: {problem}", f"`{question.command}` asks for longer")
+    return warned(question.name, "", f"not checked: {problem}", f"run `{question.command}`, which has a longer timeout")

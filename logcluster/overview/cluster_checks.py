@@ -78,13 +78,13 @@ def advertised_host(subject: str, broker: BrokerFacts, addresses: Sequence[str],
         is_far: some bootstrap address lies outside of this machine, so the cluster does too.
     """
     name = "advertised-dns"
-    shown = f"{broker.host} is {', '.join(addresses)}" if list(addresses) != [broker.host] else broker.host
+    shown = f"{broker.host} resolves to {', '.join(addresses)}" if list(addresses) != [broker.host] else broker.host
     step = f"set listeners.advertised_host of broker {broker.broker_id} to a name that clients and brokers can reach"
     parsed = [ipaddress.ip_address(address.partition("%")[0]) for address in addresses]
     if any(address.is_unspecified for address in parsed):
-        return failed(name, subject, f"{shown}: an address to listen on, not one to connect to", step)
+        return failed(name, subject, f"{shown}: clients cannot connect to a wildcard address", step)
     if is_far and any(address.is_loopback for address in parsed):
-        return failed(name, subject, f"{shown}: every client would connect to itself", step)
+        return failed(name, subject, f"{shown}: remote clients cannot connect to a loopback address", step)
     return passed(name, subject, shown)
 
 
@@ -101,12 +101,17 @@ def cluster_ids(found: Mapping[str, str]) -> Check:
     for who, cluster_id in found.items():
         by_id.setdefault(cluster_id, []).append(who)
     if len(by_id) == 1 and "" not in by_id:
-        return passed(name, "", f"{next(iter(by_id))}, on {count(len(found), 'answer')}")
+        return passed(name, "", f"{next(iter(by_id))}, in {count(len(found), 'response')}")
     told = "; ".join(f"{cluster_id or 'none yet'}: {names(who)}" for cluster_id, who in sorted(by_id.items()))
     if "" in by_id and len(by_id) <= 2:
-        return warned(name, "", told, "a broker that has just started learns the id from the others: ask again")
+        return warned(
+            name, "", told, "a broker that has just started learns the id from the others; run the check again"
+        )
     return failed(
-        name, "", f"different clusters answer: {told}", "correct --bootstrap, cluster.id and quorum.voters of the nodes"
+        name,
+        "",
+        f"responses came from different clusters: {told}",
+        "correct --bootstrap, cluster.id and quorum.voters of the nodes",
     )
 
 
@@ -119,38 +124,40 @@ def quorum(before: QuorumFacts, now: QuorumFacts, unreachable: Mapping[int, str]
             addresses for one another that are closed to us.
     """
     if now.leader_id is None:
-        step = "start more than half of the voters in quorum.voters, and see that they reach each other's lane port"
-        return [failed("quorum-leader", "", "no leader: nothing about the cluster can be changed", step)]
+        step = "start a majority of the voters in quorum.voters, and check that they can reach each other's lane port"
+        return [failed("quorum-leader", "", "no leader: the cluster metadata cannot be changed", step)]
     results = [passed("quorum-leader", "", f"node {now.leader_id} in term {now.term}")]
     earlier = {voter.node_id: voter for voter in before.voters}
     for voter in now.voters:
         subject, address = f"node {voter.node_id}", f"{voter.host}:{voter.port}"
         problem = unreachable.get(voter.node_id, "")
-        step = f"start node {voter.node_id}, or see that {address} is reachable from node {now.leader_id}"
+        step = f"start node {voter.node_id}, or check that {address} is reachable from node {now.leader_id}"
         then = earlier.get(voter.node_id, voter)
         behind = now.commit_index - voter.match_index
         if voter.disk_lost:
-            lost = "came back with another disk, and does not vote with it"
-            step = f"`logcluster cluster quorum replace {voter.node_id}`, unless the old disk can be put back"
+            lost = "restarted with a different disk and cannot vote"
+            step = f"restore the old disk, or run `logcluster cluster quorum replace {voter.node_id}`"
             results.append(failed("quorum-voter", subject, lost, step))
         elif voter.node_id == now.leader_id:
-            results.append(passed("quorum-voter", subject, "leads"))
+            results.append(passed("quorum-voter", subject, "leader"))
         elif voter.last_contact_ms is not None and voter.last_contact_ms > VOTER_SILENCE_MS_MAX:
-            heard = f"not heard from for {voter.last_contact_ms / 1000:.1f} s"
-            step += f"; if its disk is lost: `logcluster cluster quorum replace {voter.node_id}`"
+            heard = f"no contact for {voter.last_contact_ms / 1000:.1f} s"
+            step += f"; if its disk is lost, run `logcluster cluster quorum replace {voter.node_id}`"
             results.append(failed("quorum-voter", subject, heard, step))
         elif voter.match_index < before.commit_index and voter.match_index <= then.match_index:
-            found = f"does not follow: stands still {count(behind, 'entry', 'entries')} behind"
+            found = f"not replicating: stuck {count(behind, 'entry', 'entries')} behind"
             results.append(failed("quorum-voter", subject, f"{found}; {problem}" if problem else found, step))
         elif voter.match_index < before.commit_index:
-            found = f"follows, {count(behind, 'entry', 'entries')} behind"
-            results.append(warned("quorum-voter", subject, found, "it should catch up by itself: ask again"))
+            found = f"catching up, {count(behind, 'entry', 'entries')} behind"
+            results.append(
+                warned("quorum-voter", subject, found, "it should catch up automatically; run the check again")
+            )
         elif problem:
-            step += "; when only nodes are meant to reach it, all is well"
-            found = f"has all entries, but does not answer from here at {address}: {problem}"
+            step += "; ignore this warning if only other nodes are meant to reach it"
+            found = f"is up to date, but is not reachable from here at {address}: {problem}"
             results.append(warned("quorum-voter", subject, found, step))
         else:
-            results.append(passed("quorum-voter", subject, "follows"))
+            results.append(passed("quorum-voter", subject, "follower"))
     return results
 
 
@@ -160,15 +167,18 @@ def broker_states(brokers: Iterable[BrokerFacts]) -> list[Check]:
     for broker in brokers:
         subject = f"broker {broker.broker_id}"
         if broker.is_active and broker.is_disk_full:
-            step = "delete topics, shorten retention.ms, or grow its disk: it takes records again by itself"
+            step = (
+                "delete topics, reduce retention.ms, or enlarge the disk; the broker then accepts writes "
+                "again automatically"
+            )
             results.append(failed("broker-state", subject, "active, but its disk is full", step))
         elif broker.is_active:
             results.append(passed("broker-state", subject, broker.state))
         elif broker.state == "shutting-down":
-            step = "nothing while it restarts; it must come back by itself"
+            step = "no action is needed during a restart; check that the broker comes back"
             results.append(warned("broker-state", subject, broker.state, step))
         else:
-            step = "start it, or see that it reaches the voters; its /readyz says why it is not ready"
+            step = "start the broker, or check that it can reach the voters; its /readyz shows why it is not ready"
             results.append(failed("broker-state", subject, broker.state, step))
     return results
 
@@ -194,11 +204,11 @@ def partitions(topics: Iterable[TopicFacts], min_in_sync: Mapping[str, int]) -> 
                 behind.append(f"{name} (without {', '.join(map(str, missing))})")
     return [
         _partition_check(
-            "partitions-offline", offline, total, "have no leader", "start one of the brokers with a replica in sync"
+            "partitions-offline", offline, total, "have no leader", "start a broker that has an in-sync replica"
         ),
         _partition_check(
-            "partitions-under-min-isr", short, total, "refuse writes with acks=all",
-            "start the brokers that are out of sync: `logcluster partition ls --unhealthy`",
+            "partitions-under-min-isr", short, total, "reject writes with acks=all",
+            "start the brokers that are out of sync; `logcluster partition ls --unhealthy` lists the partitions",
         ),
         _partition_check(
             "partitions-under-replicated", behind, total, "have replicas out of sync",
@@ -221,7 +231,7 @@ def machines(brokers: Iterable[BrokerFacts], topics: Iterable[TopicFacts]) -> Ch
     machine_of = {broker.broker_id: broker.machine for broker in brokers if broker.machine}
     count_known = len(set(machine_of.values()))
     if count_known < 2:
-        return passed(name, "", "the cluster has one machine, or its version does not say")
+        return passed(name, "", "the cluster has one machine, or its version does not report machines")
     total, bad = 0, []
     for topic in topics:
         for partition in topic.partitions:
@@ -230,8 +240,8 @@ def machines(brokers: Iterable[BrokerFacts], topics: Iterable[TopicFacts]) -> Ch
             if len(partition.replicas) > 1 and len(there) == 1:
                 bad.append(f"{topic.name}-{partition.partition} ({next(iter(there))})")
     step = (
-        "a machine that fails takes them away: copy such a topic into a new one, whose replicas are placed apart. "
-        "If these are different machines, give each a node.machine of its own"
+        "one machine failure would take these partitions offline; copy each topic into a new one, whose replicas are "
+        "spread over machines. If the brokers are on different machines, give each a distinct node.machine"
     )
     return _partition_check(name, bad, total, "have all replicas on one machine", step, status=Status.WARNING)
 
@@ -244,11 +254,11 @@ def voters_apart(quorum: QuorumFacts, brokers: Iterable[BrokerFacts]) -> Check:
     for voter in quorum.voters:
         by_machine.setdefault(machine_of.get(voter.node_id, voter.host), []).append(str(voter.node_id))
     if len({*machine_of.values(), *by_machine}) < 2:
-        return passed(name, "", "the cluster has one machine, or its version does not say")
+        return passed(name, "", "the cluster has one machine, or its version does not report machines")
     for machine, voters in by_machine.items():
         if len(voters) > 1 and len(quorum.voters) - len(voters) <= len(quorum.voters) // 2:
             found = f"{machine} has {len(voters)} of {len(quorum.voters)} voters: {names(voters)}"
-            step = "let nodes of other machines vote: `logcluster cluster quorum add ID`, then `remove` one of these"
+            step = "add a voter on another machine with `logcluster cluster quorum add ID`, then remove one of these"
             return warned(name, "", found, step)
     return passed(name, "", f"{count(len(quorum.voters), 'voter')} on {count(len(by_machine), 'machine')}")
 
@@ -269,10 +279,11 @@ def transactions(found: Sequence[TransactionFacts]) -> Check:
     for facts in sorted(hanging, key=lambda facts: facts.open_ms or 0, reverse=True):
         missing = [str(partition) for partition in facts.partitions] + [f"group {group}" for group in facts.groups]
         missing += [f"queue {queue.group} on {queue.topic}-{queue.partition}" for queue in facts.queues]
-        doing = "not aborted" if facts.state == "ongoing" else f"{facts.state}, waits for {names(missing)}"
+        doing = "not aborted" if facts.state == "ongoing" else f"{facts.state}, waiting for {names(missing)}"
         shown.append(f"{facts.transactional_id} ({(facts.open_ms or 0) / 1000:.0f} s, {doing})")
     step = (
-        "start the brokers that lead what it waits for, see partitions-offline; `logcluster txn describe ID` shows all"
+        "start the brokers that lead these partitions (see partitions-offline); `logcluster txn describe ID` shows "
+        "details"
     )
     return failed(name, "", f"{len(hanging)} open for longer than their timeout: {names(shown)}", step)
 
@@ -286,9 +297,9 @@ def needs_min_in_sync(topics: Iterable[TopicFacts]) -> list[str]:
     ]
 
 
-def not_checked(name: str, why: str = "no broker answered") -> Check:
+def not_checked(name: str, why: str = "no broker responded") -> Check:
     """A check for which something is missing that another check has already found to fail."""
-    return warned(name, "", f"not checked: {why}", "repair what failed first")
+    return warned(name, "", f"not checked: {why}", "fix the failed checks first")
 
 
 def names(values: Sequence[str]) -> str:

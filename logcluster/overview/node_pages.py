@@ -39,7 +39,7 @@ class NodePages:
             OSError: nobody listens there, or the answer is not a good one.
         """
         if not port:
-            raise OSError("it has no HTTP port")
+            raise OSError("the broker has no HTTP port")
         reader, writer = await self._connect(host, port)
         try:
             head = [f"GET {path} HTTP/1.0", f"Host: {host}", "Connection: close"]
@@ -52,13 +52,13 @@ class NodePages:
                 parts.append(part)
                 size += len(part)
                 if size > PAGE_BYTES_MAX:
-                    raise OSError("the answer is too large")
+                    raise OSError("the response is too large")
         finally:
             writer.close()
         answer, _, body = b"".join(parts).partition(b"\r\n\r\n")
         status_line = answer.partition(b"\r\n")[0].decode(errors="replace")
         if status_line.split(" ")[1:2] != [_HTTP_OK]:
-            raise OSError(f"it answered {status_line!r}")
+            raise OSError(f"the response was {status_line!r}")
         return body.decode(errors="replace")
 
     async def _connect(self, host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:

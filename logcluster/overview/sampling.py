@@ -84,7 +84,7 @@ class Sampler:
                 metrics = parse_metrics(await self._pages.fetch(facts.host, facts.http_port, "/metrics"))
             return BrokerSnapshot(facts=facts, at_ms=self._clock.monotonic_ms(), metrics=metrics)
         except (OSError, TimeoutError) as error:
-            reason = f"no metrics from {facts.host}:{facts.http_port}: {str(error) or 'no answer in time'}"
+            reason = f"no metrics from {facts.host}:{facts.http_port}: {str(error) or 'timed out'}"
         # The HTTP port may be closed to us, by a network policy for example, while the broker is well.
         memory_bytes = None
         is_reachable = True
@@ -141,7 +141,7 @@ class Sampler:
         except LogClusterError as error:
             error_text = error.message
         except TimeoutError:
-            error_text = "not all brokers gave their groups in time"
+            error_text = "not all brokers listed their groups in time"
         asked = {
             listing.group: self._look_at_group(listing, is_asked=number < GROUPS_ASKED_MAX)
             for number, listing in enumerate(self._listings)

@@ -34,7 +34,7 @@ from logcluster.model.rights import ANY, EVERYBODY, USER, Acl, Permission
 if TYPE_CHECKING:
     from logcluster.client.client import Client
 
-acls = new_group("Who may do what: add, list, remove and check rules.")
+acls = new_group("Manage access control lists (ACLs).")
 
 COLUMNS = ["principal", "permission", "operation", "resource_type", "resource_name", "pattern_type", "host"]
 
@@ -43,24 +43,28 @@ OperationsOption = Annotated[
     typer.Option(
         "--operation",
         metavar="NAME",
-        help="read, write, create, delete, alter, describe, describe-configs, alter-configs, all, and of the cluster "
-        "idempotent-write; several with commas, or again.",
+        help=(
+            "Operation: read, write, create, delete, alter, describe, describe-configs, alter-configs, "
+            "idempotent-write (cluster only) or all. Can be repeated or separated by commas."
+        ),
         autocompletion=complete_operations,
     ),
 ]
 TopicsOption = Annotated[
-    list[str] | None, typer.Option("--topic", metavar="NAME", help="A topic, or '*'; may be repeated.")
+    list[str] | None,
+    typer.Option("--topic", metavar="NAME", help="Topic name, or '*' for all topics. Can be repeated."),
 ]
 GroupsOption = Annotated[
-    list[str] | None, typer.Option("--group", metavar="NAME", help="A consumer group, or '*'; may be repeated.")
+    list[str] | None,
+    typer.Option("--group", metavar="NAME", help="Group name, or '*' for all groups. Can be repeated."),
 ]
 IdsOption = Annotated[
     list[str] | None,
-    typer.Option("--transactional-id", metavar="ID", help="A transactional id, or '*'; may be repeated."),
+    typer.Option("--transactional-id", metavar="ID", help="Transactional id, or '*' for all ids. Can be repeated."),
 ]
-ClusterOption = Annotated[bool, typer.Option("--cluster", help="The cluster itself.")]
-PrefixOption = Annotated[bool, typer.Option("--prefix", help="The names are what names begin with.")]
-YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")]
+ClusterOption = Annotated[bool, typer.Option("--cluster", help="The cluster resource.")]
+PrefixOption = Annotated[bool, typer.Option("--prefix", help="Treat the resource names as prefixes.")]
+YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Skip the confirmation prompt.")]
 
 
 @command(
@@ -76,7 +80,7 @@ async def add(
         list[str],
         typer.Argument(
             metavar="PRINCIPAL",
-            help="Users (alice), roles (Role:billing), or 'User:*' for everybody.",
+            help="Users (alice), roles (Role:billing), or 'User:*' for everyone.",
             autocompletion=complete_principals,
         ),
     ],
@@ -86,20 +90,22 @@ async def add(
     transactional_ids: IdsOption = None,
     cluster: ClusterOption = False,
     prefix: PrefixOption = False,
-    host: Annotated[str, typer.Option("--host", metavar="ADDRESS", help="Only from this address.")] = ANY,
-    deny: Annotated[bool, typer.Option("--deny", help="Forbid it, whatever else allows it.")] = False,
+    host: Annotated[
+        str, typer.Option("--host", metavar="ADDRESS", help="Apply the ACLs only to clients at this IP address.")
+    ] = ANY,
+    deny: Annotated[bool, typer.Option("--deny", help="Deny the operations instead of allowing them.")] = False,
 ) -> None:
-    """Let users or roles do something with topics, groups, transactional ids or the cluster.
+    """Allow or deny operations on resources.
 
-    Each operation goes with each thing that knows it: `read` of a topic and a group is what a consumer needs, `write`
-    of a topic what a producer needs. A rule that denies comes before all that allow.
+    Adds one ACL for each combination of principal, operation and resource that supports the operation. A consumer needs
+    `read` on its topic and its group; a producer needs `write` on its topic. Deny ACLs take precedence over allow ACLs.
     """
     wanted = operations_of(operations or ())
     things = things_of(topics, groups, transactional_ids, cluster=cluster)
     if not wanted:
-        raise typer.BadParameter("what may they do? --operation read, for example")
+        raise typer.BadParameter("an operation is required, for example --operation read")
     if not things:
-        raise typer.BadParameter("with what? --topic, --group, --transactional-id or --cluster")
+        raise typer.BadParameter("a resource is required: --topic, --group, --transactional-id or --cluster")
     permission = Permission.DENY if deny else Permission.ALLOW
     rules = [
         Acl(who, host, permission, operation, thing.resource_type, pattern_of(thing, is_prefix=prefix), thing.name)
@@ -111,7 +117,10 @@ async def add(
         unknown = [name for name in await _unknown_users(client, rules) if name not in (ANONYMOUS, KAFKAS_ANONYMOUS)]
     print_rows(settings, [rule_json(rule) for rule in rules], COLUMNS)
     if unknown:
-        note(f"no user is called {', '.join(unknown)}: fine for one to come, a certificate or a token; or misspelt?")
+        note(
+            f"no user is named {', '.join(unknown)}; check the spelling, unless this is a future user or the "
+            "principal of a certificate or token"
+        )
 
 
 @command(acls, "ls", example="logcluster acl ls\nlogcluster acl ls --topic orders\nlogcluster acl ls alice -o json")
@@ -119,7 +128,9 @@ async def ls(
     settings: Settings,
     principals: Annotated[
         list[str] | None,
-        typer.Argument(metavar="PRINCIPAL", help="Only their rules.", autocompletion=complete_principals),
+        typer.Argument(
+            metavar="PRINCIPAL", help="List only the ACLs of these principals.", autocompletion=complete_principals
+        ),
     ] = None,
     operations: OperationsOption = None,
     topics: TopicsOption = None,
@@ -128,7 +139,11 @@ async def ls(
     cluster: ClusterOption = False,
     prefix: PrefixOption = False,
 ) -> None:
-    """List rules. Of a topic or another thing, all that hold for it, those with '*' or a beginning of its name too."""
+    """List ACLs.
+
+    With a resource option such as --topic, lists every ACL that applies to the resource, including wildcard and prefix
+    ACLs.
+    """
     things = things_of(topics, groups, transactional_ids, cluster=cluster)
     filters = _filters(principals, operations, things, prefix=prefix, is_match=not prefix)
     async with client_within(settings) as client:
@@ -146,7 +161,9 @@ async def rm(
     settings: Settings,
     principals: Annotated[
         list[str] | None,
-        typer.Argument(metavar="PRINCIPAL", help="Whose rules go.", autocompletion=complete_principals),
+        typer.Argument(
+            metavar="PRINCIPAL", help="Remove only the ACLs of these principals.", autocompletion=complete_principals
+        ),
     ] = None,
     operations: OperationsOption = None,
     topics: TopicsOption = None,
@@ -157,28 +174,29 @@ async def rm(
     yes: YesOption = False,
     dry_run: DryRunOption = False,
 ) -> None:
-    """Remove the rules with these principals, operations and names; what is not said does not matter.
+    """Remove the ACLs that match the given filters.
 
-    Shows them, and asks on a terminal. Names are those that `acl ls` shows: `--topic orders` removes no rule for '*'.
+    Filters that are omitted match everything. Names must match exactly as `acl ls` shows them: `--topic orders` does
+    not remove an ACL for '*'. Prints the matching ACLs and, on a terminal, asks for confirmation.
     """
     things = things_of(topics, groups, transactional_ids, cluster=cluster)
     filters = _filters(principals, operations, things, prefix=prefix, is_match=False)
     if filters == [{}]:
-        raise typer.BadParameter("which rules? name a principal, an operation or a thing")
+        raise typer.BadParameter("at least one filter is required: a principal, an operation or a resource")
     async with client_within(settings) as client:
         found = await _rules(client, filters)
     if not found:
         raise CommandFailed(
-            "no rule is like that", exit_code=ExitCode.NOT_FOUND, hint="`logcluster acl ls` shows all of them"
+            "no ACL matches these filters", exit_code=ExitCode.NOT_FOUND, hint="list all ACLs with `logcluster acl ls`"
         )
     print_rows(settings, [rule_json(rule) for rule in found], COLUMNS)
     if dry_run:
         return
-    require_yes(settings, f"Remove {count_text(len(found), 'rule')}?", yes=yes)
+    require_yes(settings, f"Remove {count_text(len(found), 'ACL')}?", yes=yes)
     async with client_within(settings) as client:
         for rule in found:
             await client.admin.delete_acls(**rule._asdict())
-    note(f"removed {count_text(len(found), 'rule')}")
+    note(f"removed {count_text(len(found), 'ACL')}")
 
 
 @command(
@@ -191,20 +209,31 @@ async def check(
     settings: Settings,
     principal: Annotated[
         str | None,
-        typer.Argument(metavar="PRINCIPAL", help="By default you.", autocompletion=complete_principals),
+        typer.Argument(
+            metavar="PRINCIPAL",
+            help="Principal to check. [default: the current user]",
+            autocompletion=complete_principals,
+        ),
     ] = None,
     operations: OperationsOption = None,
     topics: TopicsOption = None,
     groups: GroupsOption = None,
     transactional_ids: IdsOption = None,
     cluster: ClusterOption = False,
-    host: Annotated[str, typer.Option("--host", metavar="ADDRESS", help="As if coming from this address.")] = "",
+    host: Annotated[
+        str, typer.Option("--host", metavar="ADDRESS", help="Check as if the client connected from this IP address.")
+    ] = "",
 ) -> None:
-    """Say whether somebody may do something, and which rule decides. Exit code 1 when the answer is no."""
+    """Check whether a principal may perform an operation.
+
+    Shows the ACL that decides each result. Exits with code 1 if any operation is denied.
+    """
     wanted = operations_of(operations or ())
     things = things_of(topics, groups, transactional_ids, cluster=cluster)
     if not wanted or not things:
-        raise typer.BadParameter("whether what? --operation read --topic orders, for example")
+        raise typer.BadParameter(
+            "an operation and a resource are required, for example --operation read --topic orders"
+        )
     who = "" if principal is None else principal_of(principal)
     rows: list[dict[str, Any]] = []
     async with client_within(settings) as client:
@@ -219,7 +248,7 @@ async def check(
                     "resource_name": thing.name,
                     "reason": answer.reason,
                     "rule": None if answer.rule is None else rule_json(answer.rule),
-                    "thing": thing_text(thing.resource_type, thing.name),
+                    "resource": thing_text(thing.resource_type, thing.name),
                     "decided_by": answer.reason if answer.rule is None else rule_text(answer.rule),
                 }
             )
@@ -231,21 +260,24 @@ def _print_answers(settings: Settings, rows: Sequence[dict[str, Any]], who: str)
     CommandFailed: an answer is no; says what would change it.
     """
     if settings.is_json:
-        shown_only = ("thing", "decided_by")
+        shown_only = ("resource", "decided_by")
         print_json([{name: value for name, value in row.items() if name not in shown_only} for row in rows])
     else:
-        print_rows(settings, rows, ["allowed", "operation", "thing", "decided_by"])
+        print_rows(settings, rows, ["allowed", "operation", "resource", "decided_by"])
     refused = [row for row in rows if not row["allowed"]]
     if not refused:
         return
     first = refused[0]
     if first["rule"] is not None:
-        hint = "remove the rule that denies it: `logcluster acl rm`"
+        hint = "remove the deny ACL with `logcluster acl rm`"
     else:
         name = "" if first["resource_type"] == "cluster" else f" {shlex.quote(first['resource_name'])}"
         whom = shlex.quote(who or "NAME")
-        hint = f"`logcluster acl add {whom} --operation {first['operation']} --{first['resource_type']}{name}`"
-    what = ", ".join(f"{row['operation']} {row['thing']}" for row in refused)
+        hint = (
+            f"allow it with `logcluster acl add {whom} --operation {first['operation']} "
+            f"--{first['resource_type']}{name}`"
+        )
+    what = ", ".join(f"{row['operation']} {row['resource']}" for row in refused)
     raise CommandFailed(f"{who or 'you'} may not {what}", hint=hint)
 
 

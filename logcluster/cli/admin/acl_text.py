@@ -50,9 +50,9 @@ def principal_of(text: str) -> str:
     """
     full = text if text.startswith((USER, ROLE)) else USER + text
     if full in (USER, ROLE):
-        raise typer.BadParameter(f"{text!r} names nobody; write alice, Role:billing or 'User:*'")
+        raise typer.BadParameter(f"{text!r} is not a principal; use a value such as alice, Role:billing or 'User:*'")
     if full == ROLE + ANY:
-        raise typer.BadParameter("no rule is for every role; 'User:*' is everybody")
+        raise typer.BadParameter("'Role:*' is not supported; use 'User:*' for everyone")
     return full
 
 
@@ -67,7 +67,9 @@ def operations_of(texts: Iterable[str]) -> list[AclOperation]:
     for text in (part.strip() for each in texts for part in each.split(",")):
         operation = known.get(text.upper().replace("_", "").replace("-", ""))
         if operation is None:
-            raise typer.BadParameter(f"there is no operation {text!r}; known: {', '.join(map(word, AclOperation))}")
+            raise typer.BadParameter(
+                f"unknown operation {text!r}; valid operations: {', '.join(map(word, AclOperation))}"
+            )
         found[operation] = None
     return list(found)
 
@@ -88,11 +90,13 @@ def things_of(
     for thing in found:
         if thing.name.endswith(ANY) and thing.name != ANY:
             start = thing.name.removesuffix(ANY)
-            raise typer.BadParameter(f"{thing.name!r}: for all that begin so, write --topic {start} --prefix")
+            raise typer.BadParameter(
+                f"{thing.name!r} is not a valid topic name; to match a prefix, use --topic {start} --prefix"
+            )
     found += [Thing(ResourceType.GROUP, name) for name in groups or ()]
     found += [Thing(ResourceType.TRANSACTIONAL_ID, name) for name in transactional_ids or ()]
     if any(not thing.name for thing in found):
-        raise typer.BadParameter("a name is empty; '*' stands for every name")
+        raise typer.BadParameter("a resource name must not be empty; use '*' to match all names")
     return [*found, Thing(ResourceType.CLUSTER, CLUSTER_NAME)] if cluster else found
 
 
@@ -110,11 +114,13 @@ def pairs_of(operations: Sequence[AclOperation], things: Sequence[Thing]) -> lis
     for operation in operations:
         if all(used is not operation for used, _ in pairs):
             kinds = " or ".join(f"a {kind_text(thing.resource_type)}" for thing in things)
-            raise typer.BadParameter(f"--operation {word(operation)} is nothing that can be done with {kinds}")
+            raise typer.BadParameter(f"--operation {word(operation)} does not apply to {kinds}")
     for thing in things:
         if all(used is not thing for _, used in pairs):
             known = ", ".join(word(one) for one in AclOperation if one in OPERATIONS_OF[thing.resource_type])
-            raise typer.BadParameter(f"of a {kind_text(thing.resource_type)} there is: {known}, all")
+            raise typer.BadParameter(
+                f"none of the operations applies to a {kind_text(thing.resource_type)}; valid operations: {known}, all"
+            )
     return pairs
 
 
@@ -127,7 +133,7 @@ def pattern_of(thing: Thing, *, is_prefix: bool) -> PatternType:
     if not is_prefix or thing.resource_type is ResourceType.CLUSTER:
         return PatternType.LITERAL
     if thing.name == ANY:
-        raise typer.BadParameter("'*' stands for every name already; leave out --prefix")
+        raise typer.BadParameter("'*' already matches all names; omit --prefix")
     return PatternType.PREFIXED
 
 
@@ -151,7 +157,7 @@ def rule_text(rule: Acl) -> str:
     """`allow User:alice read of topic orders`."""
     what = thing_text(rule.resource_type, rule.resource_name, rule.pattern_type)
     where = "" if rule.host == ANY else f" from {rule.host}"
-    return f"{word(rule.permission)} {rule.principal} {word(rule.operation)} of {what}{where}"
+    return f"{word(rule.permission)} {rule.principal} {word(rule.operation)} on {what}{where}"
 
 
 def rule_json(rule: Acl) -> dict[str, object]:

@@ -17,10 +17,10 @@ if TYPE_CHECKING:
     from logcluster.client.client import Client
     from logcluster.client.metadata_cache import BrokerFacts
 
-brokers = new_group("Brokers: list, describe, drain, unregister.")
+brokers = new_group("Inspect, drain and unregister brokers.")
 drain.register(brokers)
-partitions = new_group("Partitions: list, elect leaders.")
-clusters = new_group("The cluster as a whole: info, health, wait, upgrade, quorum.")
+partitions = new_group("List partitions and elect their leaders.")
+clusters = new_group("Check cluster health, upgrade, and manage the quorum.")
 upgrade.register(clusters)
 clusters.add_typer(quorum.app, name="quorum")
 
@@ -63,12 +63,12 @@ async def _broker(client: Client, broker_id: int) -> BrokerFacts:
         if facts.broker_id == broker_id:
             return facts
     known = ", ".join(str(facts.broker_id) for facts in found)
-    raise NotFound(f"no broker has the id {broker_id}", hint=f"known: {known} (logcluster broker ls)")
+    raise NotFound(f"broker {broker_id} does not exist", hint=f"registered brokers: {known} (logcluster broker ls)")
 
 
 @command(brokers, "describe", example="logcluster broker describe 1")
 async def broker_describe(settings: Settings, broker_id: BrokerArgument) -> None:
-    """Show one broker: state, uptime, memory, and the replicas it hosts."""
+    """Show a broker's state, resource usage and replicas."""
     async with client_within(settings) as client:
         facts = await _broker(client, broker_id)
         status = await client.admin.node_status(broker_id)
@@ -112,7 +112,10 @@ async def broker_describe(settings: Settings, broker_id: BrokerArgument) -> None
 
 @command(brokers, "unregister", example="logcluster broker unregister 4")
 async def broker_unregister(settings: Settings, broker_id: BrokerArgument) -> None:
-    """Forget a stopped broker that hosts no replicas. It registers again if it is started."""
+    """Remove a stopped broker from the cluster metadata.
+
+    The broker must not host any replicas. If it is started again, it registers again.
+    """
     async with client_within(settings) as client:
         await client.admin.unregister_broker(broker_id)
     done(settings, {"broker_id": broker_id, "unregistered": True}, f"unregistered broker {broker_id}")
@@ -121,8 +124,12 @@ async def broker_unregister(settings: Settings, broker_id: BrokerArgument) -> No
 @command(partitions, "ls", example="logcluster partition ls orders\nlogcluster partition ls --unhealthy")
 async def partition_ls(
     settings: Settings,
-    topic: Annotated[str | None, typer.Argument(metavar="[TOPIC]", help="Default: all topics.")] = None,
-    unhealthy: Annotated[bool, typer.Option("--unhealthy", help="Only under-replicated and offline ones.")] = False,
+    topic: Annotated[
+        str | None, typer.Argument(metavar="TOPIC", help="Name of the topic. [default: all topics]")
+    ] = None,
+    unhealthy: Annotated[
+        bool, typer.Option("--unhealthy", help="List only under-replicated and offline partitions.")
+    ] = False,
 ) -> None:
     """List partitions with their leaders and in-sync replicas."""
     async with client_within(settings) as client:
@@ -143,13 +150,28 @@ async def partition_ls(
 @command(partitions, "elect", example="logcluster partition elect\nlogcluster partition elect orders 3")
 async def partition_elect(
     settings: Settings,
-    topic: Annotated[str | None, typer.Argument(metavar="[TOPIC]", help="Default: all topics.")] = None,
-    partition: Annotated[int | None, typer.Argument(metavar="[PARTITION]", help="Default: all of the topic.")] = None,
+    topic: Annotated[
+        str | None, typer.Argument(metavar="TOPIC", help="Name of the topic. [default: all topics]")
+    ] = None,
+    partition: Annotated[
+        int | None,
+        typer.Argument(metavar="PARTITION", help="Partition number. [default: all partitions of the topic]"),
+    ] = None,
     unclean: Annotated[
-        bool, typer.Option("--unclean", help="Take any live replica. Acknowledged records may be lost for good.")
+        bool,
+        typer.Option(
+            "--unclean",
+            help=(
+                "Allow any live replica to become leader, even if it is not in sync. Acknowledged records may be "
+                "lost permanently."
+            ),
+        ),
     ] = False,
 ) -> None:
-    """Give leadership back to the preferred replicas (the first of each assignment)."""
+    """Move leadership back to the preferred replicas.
+
+    The preferred replica is the first one in a partition's replica list.
+    """
     async with client_within(settings) as client:
         chosen: list[tuple[str, int]] = []
         if topic is not None:
@@ -175,13 +197,14 @@ async def partition_elect(
     print_rows(settings, rows, ["topic", "partition", "leader", "result", "error"])
     if failures:
         raise CommandFailed(
-            f"{failures} of {len(rows)} elections failed", hint="`logcluster partition ls` shows who is in sync"
+            f"{failures} of {len(rows)} elections failed",
+            hint="check the in-sync replicas with `logcluster partition ls`",
         )
 
 
 @command(clusters, "info", example="logcluster cluster info -o json")
 async def cluster_info(settings: Settings) -> None:
-    """Show the cluster's id, controller, quorum, brokers and totals."""
+    """Show the cluster id, controller, quorum and totals."""
     async with client_within(settings) as client:
         cluster = await client.admin.describe_cluster()
         quorum = await client.admin.describe_quorum()
@@ -257,12 +280,12 @@ async def _sees_every_topic(client: Client) -> bool:
 def _what_is_wrong(health: dict[str, object]) -> str:
     parts = [] if health["controller_id"] is not None else ["there is no active controller"]
     for name, total, text in (
-        ("inactive_brokers", "brokers", "brokers not active"),
-        ("full_brokers", "brokers", "brokers whose disk is full"),
-        ("offline", "partitions", "partitions without leader"),
-        ("under_replicated", "partitions", "partitions with replicas out of sync"),
-        ("missing_voters", "", "voters of the metadata quorum missing"),
-        ("stalled_queues", "", "queues that make no progress"),
+        ("inactive_brokers", "brokers", "inactive brokers"),
+        ("full_brokers", "brokers", "brokers with a full disk"),
+        ("offline", "partitions", "partitions without a leader"),
+        ("under_replicated", "partitions", "under-replicated partitions"),
+        ("missing_voters", "", "missing quorum voters"),
+        ("stalled_queues", "", "stalled queues"),
     ):
         found = health.get(name)
         if isinstance(found, list) and found:
@@ -271,9 +294,12 @@ def _what_is_wrong(health: dict[str, object]) -> str:
     return "; ".join(parts)
 
 
-@command(clusters, "health", example="logcluster cluster health && echo fine")
+@command(clusters, "health", example="logcluster cluster health && echo healthy")
 async def cluster_health(settings: Settings) -> None:
-    """Check brokers and their disks, voters, replicas and queues. Exit code 5 if something is wrong."""
+    """Check brokers, disks, voters, replicas and queues.
+
+    Exits with code 5 if the cluster is unhealthy.
+    """
     async with client_within(settings) as client:
         health = await _health(client)
         sees_all = await _sees_every_topic(client)
@@ -285,30 +311,34 @@ async def cluster_health(settings: Settings) -> None:
         note("queues were not checked: a broker did not respond in time")
     if not sees_all:
         note(
-            "only topics that you may describe are counted: `logcluster acl add NAME --operation describe --topic '*'`"
+            "only topics that you may describe were checked; to include all, run `logcluster acl add NAME "
+            "--operation describe --topic '*'`"
         )
     if not health["healthy"]:
         raise CommandFailed(
             _what_is_wrong(health),
             exit_code=ExitCode.UNAVAILABLE,
-            hint="`logcluster broker ls` and `logcluster partition ls --unhealthy` show more"
+            hint="for details, run `logcluster broker ls` and `logcluster partition ls --unhealthy`"
             + (f"; {quorum.REPLACE_HINT}" if health["missing_voters"] else "")
-            + ("; `logcluster queue describe GROUP` says why a queue is stalled" if stalled else ""),
+            + ("; `logcluster queue describe GROUP` shows why a queue is stalled" if stalled else ""),
         )
 
 
 @command(clusters, "wait", example="logcluster cluster wait --timeout 60s\nlogcluster cluster wait --brokers 3")
 async def cluster_wait(
     settings: Settings,
-    count: Annotated[int, typer.Option("--brokers", min=1, help="At least so many active brokers.")] = 1,
+    count: Annotated[int, typer.Option("--brokers", min=1, help="Minimum number of active brokers.")] = 1,
 ) -> None:
-    """Wait until the cluster answers and is healthy; --timeout bounds it, exit code 7 when it is over."""
+    """Wait until the cluster is reachable and healthy.
+
+    Exits with code 7 if --timeout expires first.
+    """
     from logcluster.model.errors import RequestTimedOut, UnavailableError
     from logcluster.runtime.clock import SystemClock
 
     clock = SystemClock()
     deadline_ms = clock.monotonic_ms() + settings.timeout_ms
-    problem = "nobody answered"
+    problem = "no broker responded"
     while (left_ms := deadline_ms - clock.monotonic_ms()) > 0:
         try:
             # Whoever does not answer now may be gone soon: no single look has all the time for connecting.

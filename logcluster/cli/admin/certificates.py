@@ -19,7 +19,7 @@ from logcluster.cli.server_extra import require_server_extra
 from logcluster.model.pem import normalised_pem
 from logcluster.model.rights import USER
 
-certificates = new_group("Certificates: show the principal of one; block, list, unblock.")
+certificates = new_group("Inspect and block TLS certificates.")
 
 FINGERPRINT: Final = re.compile(r"[0-9a-f]{64}")
 _PEM: Final = re.compile(rb"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
@@ -29,7 +29,9 @@ CertificatesArgument = Annotated[
     list[str],
     typer.Argument(
         metavar="FILE|FINGERPRINT",
-        help="The certificate in PEM form, or its SHA-256 as `openssl x509 -noout -fingerprint -sha256` prints it.",
+        help=(
+            "A PEM certificate file, or a SHA-256 fingerprint as printed by `openssl x509 -noout -fingerprint -sha256`."
+        ),
     ),
 ]
 
@@ -42,12 +44,25 @@ CertificatesArgument = Annotated[
 )
 async def principal(
     settings: Settings,
-    file: Annotated[Path, typer.Argument(metavar="FILE", help="The certificate in PEM form; of a chain, the first.")],
+    file: Annotated[
+        Path,
+        typer.Argument(
+            metavar="FILE", help="PEM certificate file. If it contains a chain, the first certificate is used."
+        ),
+    ],
     config: Annotated[
-        Path | None, typer.Option("--config", help="Apply the principal rules and node subjects of this node.toml.")
+        Path | None,
+        typer.Option(
+            "--config",
+            metavar="FILE",
+            help="Node configuration file whose principal rules and node subjects are applied.",
+        ),
     ] = None,
 ) -> None:
-    """Show the principal of a certificate, as access rules name it. Needs no cluster."""
+    """Show the principal that ACLs use for a certificate.
+
+    Does not connect to a cluster.
+    """
     require_server_extra("logcluster certificate principal")
     from logcluster.config import load  # with logcluster[server] only
     from logcluster.core.rights.principal_rules import PrincipalRules
@@ -80,7 +95,11 @@ async def principal(
     "D3:52:4B:AC:17:88:F0:39:65:DE:01:7C:B4:2A:93:EF",
 )
 async def block(settings: Settings, which: CertificatesArgument) -> None:
-    """Shut certificates out: their connections end, and no new ones begin. Of a file with a chain, the first counts."""
+    """Block certificates on all nodes.
+
+    Existing connections that use them are closed, and new ones are rejected. If a file contains a chain, only the first
+    certificate is blocked.
+    """
     found = dict(fingerprint_of(text) for text in which)
     async with client_within(settings) as client:
         await client.admin.block_certificates(found)
@@ -89,7 +108,10 @@ async def block(settings: Settings, which: CertificatesArgument) -> None:
 
 @command(certificates, "ls", example="logcluster certificate ls -o json")
 async def ls(settings: Settings) -> None:
-    """List the certificates that are shut out; one that has expired is forgotten."""
+    """List the blocked certificates.
+
+    Expired certificates are removed from the list automatically.
+    """
     async with client_within(settings) as client:
         found = await client.admin.blocked_certificates()
     rows: list[dict[str, object]] = []
@@ -99,9 +121,9 @@ async def ls(settings: Settings) -> None:
     print_rows(settings, rows, COLUMNS)
 
 
-@command(certificates, "unblock", example="logcluster certificate unblock found-again.crt")
+@command(certificates, "unblock", example="logcluster certificate unblock billing.crt")
 async def unblock(settings: Settings, which: CertificatesArgument) -> None:
-    """Let certificates in again."""
+    """Unblock certificates."""
     wanted = list(dict(fingerprint_of(text) for text in which))
     async with client_within(settings) as client:
         blocked = await client.admin.blocked_certificates()
@@ -110,10 +132,10 @@ async def unblock(settings: Settings, which: CertificatesArgument) -> None:
             raise CommandFailed(
                 f"not blocked: {', '.join(unknown)}",
                 exit_code=ExitCode.NOT_FOUND,
-                hint="`logcluster certificate ls` shows those that are",
+                hint="list the blocked certificates with `logcluster certificate ls`",
             )
         await client.admin.unblock_certificates(wanted)
-    done(settings, {"unblocked": wanted}, f"let in again: {', '.join(wanted)}")
+    done(settings, {"unblocked": wanted}, f"unblocked: {', '.join(wanted)}")
 
 
 def fingerprint_of(text: str) -> tuple[str, int]:
@@ -136,11 +158,11 @@ def _read_der(path: Path) -> bytes:
     """The first certificate of a file."""
     match = _PEM.search(normalised_pem(path.read_bytes()))
     if match is None:
-        raise typer.BadParameter(f"{path} holds no certificate in PEM form; convert it with openssl")
+        raise typer.BadParameter(f"{path} does not contain a PEM certificate; convert it with openssl")
     try:
         return ssl.PEM_cert_to_DER_cert(match[0].decode("ascii"))
     except ValueError as error:
-        raise typer.BadParameter(f"{path} holds no readable certificate: {error}") from error
+        raise typer.BadParameter(f"{path} does not contain a readable certificate: {error}") from error
 
 
 def _expires_ms(der: bytes) -> int:
@@ -152,4 +174,4 @@ def _expires_ms(der: bytes) -> int:
     try:
         return int(x509.load_der_x509_certificate(der).not_valid_after_utc.timestamp() * 1000)
     except ValueError as error:
-        raise typer.BadParameter(f"this is no certificate: {error}") from error
+        raise typer.BadParameter(f"invalid certificate: {error}") from error

@@ -20,31 +20,37 @@ from logcluster.cli.values import settings_map
 if TYPE_CHECKING:
     from logcluster.client.dead_letters import DeadLetter, DeadLetterListing, DeadLetterReceipt, OnProgress
 
-letters = new_group("Dead letters, what groups could not process: list, show, send back, purge.")
+letters = new_group("Inspect, redrive and purge dead letters.")
 
 LIST_COLUMNS = ["group", "topic", "undecided_count", "settled_count", "oldest"]
 SHOW_COLUMNS = ["from", "key", "reason", "failures", "time", "error"]
 TEXT_LENGTH_MAX = 60
 
-GroupArgument = Annotated[str, typer.Argument(metavar="GROUP", help="Whose letters.")]
+GroupArgument = Annotated[str, typer.Argument(metavar="GROUP", help="Name of the group.")]
 TopicOption = Annotated[
-    str | None, typer.Option("--topic", help="Where the letters are; by default what the group's settings name.")
+    str | None, typer.Option("--topic", help="Dead-letter topic. [default: from the group's settings]")
 ]
 WhereOption = Annotated[
     list[str] | None,
     typer.Option(
         "--where",
         metavar="NAME=VALUE",
-        help="Only letters with this reason, topic (where they come from) or key, or with this in their error; "
-        "may be repeated, and all must hold.",
+        help=(
+            "Filter by reason, topic (the source topic), key or error (a substring). Can be repeated; all "
+            "filters must match."
+        ),
     ),
 ]
-YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")]
+YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Skip the confirmation prompt.")]
 
 
 @command(letters, "ls", example="logcluster dlq ls\nlogcluster dlq ls -o json")
 async def ls(settings: Settings) -> None:
-    """List groups with dead letters, and how many nobody has decided about. Reads all of them."""
+    """List the groups that have dead letters.
+
+    UNDECIDED-COUNT is the number of dead letters that have been neither redriven nor purged. The command reads all dead
+    letters to count them.
+    """
     async with open_client(settings) as client:
         found = await client.dead_letters.groups()
     print_rows(settings, [_listing(listing, is_json=settings.is_json) for listing in found], LIST_COLUMNS)
@@ -60,9 +66,9 @@ async def show(
     group: GroupArgument,
     where: WhereOption = None,
     topic: TopicOption = None,
-    limit: Annotated[int, typer.Option("-n", "--limit", min=1, help="At most so many.")] = 100,
+    limit: Annotated[int, typer.Option("-n", "--limit", min=1, help="Maximum number of dead letters to show.")] = 100,
 ) -> None:
-    """Show undecided letters of a group, with their history."""
+    """Show a group's undecided dead letters and their history."""
     found: list[DeadLetter] = []
     has_more = False
     async with open_client(settings) as client:
@@ -74,7 +80,7 @@ async def show(
     rows = [letter_facts(letter) if settings.is_json else _row(letter) for letter in found]
     print_rows(settings, rows, SHOW_COLUMNS)
     if has_more:
-        note("there are more; --limit shows them")
+        note("more dead letters exist; increase --limit to show them")
 
 
 @command(
@@ -89,16 +95,42 @@ async def redrive(
     where: WhereOption = None,
     topic: TopicOption = None,
     only_group: Annotated[
-        bool, typer.Option("--only-group", help="Deliver the original records again to this group's queue alone.")
+        bool,
+        typer.Option(
+            "--only-group",
+            help=(
+                "Write no copies; return the original records, if they are still in the log, to this group's "
+                "queue only."
+            ),
+        ),
     ] = False,
     to: Annotated[
-        str | None, typer.Option("--to", metavar="TOPIC", help="Write the records to this topic instead.")
+        str | None,
+        typer.Option(
+            "--to",
+            metavar="TOPIC",
+            help="Write the copies to this existing topic, such as a retry topic, instead of the source topic.",
+        ),
     ] = None,
     yes: YesOption = False,
-    rate: Annotated[float | None, typer.Option("--rate", min=0.001, help="Letters a second, at most.")] = None,
+    rate: Annotated[
+        float | None,
+        typer.Option("--rate", min=0.001, help="Maximum number of dead letters per second. [default: unlimited]"),
+    ] = None,
     dry_run: DryRunOption = False,
 ) -> None:
-    """Send letters back to the partitions that they come from. Interrupted and run again, it goes on."""
+    """Send dead letters back for processing.
+
+    By default, a copy of each record is written to its source partition, where every reader of the topic receives it.
+    The source topic must be one that the group reads, or be named with `--where topic=NAME`.
+
+    Before writing copies, the command lists the other groups that will receive them (those that you may describe) and,
+    on a terminal, asks for confirmation. Afterwards it reports how many dead letters went to each topic, and why any
+    were skipped.
+
+    If the command is interrupted, run it again to continue. No copy is written twice; with --only-group, up to 500
+    records may be delivered twice.
+    """
     if only_group and to is not None:
         raise typer.BadParameter("--only-group and --to cannot be combined")
     chosen = settings_map(where or [])
@@ -108,22 +140,22 @@ async def redrive(
         )
         other_groups: Mapping[str, tuple[str, ...]] = {}
         if dry_run or not only_group:
-            with _told(f"counting letters of {group}", "counted") as on_progress:
+            with _reporting_progress(f"counting dead letters of {group}", "counted") as on_progress:
                 receipt = await send(dry_run=True, on_progress=on_progress)
             other_groups = receipt.other_groups
             _name_other_groups(group, other_groups)
         if not dry_run:
             if other_groups:
-                require_yes(settings, "Send the records to these groups, too?", yes=yes)
-            with _told(f"sending back letters of {group}", "sent back") as on_progress:
+                require_yes(settings, "Also send the records to these groups?", yes=yes)
+            with _reporting_progress(f"redriving dead letters of {group}", "redrove") as on_progress:
                 receipt = await send(dry_run=False, on_progress=on_progress)
-    verb = "would send back" if dry_run else "sent back"
+    verb = "would redrive" if dry_run else "redrove"
     _report(settings, receipt, verb, "to", other_groups={name: list(groups) for name, groups in other_groups.items()})
 
 
 def _name_other_groups(group: str, other_groups: Mapping[str, tuple[str, ...]]) -> None:
     for topic, groups in sorted(other_groups.items()):
-        note(f"other groups read {topic} and receive the records, too: {', '.join(groups)}")
+        note(f"other groups read {topic} and will also receive the records: {', '.join(groups)}")
     if other_groups:
         note(f"to reach only {group}, use --only-group (queues) or --to TOPIC (consumer groups)")
 
@@ -141,14 +173,17 @@ async def purge(
     yes: YesOption = False,
     dry_run: DryRunOption = False,
 ) -> None:
-    """Give letters up for good."""
+    """Discard dead letters permanently.
+
+    On a terminal, asks for confirmation. If the command is interrupted, run it again to continue.
+    """
     chosen = settings_map(where or [])
     async with open_client(settings) as client:
         if not (yes or dry_run or settings.is_json) and sys.stdin.isatty():
             counted = await client.dead_letters.purge(group, where=chosen, topic=topic, dry_run=True)
-            if counted.count and not confirm(f"Purge {count_text(counted.count, 'letter')} of {group}?"):
+            if counted.count and not confirm(f"Purge {count_text(counted.count, 'dead letter')} of {group}?"):
                 raise typer.Abort
-        with _told(f"purging letters of {group}", "purged") as on_progress:
+        with _reporting_progress(f"purging dead letters of {group}", "purged") as on_progress:
             receipt = await client.dead_letters.purge(
                 group, where=chosen, topic=topic, dry_run=dry_run, on_progress=on_progress
             )
@@ -156,10 +191,10 @@ async def purge(
 
 
 @contextmanager
-def _told(title: str, verb: str) -> Iterator[OnProgress]:
+def _reporting_progress(title: str, verb: str) -> Iterator[OnProgress]:
     """Show how far the work is; if it ends early, say what was done until then, since that stays."""
     count = 0
-    with progress(title, unit="letter") as bar:
+    with progress(title, unit="records") as bar:
 
         def on_progress(receipt: DeadLetterReceipt) -> None:
             nonlocal count
@@ -170,13 +205,13 @@ def _told(title: str, verb: str) -> Iterator[OnProgress]:
             yield on_progress
         except BaseException:
             if count:
-                note(f"{verb} {count_text(count, 'letter')} before; run it again to go on")
+                note(f"{verb} {count_text(count, 'dead letter')} before stopping; run the command again to continue")
             raise
 
 
 def _report(settings: Settings, receipt: DeadLetterReceipt, verb: str, preposition: str, **more: object) -> None:
-    places = ", ".join(f"{count} {preposition} {topic}" for topic, count in sorted(receipt.topics.items()))
-    text = f"{verb} {count_text(receipt.count, 'letter')} of {receipt.group}" + (f": {places}" if places else "")
+    counts = ", ".join(f"{count} {preposition} {topic}" for topic, count in sorted(receipt.topics.items()))
+    text = f"{verb} {count_text(receipt.count, 'dead letter')} of {receipt.group}" + (f": {counts}" if counts else "")
     facts = {
         "group": receipt.group,
         "topic": receipt.topic,
@@ -188,7 +223,7 @@ def _report(settings: Settings, receipt: DeadLetterReceipt, verb: str, prepositi
     }
     done(settings, facts, text)
     for why, count in receipt.left.items():
-        note(f"{count_text(count, 'letter')} left: {why}")
+        note(f"{count_text(count, 'dead letter')} skipped: {why}")
 
 
 def _listing(listing: DeadLetterListing, *, is_json: bool) -> dict[str, object]:

@@ -96,37 +96,58 @@ def register(group: typer.Typer) -> None:
     command(
         group,
         "drain",
-        example="logcluster broker drain 1 --wait && logcluster dev start 1\nlogcluster broker drain 1 --undo\n"
+        example="logcluster broker drain 1 --wait\nlogcluster broker drain 1 --undo\n"
         "logcluster broker drain --self --wait --timeout 100s",
     )(broker_drain)
 
 
 async def broker_drain(
     settings: Settings,
-    broker_id: Annotated[int | None, typer.Argument(metavar="[ID]", help="Broker id; or --self.")] = None,
+    broker_id: Annotated[int | None, typer.Argument(metavar="ID", help="Broker id. Omit it with --self.")] = None,
     is_self: Annotated[
         bool,
-        typer.Option("--self", help="All brokers of this node's configuration; taken back when the command ends."),
+        typer.Option(
+            "--self",
+            help=(
+                "Drain all brokers of the local node, as configured for `serve`. The drain is undone when the "
+                "command exits, so the node leads partitions again after its restart. Requires --wait. Intended "
+                "for a pod's preStop hook."
+            ),
+        ),
     ] = False,
-    undo: Annotated[bool, typer.Option("--undo", help="Let it lead again.")] = False,
-    wait: Annotated[
-        bool, typer.Option("--wait", help="Until all partitions can do without it; bounded by --timeout.")
+    undo: Annotated[
+        bool, typer.Option("--undo", help="End the drain, so that the broker can lead partitions again.")
     ] = False,
+    wait: Annotated[bool, typer.Option("--wait", help="Wait until the broker can be stopped safely.")] = False,
     config: Annotated[
         Path | None,
-        typer.Option("--config", envvar=CONFIG_VARIABLE, show_envvar=True, help="With --self: the node.toml."),
+        typer.Option(
+            "--config",
+            metavar="FILE",
+            envvar=CONFIG_VARIABLE,
+            show_envvar=True,
+            help="Node configuration file, for --self.",
+        ),
     ] = None,
 ) -> None:
-    """Move all leaderships away from a broker and keep new ones off it, for example before a restart."""
+    """Move partition leadership off a broker before a restart.
+
+    The broker gets no new leaderships until you run the command with --undo.
+
+    --wait returns when the broker leads no partition that another in-sync replica could lead, and every partition has
+    `min.insync.replicas` in-sync replicas without it. With --self and `node.processes`, this must hold without all
+    brokers of the node. Partitions that have too few other replicas are reported and not waited for. If --timeout
+    expires, the command lists the remaining partitions and exits with code 7.
+    """
     if is_self == (broker_id is not None):
-        raise typer.BadParameter("name a broker, or say --self")
+        raise typer.BadParameter("specify either a broker id or --self")
     if is_self:
         if not wait and not undo:
-            raise typer.BadParameter("--self needs --wait: without it nothing would be left of the drain")
+            raise typer.BadParameter("--self requires --wait, because the drain is undone when the command exits")
         node = own_configuration(config)
         if not node.is_broker:
             done(settings, {"broker_id": node.node.id, "draining": False, "leaders_remaining": 0},
-                 f"node {node.node.id} is a controller only: it hosts no partitions")  # fmt: skip
+                 f"node {node.node.id} is only a controller and hosts no partitions")  # fmt: skip
             return
         broker_ids: Sequence[int] = [one.node.id for one in node.each_process]
         settings = own_settings(settings, node)
@@ -139,7 +160,9 @@ async def broker_drain(
         if undo:
             for one in broker_ids:
                 await client.admin.drain_broker(one, drain=False)
-            _report(settings, broker_ids, leaders=0, is_draining=False, text=f"{_who(broker_ids)} may lead again")
+            _report(
+                settings, broker_ids, leaders=0, is_draining=False, text=f"{_who(broker_ids)} can lead partitions again"
+            )
             return
         watch = Watch(settings, client, broker_ids, until_restart=is_self)
         if is_self:
@@ -149,7 +172,11 @@ async def broker_drain(
         leaders = await watch.drain()
         if wait:
             leaders = await watch.until_free()
-        does = "drain; partitions they still lead" if len(broker_ids) > 1 else "drains; partitions it still leads"
+        does = (
+            "are draining; partitions they still lead"
+            if len(broker_ids) > 1
+            else "is draining; partitions it still leads"
+        )
         text = f"{_who(broker_ids)} {does}: {leaders}"
         _report(settings, broker_ids, leaders=leaders, is_draining=not is_self, text=text)
 
@@ -198,8 +225,8 @@ async def _registered(client: Client, broker_ids: Sequence[int]) -> Sequence[int
     known = [facts.broker_id for facts in await client.admin.list_brokers()]
     found = [broker_id for broker_id in broker_ids if broker_id in known]
     if not found:
-        hint = f"known: {', '.join(map(str, known))} (logcluster broker ls)"
-        raise NotFound(f"no broker has the id {', '.join(map(str, broker_ids))}", hint=hint)
+        hint = f"registered brokers: {', '.join(map(str, known))} (logcluster broker ls)"
+        raise NotFound(f"broker {', '.join(map(str, broker_ids))} does not exist", hint=hint)
     return found
 
 
@@ -247,8 +274,10 @@ class Watch:
                     await self._clock.sleep_ms(POLL_MS)
         except TimeoutError as error:
             raise RequestTimedOut(
-                "no broker told about the partitions in time" if seen is None else seen.describe(*self._broker_ids),
-                hint="`logcluster partition ls --unhealthy` shows what is not in sync",
+                "timed out waiting for the state of the partitions"
+                if seen is None
+                else seen.describe(*self._broker_ids),
+                hint="list out-of-sync replicas with `logcluster partition ls --unhealthy`",
             ) from error
 
     async def until_free(self) -> int:
@@ -259,7 +288,7 @@ class Watch:
         """
         seen = await self.until(lambda found: found.is_free, drain=True)
         if seen.dependent:
-            note(f"{_names(seen.dependent)}: too few other replicas to take writes without {_who(self._broker_ids)}")
+            note(f"{_names(seen.dependent)}: too few other replicas to accept writes without {_who(self._broker_ids)}")
         return await self.drain()
 
     async def _look(self) -> Standing:

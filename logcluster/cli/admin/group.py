@@ -51,7 +51,7 @@ from logcluster.runtime.clock import SystemClock
 if TYPE_CHECKING:
     from logcluster.client.admin.group_descriptions import OffsetChange
 
-groups = new_group("Consumer groups: list, describe, lag, reset, watch, delete.")
+groups = new_group("Inspect and manage consumer groups.")
 
 INTERVAL_MS_MIN: Final = 10
 
@@ -66,7 +66,7 @@ class GroupStateChoice(StrEnum):
 
 
 GroupArgument = Annotated[str, typer.Argument(metavar="GROUP", help="Name of the group.")]
-YesOption = Annotated[bool, typer.Option("-y", "--yes", help="Do not ask.")]
+YesOption = Annotated[bool, typer.Option("-y", "--yes", help="Skip the confirmation prompt.")]
 
 
 def interval(text: str, *, is_watch: bool) -> int:
@@ -77,7 +77,7 @@ def interval(text: str, *, is_watch: bool) -> int:
     """
     found_ms = duration_ms(text)
     if is_watch and found_ms < INTERVAL_MS_MIN:
-        raise typer.BadParameter(f"--interval: at least {INTERVAL_MS_MIN} ms")
+        raise typer.BadParameter(f"--interval must be at least {INTERVAL_MS_MIN} ms")
     return found_ms
 
 
@@ -85,10 +85,13 @@ def interval(text: str, *, is_watch: bool) -> int:
 async def ls(
     settings: Settings,
     states: Annotated[
-        list[GroupStateChoice] | None, typer.Option("--state", help="Only groups in this state; may be repeated.")
+        list[GroupStateChoice] | None, typer.Option("--state", help="List only groups in this state. Can be repeated.")
     ] = None,
 ) -> None:
-    """List the groups of all coordinators."""
+    """List the consumer groups.
+
+    Includes the groups of Kafka clients; KIND shows the group protocol.
+    """
     async with client_within(settings) as client:
         found = await client.admin.groups.list(states=[state.value for state in states or ()])
     print_rows(settings, [listing_row(listing) for listing in found], GROUP_COLUMNS)
@@ -96,10 +99,11 @@ async def ls(
 
 @command(groups, "describe", example="logcluster group describe billing -o json")
 async def describe(settings: Settings, group: GroupArgument) -> None:
-    """Show a group: state, epochs, members with what they read, and offsets with their lag.
+    """Show a group's state, members, offsets and lag.
 
-    SILENT is the time since a member's last heartbeat. PROCESSING says since when its application has not come back
-    for records: a stuck handler. TO-COME are partitions that other members have not given up yet.
+    PENDING lists partitions that are assigned to a member but not yet released by their previous owner. LAST-HEARTBEAT
+    is the time since the member's last heartbeat. PROCESSING shows how long the application has gone without requesting
+    records, which reveals a stuck handler.
     """
     clock = SystemClock()
     async with client_within(settings) as client:
@@ -138,15 +142,20 @@ async def describe(settings: Settings, group: GroupArgument) -> None:
 async def lag_command(
     settings: Settings,
     group: GroupArgument,
-    watch: Annotated[bool, typer.Option("--watch", help="Again after every interval, until Ctrl-C.")] = False,
+    watch: Annotated[bool, typer.Option("--watch", help="Refresh after every interval, until Ctrl-C.")] = False,
     interval_text: Annotated[
-        str, typer.Option("--interval", metavar="TIME", help="Between two looks; 0 for one look and no trend.")
+        str,
+        typer.Option(
+            "--interval",
+            metavar="TIME",
+            help="Time between two samples. With 0, one sample is taken and no trend is shown.",
+        ),
     ] = "2s",
 ) -> None:
-    """Show how far a group is behind, in records and in time, where that is going, and when nothing is left.
+    """Show a group's lag, its trend and the time to catch up.
 
-    Rates come from two looks. BEHIND is the age of the first unread record. `never`: records come in as fast as
-    they are read, or faster, or nothing was committed between the looks (stalled).
+    Rates are computed from two samples. LAG-TIME is the age of the first unread record. CATCH-UP is `never` if records
+    arrive at least as fast as they are consumed, or if nothing was committed between the samples (stalled).
     """
     interval_ms = interval(interval_text, is_watch=watch)
     clock = SystemClock()
@@ -175,25 +184,30 @@ async def reset(
         str,
         typer.Option(
             "--to",
-            metavar="PLACE",
-            help="beginning, end, end-5 (the last five of each partition), an offset, a time as for consume --from "
-            "(-15m, yesterday, 2026-11-22T08:00, @1700000000), or +N, -N records from where the group is.",
+            metavar="POSITION",
+            help=(
+                "New position: beginning, end, end-5 (the last five records of each partition), an offset, a "
+                "time (-15m, yesterday, 2026-11-22T08:00, @1700000000), or +N or -N records from the "
+                "committed offset."
+            ),
         ),
     ],
     topics: Annotated[
         list[str] | None,
         typer.Option(
-            "--topic", metavar="TOPIC[:P,P]", help="Only this topic, or these partitions of it; may be repeated."
+            "--topic",
+            metavar="TOPIC[:P,P]",
+            help="Reset only this topic, or only the listed partitions of it. Can be repeated.",
         ),
     ] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would change; change nothing.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the new offsets without changing anything.")] = False,
     yes: YesOption = False,
 ) -> None:
-    """Set committed offsets: what the group reads next. Only while it has no members.
+    """Reset a group's committed offsets.
 
-    By default all partitions with a committed offset; with --topic also those without. Places outside of a log become
-    the nearest in it; an offset beyond the end of all partitions gives a warning, and is refused if it looks like a
-    time. Asks on a terminal, unless --yes is given.
+    The group must have no members. By default, all partitions with a committed offset are reset; --topic also includes
+    partitions without one. A position outside a partition's log is replaced by the nearest valid offset. On a terminal,
+    asks for confirmation.
     """
     clock = SystemClock()
     point, chosen = reset_point(to, now_ms=clock.now_ms()), reset_topics(topics)
@@ -209,7 +223,7 @@ async def reset(
             changes = await client.admin.groups.reset(group, to=point, topics=chosen, dry_run=False)
     if is_asking:
         print_table(CHANGE_COLUMNS, [change_row(change) for change in changes])
-        if not changes or not confirm(f"Set these offsets of {group}?"):
+        if not changes or not confirm(f"Reset these offsets of {group}?"):
             raise CommandFailed("nothing was changed", exit_code=ExitCode.FAILED)
         # Opened again: the time for thinking about it is not the cluster's.
         async with client_within(settings) as client:
@@ -226,18 +240,18 @@ def _print_changes(settings: Settings, group: str, changes: list[OffsetChange], 
     verb = "would set" if dry_run else "set"
     note(
         f"{verb} {count_text(len(changes), 'offset')} of {group}"
-        + ("" if changes else ": it has committed none; name a --topic")
+        + ("" if changes else ": the group has no committed offsets; select partitions with --topic")
     )
 
 
 @command(groups, "delete", example="logcluster group delete billing --yes")
 async def delete(settings: Settings, group: GroupArgument, yes: YesOption = False) -> None:
-    """Forget a group without members, with its offsets and events.
+    """Delete a group with its offsets and events.
 
-    Asks for the name on a terminal, unless --yes is given.
+    The group must have no members. On a terminal, asks you to confirm by typing the name.
     """
     if not yes and not settings.is_json and sys.stdin.isatty():
-        typed = ask(f"This forgets how far {group} has read. Type its name to go on")
+        typed = ask(f"This deletes the committed offsets of {group}. Type the group name to confirm")
         if typed != group:
             raise CommandFailed("not deleted: the name does not match", exit_code=ExitCode.FAILED)
     async with client_within(settings) as client:
@@ -249,9 +263,14 @@ async def delete(settings: Settings, group: GroupArgument, yes: YesOption = Fals
 async def watch_command(
     settings: Settings,
     group: GroupArgument,
-    interval_text: Annotated[str, typer.Option("--interval", metavar="TIME", help="Between two looks.")] = "500ms",
+    interval_text: Annotated[
+        str, typer.Option("--interval", metavar="DURATION", help="Time between refreshes.")
+    ] = "500ms",
 ) -> None:
-    """Show members and events of a group live, until Ctrl-C; not on a terminal, one line for every change."""
+    """Watch a group's members and events until Ctrl-C.
+
+    If the output is not a terminal, prints one line for each change.
+    """
     interval_ms = interval(interval_text, is_watch=True)
     async with open_client(settings) as client:
         await watch_group(settings, client, group, SystemClock(), interval_ms=interval_ms)
@@ -261,15 +280,19 @@ async def watch_command(
 async def events_command(
     settings: Settings,
     group: GroupArgument,
-    count: Annotated[int, typer.Option("-n", "--max", min=0, help="The newest so many; 0: all that are kept.")] = 50,
-    follow: Annotated[bool, typer.Option("--follow", help="Go on with new ones, until Ctrl-C.")] = False,
+    count: Annotated[
+        int,
+        typer.Option("-n", "--max", min=0, help="Number of most recent events to show; 0 shows all retained events."),
+    ] = 50,
+    follow: Annotated[bool, typer.Option("--follow", help="Keep printing new events until Ctrl-C.")] = False,
     interval_text: Annotated[
-        str, typer.Option("--interval", metavar="TIME", help="With --follow: between two looks.")
+        str, typer.Option("--interval", metavar="DURATION", help="Polling interval for --follow.")
     ] = "500ms",
 ) -> None:
-    """Show what happened in a group, oldest first: who came and went, every rebalance and its reason.
+    """Show a group's joins, departures and rebalances.
 
-    With -o json a list; with --follow one object per line.
+    Events are printed oldest first, each with its reason. With -o json, the output is an array, or one object per line
+    with --follow.
     """
     interval_ms = interval(interval_text, is_watch=follow)
     async with open_client(settings) if follow else client_within(settings) as client:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 import typer
 
 from logcluster.cli.output import note
-from logcluster.cli.positions import Position, PositionKind, place
+from logcluster.cli.positions import Position, PositionKind, position
 from logcluster.model.errors import OffsetOutOfRange
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ _TOPIC: Final = re.compile(r"([^:\s]+)(?::(\d+(?:,\d+)*))?")
 
 
 def reset_point(text: str, *, now_ms: int) -> ResetPoint:
-    """Read a place as `consume --from` takes it, or a shift such as `+10` and `-10`.
+    """Read a position as `consume --from` takes it, or a shift such as `+10` and `-10`.
 
     Raises:
         typer.BadParameter: it is none of these.
@@ -34,9 +34,9 @@ def reset_point(text: str, *, now_ms: int) -> ResetPoint:
     if _SHIFT.fullmatch(text.strip()):
         return Shift(int(text))
     try:
-        found = place(text, now_ms=now_ms)
+        found = position(text, now_ms=now_ms)
     except typer.BadParameter as error:
-        raise typer.BadParameter(f"--to: {error.message}; or +N and -N to shift by records") from error
+        raise typer.BadParameter(f"--to: {error.message}; or use +N or -N to shift by a number of records") from error
     if found.kind is PositionKind.BEGINNING:
         return "beginning"
     if found.kind is PositionKind.END:
@@ -47,9 +47,9 @@ def reset_point(text: str, *, now_ms: int) -> ResetPoint:
 
 
 def plain_offset(text: str) -> Position | None:
-    """The place, when it is an offset that the user typed as a number."""
+    """The position, when it is an offset that the user typed as a number."""
     word = text.strip()
-    return place(word, now_ms=0) if word.isascii() and word.isdigit() else None
+    return position(word, now_ms=0) if word.isascii() and word.isdigit() else None
 
 
 def check_reset_offset(wanted: Position, changes: Sequence[OffsetChange]) -> None:
@@ -62,8 +62,8 @@ def check_reset_offset(wanted: Position, changes: Sequence[OffsetChange]) -> Non
         return
     furthest = max(changes, key=lambda change: change.after)
     problem = (
-        f"offset {wanted.typed} is beyond the end of every partition "
-        f"(the furthest is {furthest.topic}-{furthest.partition} with {furthest.after})"
+        f"offset {wanted.typed} is beyond the end of every partition (the highest end offset is {furthest.after}, in "
+        f"{furthest.topic}-{furthest.partition})"
     )
     if wanted.looks_like_a_time:
         raise OffsetOutOfRange(f"{problem}; nothing was changed", hint=wanted.hint)
@@ -85,7 +85,7 @@ def reset_topics(texts: list[str] | None) -> dict[str, list[int] | None] | None:
     for text in texts:
         match = _TOPIC.fullmatch(text.strip())
         if match is None:
-            raise typer.BadParameter(f"--topic: {text!r} is neither TOPIC nor TOPIC:0,3")
+            raise typer.BadParameter(f"--topic must have the form TOPIC or TOPIC:0,3, not {text!r}")
         topic = match[1]
         numbers = None if match[2] is None else [int(number) for number in match[2].split(",")]
         known = found.get(topic, [])

@@ -24,10 +24,10 @@ if TYPE_CHECKING:
     )
 
 GROUP_COLUMNS: Final = ["group", "state", "members", "group_epoch", "coordinator_id", "kind"]
-MEMBER_COLUMNS: Final = ["member", "host", "state", "epoch", "partitions", "to_come", "silent", "processing"]
-OFFSET_COLUMNS: Final = ["topic", "partition", "committed", "end_offset", "lag", "behind", "member"]
-LAG_COLUMNS: Final = ["topic", "partition", "committed", "end_offset", "lag", "behind", "in/s", "out/s", "trend",
-                      "clear_in"]  # fmt: skip
+MEMBER_COLUMNS: Final = ["member", "host", "state", "epoch", "partitions", "pending", "last_heartbeat", "processing"]
+OFFSET_COLUMNS: Final = ["topic", "partition", "committed", "end_offset", "lag", "lag_time", "member"]
+LAG_COLUMNS: Final = ["topic", "partition", "committed", "end_offset", "lag", "lag_time", "in/s", "out/s", "trend",
+                      "catch_up"]  # fmt: skip
 CHANGE_COLUMNS: Final = ["topic", "partition", "before", "after", "moved", "note"]
 _MEMBER_ID_LETTERS: Final = 8
 _NAMED_MEMBER_ID: Final = re.compile(r"(.+)-([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})")
@@ -127,7 +127,7 @@ def group_line(facts: GroupFacts) -> str:
     """What is to be said of a group in one line."""
     epochs = f"epoch {facts.group_epoch}"
     if facts.assignment_epoch != facts.group_epoch:
-        epochs += f" (assignment of {facts.assignment_epoch})"
+        epochs += f" (assignment epoch {facts.assignment_epoch})"
     kind = "" if facts.kind == "consumer" else f"   {facts.kind}"
     if facts.protocol_type != "consumer":
         kind += f" ({facts.protocol_type or 'no protocol'})"
@@ -139,7 +139,7 @@ def group_line(facts: GroupFacts) -> str:
 
 
 def _hidden_text(count: int) -> str:
-    return f"without {count_text(count, 'topic')} that you may not describe"
+    return f"excluding {count_text(count, 'topic')} that you may not describe"
 
 
 def member_name(member_id: str, instance_id: str | None = None, client_id: str = "") -> str:
@@ -157,19 +157,19 @@ def member_row(member: MemberFacts, *, now_ms: int) -> dict[str, object]:
     """One member as a row of a table."""
     processing = "-"
     if member.processing_since_ms is not None:
-        processing = f"since {span_text(max(0, now_ms - member.processing_since_ms))}"
+        processing = f"for {span_text(max(0, now_ms - member.processing_since_ms))}"
     silent = span_text(member.silent_ms)
     partitions = partitions_text(member.assignment)
     if member.protocol_assignment:
-        partitions = f"{len(member.protocol_assignment):,} bytes of its own"
+        partitions = f"custom assignment ({len(member.protocol_assignment):,} bytes)"
     return {
         "member": member_name(member.member_id, member.instance_id, member.client_id),
         "host": member.client_host or "-",
         "state": member.state,
         "epoch": member.member_epoch,
         "partitions": partitions,
-        "to_come": partitions_text(set(member.target) - set(member.assignment)),
-        "silent": f"{silent}, not connected" if member.is_lost else silent,
+        "pending": partitions_text(set(member.target) - set(member.assignment)),
+        "last_heartbeat": f"{silent}, not connected" if member.is_lost else silent,
         "processing": processing,
     }
 
@@ -221,7 +221,7 @@ def lag_row(lag: PartitionLag, trend: LagTrend | None = None) -> dict[str, objec
         "committed": lag.committed,
         "end_offset": lag.end_offset,
         "lag": lag.records,
-        "behind": f"{behind}, records expired" if lag.is_behind_log_start else behind,
+        "lag_time": f"{behind}, records expired" if lag.is_behind_log_start else behind,
         "member": None if lag.member_id is None else member_name(lag.member_id),
     }
     if trend is not None:
@@ -229,7 +229,7 @@ def lag_row(lag: PartitionLag, trend: LagTrend | None = None) -> dict[str, objec
             "in/s": trend.produced_per_second,
             "out/s": trend.consumed_per_second,
             "trend": trend.direction,
-            "clear_in": clear_text(trend),
+            "catch_up": clear_text(trend),
         }
     return row
 
@@ -242,7 +242,7 @@ def clear_text(trend: LagTrend) -> str:
 def total_line(total: LagTotal, report: LagReport | None = None) -> str:
     """The lag of the whole group in one line."""
     if total.records is None:
-        return "lag not known: nothing is committed, or no leader answers"
+        return "lag unknown: no offsets are committed, or no leader responded"
     parts = [f"{count_text(total.records, 'record')} behind"]
     if total.seconds is not None and total.records:
         parts.append(f"oldest unread {seconds_text(total.seconds)} old")
@@ -250,14 +250,14 @@ def total_line(total: LagTotal, report: LagReport | None = None) -> str:
     if trend is not None and trend.produced_per_second is not None and trend.consumed_per_second is not None:
         parts.append(f"{trend.produced_per_second:,.1f}/s in, {trend.consumed_per_second:,.1f}/s out")
     if trend is not None and total.records:
-        parts.append(f"{trend.direction}, clear in {clear_text(trend)}" if not trend.is_never
-                     else f"{trend.direction}, never clears at this pace")  # fmt: skip
+        parts.append(f"{trend.direction}, catches up in {clear_text(trend)}" if not trend.is_never
+                     else f"{trend.direction}, never catches up at this rate")  # fmt: skip
     if report is not None and 0 < report.stalled_count < len(report.lags):
         parts.append(f"{count_text(report.stalled_count, 'partition')} stalled")
     if total.hidden_topic_count:
         parts.append(_hidden_text(total.hidden_topic_count))
     if total.unknown_count:
-        parts.append(f"{count_text(total.unknown_count, 'partition')} not known")
+        parts.append(f"{count_text(total.unknown_count, 'partition')} unknown")
     return "; ".join(parts)
 
 
@@ -286,7 +286,7 @@ def event_line(event: GroupEvent) -> str:
     parts.append(event.reason)
     if event.partition_counts:
         counts = ", ".join(f"{member_name(member)} {count}" for member, count in sorted(event.partition_counts.items()))
-        parts.append(f"[{counts}; {event.moved} move]")
+        parts.append(f"[{counts}; {event.moved} moved]")
     return "  ".join(part for part in parts if part).rstrip()
 
 
@@ -310,5 +310,5 @@ def change_row(change: OffsetChange) -> dict[str, object]:
         "before": change.before,
         "after": change.after,
         "moved": "-" if moved is None else f"{moved:+,}" if moved else "0",
-        "note": "nearest in the log" if change.is_clamped else "",
+        "note": "nearest valid offset" if change.is_clamped else "",
     }

@@ -43,24 +43,26 @@ from logcluster.runtime.clock import SystemClock
 if TYPE_CHECKING:
     from logcluster.client.admin.queue_descriptions import Decision, QueueFacts
 
-queues = new_group("Queues: list, describe, lag, peek, pause, resume, policy, and records that cannot be processed.")
-policies = new_group("How a group delivers, and what becomes of records that fail: show, set, unset.")
+queues = new_group("Inspect and manage queues.")
+policies = new_group("Manage a group's retry, lock and dead-letter settings.")
 queues.add_typer(policies, name="policy")
 
 PAUSED = "queue.paused"
 
 GroupArgument = Annotated[
     str,
-    typer.Argument(metavar="GROUP", help="The group whose queues these are.", autocompletion=complete_queue_groups),
+    typer.Argument(metavar="GROUP", help="Name of the group.", autocompletion=complete_queue_groups),
 ]
-TopicArgument = Annotated[str, typer.Argument(metavar="TOPIC", help="The topic whose records these are.")]
-PartitionArgument = Annotated[int, typer.Argument(metavar="PARTITION", min=0, help="Its number.")]
-OffsetsArgument = Annotated[list[int], typer.Argument(metavar="OFFSET...", min=0, help="As `queue peek` shows them.")]
+TopicArgument = Annotated[str, typer.Argument(metavar="TOPIC", help="Name of the topic.")]
+PartitionArgument = Annotated[int, typer.Argument(metavar="PARTITION", min=0, help="Partition number.")]
+OffsetsArgument = Annotated[
+    list[int], typer.Argument(metavar="OFFSET...", min=0, help="Offsets of the records, as shown by `queue peek`.")
+]
 
 
 @command(queues, "ls", example="logcluster queue ls\nlogcluster queue ls -o json")
 async def ls(settings: Settings) -> None:
-    """List the queues: groups, and the topics whose records their workers share."""
+    """List the queues by group and topic."""
     async with client_within(settings) as client:
         found = await client.admin.queues.list()
     rows: list[dict[str, object]] = [
@@ -73,10 +75,13 @@ async def ls(settings: Settings) -> None:
 
 @command(queues, "describe", example="logcluster queue describe workers\nlogcluster queue describe workers -o json")
 async def describe(settings: Settings, group: GroupArgument) -> None:
-    """Show what there is to do in each partition, the workers, and the policy where it is not the default.
+    """Show a group's queues, workers and non-default policy.
 
-    DEPTH counts unfinished records, with those that are in flight, delayed after a failure, or on the way to the dead
-    letters (ARCHIVING). At BLOCKED-AT a partition stands still until you decide: `queue retry`, `drop`, `dead-letter`.
+    DEPTH counts all unfinished records: available, in flight, delayed after a failure, and being moved to the
+    dead-letter topic (ARCHIVING).
+
+    With `queue.end.action=block`, a partition stops at a record that has failed too often. BLOCKED-AT shows its offset.
+    Resolve it with `queue retry`, `queue drop` or `queue dead-letter`.
     """
     async with client_within(settings) as client:
         facts = await client.admin.queues.describe(group)
@@ -93,17 +98,19 @@ async def describe(settings: Settings, group: GroupArgument) -> None:
     if facts.stalls:
         echo("", *stall_lines(facts.stalls))
     for name, error in facts.failures.items():
-        note(f"{name} is not known: {error.message}")
+        note(f"the state of {name} is unknown: {error.message}")
 
 
 @command(queues, "lag", example="logcluster queue lag workers\nlogcluster queue lag workers --watch --interval 5s")
 async def lag(
     settings: Settings,
     group: GroupArgument,
-    watch: Annotated[bool, typer.Option("--watch", help="Again after every interval, until Ctrl-C.")] = False,
-    interval_text: Annotated[str, typer.Option("--interval", metavar="TIME", help="Between two looks.")] = "2s",
+    watch: Annotated[bool, typer.Option("--watch", help="Refresh after every interval, until Ctrl-C.")] = False,
+    interval_text: Annotated[
+        str, typer.Option("--interval", metavar="DURATION", help="Time between refreshes with --watch.")
+    ] = "2s",
 ) -> None:
-    """Say in one line how much there is to do in all queues of a group."""
+    """Summarize the backlog of a group's queues in one line."""
     interval_ms = interval(interval_text, is_watch=watch)
     clock = SystemClock()
     if not watch:
@@ -139,11 +146,15 @@ async def peek(
     settings: Settings,
     group: GroupArgument,
     topic: TopicArgument,
-    partition: Annotated[int | None, typer.Option("-p", "--partition", min=0, help="Only this one.")] = None,
-    limit: Annotated[int, typer.Option("-n", "--limit", min=1, help="At most so many.")] = 10,
-    from_offset: Annotated[int, typer.Option("--from-offset", min=0, help="Leave out what is before.")] = 0,
+    partition: Annotated[int | None, typer.Option("-p", "--partition", min=0, help="Show only this partition.")] = None,
+    limit: Annotated[int, typer.Option("-n", "--limit", min=1, help="Maximum number of records to show.")] = 10,
+    from_offset: Annotated[int, typer.Option("--from-offset", min=0, help="Skip records before this offset.")] = 0,
 ) -> None:
-    """Show unfinished records, how often they were delivered and why they failed last; nobody loses them by that."""
+    """Show unfinished records without consuming them.
+
+    Shows each record's state, delivery count and last failure reason. A record that stops its partition has the state
+    `blocked`.
+    """
     async with client_within(settings) as client:
         found = await client.admin.queues.peek(group, topic, partition=partition, from_offset=from_offset, limit=limit)
     now_ms = SystemClock().now_ms()
@@ -159,7 +170,10 @@ async def retry(
     partition: PartitionArgument,
     offsets: OffsetsArgument,
 ) -> None:
-    """Deliver records at once that block their partition, are delayed, or wait for the dead letters."""
+    """Redeliver records immediately.
+
+    Applies to records that block their partition, are delayed, or are waiting to be dead-lettered.
+    """
     await _decide(settings, group, topic, partition, offsets, "retry")
 
 
@@ -171,7 +185,10 @@ async def drop(
     partition: PartitionArgument,
     offsets: OffsetsArgument,
 ) -> None:
-    """Finish records that nobody processes. They stay in their topic."""
+    """Mark records as finished without processing them.
+
+    The records remain in their topic.
+    """
     await _decide(settings, group, topic, partition, offsets, "drop")
 
 
@@ -183,7 +200,10 @@ async def dead_letter(
     partition: PartitionArgument,
     offsets: OffsetsArgument,
 ) -> None:
-    """Copy records to the group's dead letters, whatever its policy is, and finish them."""
+    """Dead-letter records, regardless of the policy.
+
+    Copies the records to the group's dead-letter topic and marks them as finished.
+    """
     await _decide(settings, group, topic, partition, offsets, "dead-letter")
 
 
@@ -192,7 +212,7 @@ async def _decide(
 ) -> None:
     async with client_within(settings) as client:
         await client.admin.queues.decide(group, topic, partition, *offsets, decision=decision)
-    said = {"retry": "will be delivered", "drop": "dropped", "dead-letter": "on the way to the dead letters"}[decision]
+    said = {"retry": "will be delivered", "drop": "dropped", "dead-letter": "will be dead-lettered"}[decision]
     facts = {"group": group, "topic": topic, "partition": partition, "offsets": offsets, "decision": decision}
     done(settings, facts, f"{topic}-{partition}, {offsets_text(offsets)}: {said}")
 
@@ -202,16 +222,17 @@ async def delete(
     settings: Settings,
     group: GroupArgument,
     topics: Annotated[
-        list[str] | None, typer.Option("--topic", help="Only the queue on this topic; may be repeated.")
+        list[str] | None, typer.Option("--topic", help="Delete only the queue on this topic. Can be repeated.")
     ] = None,
     yes: YesOption = False,
 ) -> None:
-    """Forget how far the queues of a group are; only while it has no workers. Records stay, and so does the policy.
+    """Delete the delivery state of a group's queues.
 
-    The next worker begins at `queue.auto.offset.reset`. Asks for the name on a terminal, unless --yes is given.
+    The group must have no workers. The records and the policy are kept. The next worker starts at
+    `queue.auto.offset.reset`. On a terminal, asks you to confirm by typing the name.
     """
     if not yes and not settings.is_json and sys.stdin.isatty():
-        typed = ask(f"This forgets which records {group} has processed. Type its name to go on")
+        typed = ask(f"This deletes the delivery state of {group}. Type the group name to confirm")
         if typed != group:
             raise CommandFailed("not deleted: the name does not match", exit_code=ExitCode.FAILED)
     async with client_within(settings) as client:
@@ -221,7 +242,7 @@ async def delete(
 
 @command(policies, "show", example="logcluster queue policy show workers\nlogcluster queue policy show workers -o json")
 async def show(settings: Settings, group: GroupArgument) -> None:
-    """Show the settings of a group, defaults included."""
+    """Show a group's settings, including defaults."""
     async with client_within(settings) as client:
         entries = config_rows(await client.admin.describe_group_config(group))
     if settings.is_json:
@@ -244,13 +265,17 @@ async def set_(
             "-c",
             "--config",
             metavar="KEY=VALUE",
-            help="A setting, e.g. queue.end.action=drop; may be repeated.",
+            help="Group setting, such as queue.end.action=drop. Can be repeated.",
             autocompletion=complete_group_settings,
         ),
     ],
     dry_run: DryRunOption = False,
 ) -> None:
-    """Change settings of a group, for workers that are there, too. There need be no such group yet."""
+    """Change a group's settings.
+
+    Changes apply immediately to all queues of the group, including running workers. The group does not need to exist
+    yet.
+    """
     changes = settings_map(config)
     async with client_within(settings) as client:
         await client.admin.alter_group_config(group, set=changes, validate_only=dry_run)
@@ -263,11 +288,11 @@ async def unset(
     group: GroupArgument,
     keys: Annotated[
         list[str],
-        typer.Argument(metavar="KEY...", help="Settings.", autocompletion=complete_group_setting_names),
+        typer.Argument(metavar="KEY...", help="Names of the settings.", autocompletion=complete_group_setting_names),
     ],
     dry_run: DryRunOption = False,
 ) -> None:
-    """Let settings of a group go back to their defaults."""
+    """Reset group settings to their defaults."""
     async with client_within(settings) as client:
         await client.admin.alter_group_config(group, unset=keys, validate_only=dry_run)
     _changed(settings, group, [f"{key} to its default" for key in keys], {}, keys, dry_run)
@@ -283,19 +308,22 @@ def _changed(
 
 @command(queues, "pause", example="logcluster queue pause workers")
 async def pause(settings: Settings, group: GroupArgument) -> None:
-    """Hand out no more records to a group; what its workers have already, they may finish."""
+    """Stop delivering records to a group.
+
+    Workers can finish the records that they have already received.
+    """
     async with client_within(settings) as client:
         await client.admin.alter_group_config(group, set={PAUSED: True})
     done(
         settings,
         {"group": group, "paused": True},
-        f"paused {group}   (later: logcluster queue resume {shlex.quote(group)})",
+        f"paused {group}   (resume it: logcluster queue resume {shlex.quote(group)})",
     )
 
 
 @command(queues, "resume", example="logcluster queue resume workers")
 async def resume(settings: Settings, group: GroupArgument) -> None:
-    """Hand out records to a group again."""
+    """Resume delivering records to a group."""
     async with client_within(settings) as client:
         await client.admin.alter_group_config(group, unset=[PAUSED])
     done(settings, {"group": group, "paused": False}, f"resumed {group}")

@@ -68,26 +68,26 @@ def total_json(facts: QueueFacts, *, now_ms: int) -> dict[str, object]:
 
 def total_line(facts: QueueFacts, *, now_ms: int) -> str:
     """The same in words."""
-    parts = [f"{count_text(facts.depth, 'record')} to do"]
+    parts = [f"{count_text(facts.depth, 'record')} unfinished"]
     if facts.depth:
         parts.append(f"{facts.in_flight_count:,} in flight")
     if facts.delayed_count:
         parts.append(f"{facts.delayed_count:,} delayed")
     if facts.archiving_count:
-        parts.append(f"{facts.archiving_count:,} on the way to the dead letters")
+        parts.append(f"{facts.archiving_count:,} being dead-lettered")
     if facts.oldest_timestamp_ms is not None:
-        parts.append(f"the oldest {span_text(age_ms(facts.oldest_timestamp_ms, now_ms))} old")
+        parts.append(f"oldest {span_text(age_ms(facts.oldest_timestamp_ms, now_ms))} old")
     parts.append(count_text(len(facts.sessions), "worker") if facts.sessions else "no workers")
     blocked = [f"{item.topic}-{item.partition} blocked at {item.blocked_offset}" for item in facts.blocked]
     parts += blocked[:_BLOCKED_SHOWN_MAX]
     if len(blocked) > _BLOCKED_SHOWN_MAX:
         parts.append(f"{len(blocked) - _BLOCKED_SHOWN_MAX} more blocked")
     if facts.hidden_partition_count:
-        parts.append(f"without {count_text(facts.hidden_partition_count, 'partition')} that you may not describe")
+        parts.append(f"excluding {count_text(facts.hidden_partition_count, 'partition')} that you may not describe")
     if reasons := [stall.reason for stall in facts.stalls if stall.reason != "blocked"]:
         parts.append(f"{count_text(len(reasons), 'partition')} stalled ({plain(', '.join(dict.fromkeys(reasons)))})")
     if facts.failures:
-        parts.append(f"{count_text(len(facts.failures), 'partition')} not known")
+        parts.append(f"{count_text(len(facts.failures), 'partition')} unknown")
     return "; ".join(parts)
 
 

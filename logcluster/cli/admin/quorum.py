@@ -15,21 +15,36 @@ if TYPE_CHECKING:
     from logcluster.client.admin.descriptions import QuorumFacts, VoterFacts
     from logcluster.client.client import Client
 
-app = new_group("The voters of the metadata quorum: describe, replace, add, remove.")
+app = new_group(
+    "Manage the voters of the metadata quorum.\n"
+    "\n"
+    "Voters change one at a time. A change that would leave the quorum without a majority is rejected."
+)
 
-REPLACE_HINT: Final = "start the missing voters, or, if a disk is lost: `logcluster cluster quorum replace NODE_ID`"
+REPLACE_HINT: Final = "start the missing voters; if a disk is lost, run `logcluster cluster quorum replace NODE_ID`"
 
-NodeArgument = Annotated[int, typer.Argument(metavar="NODE_ID", min=0, help="Id of the node.")]
+NodeArgument = Annotated[int, typer.Argument(metavar="NODE_ID", min=0, help="Node id.")]
 AddressOption = Annotated[
     str | None,
-    typer.Option("--address", metavar="HOST:PORT", help="Its lane port, for a node of which the cluster knows none."),
+    typer.Option(
+        "--address", metavar="HOST:PORT", help="Lane address of the node. Required if the cluster does not know it."
+    ),
 ]
-WaitOption = Annotated[bool, typer.Option("--wait", help="Until it votes; bounded by --timeout.")]
+WaitOption = Annotated[
+    bool,
+    typer.Option(
+        "--wait",
+        help=(
+            "Wait until the node is a voter, up to --timeout. Without it, the command returns once the node starts to "
+            "catch up."
+        ),
+    ),
+]
 
 
 @command(app, "describe", example="logcluster cluster quorum describe -o json")
 async def quorum_describe(settings: Settings) -> None:
-    """Show who votes, where, how far each one is, and whose disk is lost."""
+    """Show each voter's state, address and lag."""
     async with client_within(settings) as client:
         quorum = await client.admin.describe_quorum()
     rows = [_row(quorum, voter) for voter in quorum.voters]
@@ -52,31 +67,38 @@ async def quorum_describe(settings: Settings) -> None:
 async def quorum_replace(
     settings: Settings, node_id: NodeArgument, address: AddressOption = None, wait: WaitOption = False
 ) -> None:
-    """Let a voter whose disk is lost vote with the one it runs on now. The old disk must never be used again beside it.
+    """Replace a voter's lost disk with its new one.
 
-    First start the node on an empty disk; it waits for this. The same command again finishes what was begun.
+    First start the node on an empty disk; it waits for this command. Never use the old disk again. If the command is
+    interrupted, run it again to complete the change.
     """
     async with open_client(settings) as client:
         is_done = await client.admin.replace_voter(node_id, address=address, wait=wait)
-    _report(settings, "replace", node_id, is_done=is_done, text=f"node {node_id} votes with the disk it runs on")
+    _report(settings, "replace", node_id, is_done=is_done, text=f"node {node_id} is now a voter with its new disk")
 
 
 @command(app, "add", example="logcluster cluster quorum add 4 --address node-4.example.net:7071 --wait")
 async def quorum_add(
     settings: Settings, node_id: NodeArgument, address: AddressOption = None, wait: WaitOption = False
 ) -> None:
-    """Let one more node vote. It must run with the role controller, and name itself in its own `quorum.voters`."""
+    """Add a node as a voter.
+
+    The node must be running with the controller role and be listed in its own `quorum.voters`.
+    """
     async with open_client(settings) as client:
         is_done = await client.admin.add_voter(node_id, address=address, wait=wait)
-    _report(settings, "add", node_id, is_done=is_done, text=f"node {node_id} votes")
+    _report(settings, "add", node_id, is_done=is_done, text=f"node {node_id} is now a voter")
 
 
 @command(app, "remove", example="logcluster cluster quorum remove 3")
 async def quorum_remove(settings: Settings, node_id: NodeArgument) -> None:
-    """Take a voter out, be it there or not. As a broker the node goes on."""
+    """Remove a voter, whether or not it is running.
+
+    If the node is also a broker, it continues as a broker.
+    """
     async with open_client(settings) as client:
         await client.admin.remove_voter(node_id)
-    _report(settings, "remove", node_id, is_done=True, text=f"node {node_id} votes no more")
+    _report(settings, "remove", node_id, is_done=True, text=f"node {node_id} is no longer a voter")
 
 
 async def missing_voters(client: Client) -> dict[int, str]:
@@ -121,5 +143,5 @@ def _row(quorum: QuorumFacts, voter: VoterFacts) -> dict[str, object]:
 
 def _report(settings: Settings, change: str, node_id: int, *, is_done: bool, text: str) -> None:
     if not is_done:
-        text = f"node {node_id} is catching up; the same command with --wait waits for it"
+        text = f"node {node_id} is catching up; run the command again with --wait to wait for it"
     done(settings, {"change": change, "node_id": node_id, "done": is_done}, text)

@@ -26,7 +26,7 @@ from logcluster.model.rights import (
     QuotaKey,
 )
 
-quotas = new_group("How much users, clients and topics may take: set, list, remove.")
+quotas = new_group("Manage rate and storage quotas.")
 
 COLUMNS = ["user", "client_id", "address", "topic_prefix", "quota", "value"]
 IN_BYTES: Final = (PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, STORAGE_BYTES)
@@ -34,22 +34,30 @@ IN_BYTES: Final = (PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, STORAGE_BYTES)
 ForUserOption = Annotated[
     str | None,
     typer.Option(
-        "--for-user", metavar="NAME", help="A user; '*': each without its own.", autocompletion=complete_users
+        "--for-user",
+        metavar="NAME",
+        help="User name, or '*' for every user without its own quota.",
+        autocompletion=complete_users,
     ),
 ]
 ForClientOption = Annotated[
-    str | None, typer.Option("--for-client-id", metavar="ID", help="What clients call themselves; '*' as above.")
+    str | None,
+    typer.Option("--for-client-id", metavar="ID", help="Client id, or '*' for every client id without its own quota."),
 ]
 ForAddressOption = Annotated[
     str | None,
     typer.Option(
-        "--for-address", metavar="ADDRESS", help=f"An address; only {CONNECTION_CREATION_RATE}; '*' as above."
+        "--for-address",
+        metavar="ADDRESS",
+        help=f"IP address, or '*' for every address without its own quota. Only for {CONNECTION_CREATION_RATE}.",
     ),
 ]
 ForPrefixOption = Annotated[
     str | None,
     typer.Option(
-        "--for-topic-prefix", metavar="TEXT", help=f"Topics that begin so; '*': all together; only {STORAGE_BYTES}."
+        "--for-topic-prefix",
+        metavar="TEXT",
+        help=f"Topic name prefix, or '*' for all topics together. Only for {STORAGE_BYTES}.",
     ),
 ]
 
@@ -66,7 +74,9 @@ async def set_(
     values: Annotated[
         list[str],
         typer.Argument(
-            metavar="NAME=VALUE", help=f"{', '.join(QUOTA_NAMES)}; bytes as 10MB.", autocompletion=complete_quotas
+            metavar="NAME=VALUE",
+            help=f"Quotas to set: {', '.join(QUOTA_NAMES)}. Byte values accept units, such as 10MB.",
+            autocompletion=complete_quotas,
         ),
     ],
     for_user: ForUserOption = None,
@@ -75,7 +85,10 @@ async def set_(
     for_topic_prefix: ForPrefixOption = None,
     dry_run: DryRunOption = False,
 ) -> None:
-    """Set quotas. Who takes more is slowed down, and never cut; rates are for each broker."""
+    """Set quotas.
+
+    Rate quotas apply per broker. Clients that exceed them are throttled, not disconnected.
+    """
     key = _key(for_user, for_client_id, for_address, for_topic_prefix)
     wanted = {_name(name): _number(name, text) for name, text in settings_map(values).items()}
     async with client_within(settings) as client:
@@ -87,7 +100,10 @@ async def set_(
 
 @command(quotas, "ls", example="logcluster quota ls\nlogcluster quota ls -o json")
 async def ls(settings: Settings) -> None:
-    """List the quotas. `*` is each that has no quota of its own."""
+    """List the quotas.
+
+    `*` marks a default, which applies to every user, client id or address without its own quota.
+    """
     async with client_within(settings) as client:
         found = await client.admin.quotas()
     print_rows(settings, quota_rows(found), COLUMNS)
@@ -102,14 +118,19 @@ async def rm(
     settings: Settings,
     names: Annotated[
         list[str] | None,
-        typer.Argument(metavar="NAME", help="Which; by default all.", autocompletion=complete_quotas),
+        typer.Argument(
+            metavar="NAME", help="Names of the quotas to remove. [default: all]", autocompletion=complete_quotas
+        ),
     ] = None,
     for_user: ForUserOption = None,
     for_client_id: ForClientOption = None,
     for_address: ForAddressOption = None,
     for_topic_prefix: ForPrefixOption = None,
 ) -> None:
-    """Remove quotas: those of exactly this user, client id, address or prefix."""
+    """Remove quotas.
+
+    Affects only the quotas of exactly the given user, client id, address or topic prefix.
+    """
     key = _key(for_user, for_client_id, for_address, for_topic_prefix)
     chosen = [_name(name) for name in names or ()]
     async with client_within(settings) as client:
@@ -123,11 +144,13 @@ async def rm(
         if missing or not existing:
             what = ", ".join(missing) or "quota"
             raise CommandFailed(
-                f"{_whom(key)} has no {what}", exit_code=ExitCode.NOT_FOUND, hint="`logcluster quota ls` shows all"
+                f"{_whom(key)} has no {what}",
+                exit_code=ExitCode.NOT_FOUND,
+                hint="list all quotas with `logcluster quota ls`",
             )
         removed = chosen or list(existing)
         await client.admin.set_quotas({key: dict.fromkeys(removed)})
-    done(settings, {**_entity_json(key), "removed": removed}, f"removed {', '.join(removed)} of {_whom(key)}")
+    done(settings, {**_entity_json(key), "removed": removed}, f"removed {', '.join(removed)} for {_whom(key)}")
 
 
 def quota_rows(found: Mapping[QuotaKey, Mapping[str, float]], *, user: str | None = None) -> list[dict[str, object]]:
@@ -152,15 +175,15 @@ def _key(user: str | None, client_id: str | None, address: str | None, topic_pre
     """
     given = (user, client_id, address, topic_prefix)
     if all(text is None for text in given):
-        raise typer.BadParameter("for whom? --for-user, --for-client-id, --for-address or --for-topic-prefix")
+        raise typer.BadParameter("one of --for-user, --for-client-id, --for-address or --for-topic-prefix is required")
     if "" in given:
-        raise typer.BadParameter("a name is empty; '*' stands for each that has no quota of its own")
+        raise typer.BadParameter("a name must not be empty; use '*' to set a default quota")
     return QuotaKey(*("" if text == ANY else text for text in given))
 
 
 def _name(text: str) -> str:
     if text not in QUOTA_NAMES:
-        raise typer.BadParameter(f"there is no quota {text!r}; known: {', '.join(QUOTA_NAMES)}")
+        raise typer.BadParameter(f"unknown quota {text!r}; valid quotas: {', '.join(QUOTA_NAMES)}")
     return text
 
 
@@ -172,7 +195,7 @@ def _number(name: str, text: str) -> float:
     except ValueError:
         value = math.nan
     if not math.isfinite(value) or value < 0:
-        raise typer.BadParameter(f"{name}={text}: not a number")
+        raise typer.BadParameter(f"{name} must be a non-negative number, not {text!r}")
     return value
 
 
@@ -188,4 +211,4 @@ def _whom(key: QuotaKey) -> str:
     if key.topic_prefix == "":
         return "all topics together"
     named = [(name.replace("_", " "), text) for name, text in key._asdict().items() if text is not None]
-    return ", ".join(f"{name} {text}" if text else f"each {name} without its own" for name, text in named)
+    return ", ".join(f"{name} {text}" if text else f"each {name} without its own quota" for name, text in named)

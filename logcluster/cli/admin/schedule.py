@@ -14,7 +14,7 @@ from logcluster.cli.output import done, note, print_rows
 if TYPE_CHECKING:
     from logcluster.client.admin.schedules import ScheduleListing
 
-schedules = new_group("Records that come later: list, cancel.")
+schedules = new_group("List and cancel scheduled records.")
 
 COLUMNS = ["deliver_at", "schedule_id", "key", "size_bytes"]
 
@@ -22,11 +22,14 @@ COLUMNS = ["deliver_at", "schedule_id", "key", "size_bytes"]
 @command(schedules, "ls", example="logcluster schedule ls reminders\nlogcluster schedule ls reminders -n 10 -o json")
 async def ls(
     settings: Settings,
-    topic: Annotated[str, typer.Argument(metavar="TOPIC", help="Where the records come.")],
-    partition: Annotated[int | None, typer.Option("-p", "--partition", min=0, help="Only this one.")] = None,
-    limit: Annotated[int, typer.Option("-n", "--limit", min=1, help="At most so many.")] = 100,
+    topic: Annotated[str, typer.Argument(metavar="TOPIC", help="Name of the destination topic.")],
+    partition: Annotated[int | None, typer.Option("-p", "--partition", min=0, help="List only this partition.")] = None,
+    limit: Annotated[int, typer.Option("-n", "--limit", min=1, help="Maximum number of records to list.")] = 100,
 ) -> None:
-    """List records that wait for their time, in each partition the next ones first."""
+    """List scheduled records that are not yet delivered.
+
+    Within each partition, records are sorted by delivery time.
+    """
     found: list[ScheduleListing] = []
     async with client_within(settings) as client:
         counts = await client.admin.schedules.count(topic)
@@ -37,7 +40,7 @@ async def ls(
     print_rows(settings, [_json(listing) if settings.is_json else _text(listing) for listing in found], COLUMNS)
     count = sum(counts.values()) if partition is None else counts.get(partition, 0)
     if count > len(found):
-        note(f"{count_text(count, 'record')} in all; --limit shows more")
+        note(f"{count_text(count, 'record')} in total; increase --limit to show more")
 
 
 @command(
@@ -46,10 +49,14 @@ async def ls(
 async def cancel(
     settings: Settings,
     schedule_ids: Annotated[
-        list[str], typer.Argument(metavar="ID...", help="As `schedule ls` and acknowledgements show them.")
+        list[str],
+        typer.Argument(metavar="ID...", help="Schedule ids, from `schedule ls` or the producer's acknowledgement."),
     ],
 ) -> None:
-    """Let records not come. Stops at the first one that has come already."""
+    """Cancel scheduled records.
+
+    Stops with exit code 1 at the first record that has been delivered or is being delivered.
+    """
     async with client_within(settings) as client:
         for schedule_id in schedule_ids:
             await client.admin.schedules.cancel(schedule_id)

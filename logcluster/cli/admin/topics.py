@@ -14,7 +14,7 @@ from logcluster.cli.terminal import echo
 from logcluster.cli.values import settings_map
 from logcluster.model.errors import TopicAuthorizationFailed
 
-topics = new_group("Topics: create, list, describe, change, delete.")
+topics = new_group("Create, inspect, change and delete topics.")
 
 REPLICAS_DEFAULT: Final = 3
 """Of the cluster, which decides; here only to say what it would do."""
@@ -27,29 +27,34 @@ ConfigOption = Annotated[
         "-c",
         "--config",
         metavar="KEY=VALUE",
-        help="A setting, e.g. retention.ms=86400000; may be repeated.",
+        help="Topic setting, such as retention.ms=86400000. Can be repeated.",
         autocompletion=complete_settings,
     ),
 ]
-DryRunOption = Annotated[bool, typer.Option("--dry-run", help="Check only; change nothing.")]
+DryRunOption = Annotated[bool, typer.Option("--dry-run", help="Validate the request without changing anything.")]
 
 
 @command(topics, "create", example="logcluster topic create orders -p 6 -r 3 -c retention.ms=86400000")
 async def create(
     settings: Settings,
     name: NewNameArgument,
-    partitions: Annotated[int, typer.Option("-p", "--partitions", help="How many partitions.")] = 3,
+    partitions: Annotated[int, typer.Option("-p", "--partitions", help="Number of partitions.")] = 3,
     replicas: Annotated[
         int | None,
         typer.Option(
-            "-r", "--replicas", help="Copies of each partition. [default: 3, or as many as there are brokers]"
+            "-r", "--replicas", help="Replication factor. [default: 3, or the number of brokers if there are fewer]"
         ),
     ] = None,
     config: ConfigOption = None,
-    if_not_exists: Annotated[bool, typer.Option("--if-not-exists", help="An existing topic is no error.")] = False,
+    if_not_exists: Annotated[
+        bool, typer.Option("--if-not-exists", help="Succeed if the topic already exists.")
+    ] = False,
     dry_run: DryRunOption = False,
 ) -> None:
-    """Create a topic and wait until each of its partitions has a leader."""
+    """Create a topic.
+
+    Returns when every partition has a leader.
+    """
     values = settings_map(config)
     async with client_within(settings) as client:
         if dry_run and replicas is None:
@@ -73,7 +78,7 @@ async def create(
 @command(topics, "ls", example="logcluster topic ls --internal -o json")
 async def ls(
     settings: Settings,
-    internal: Annotated[bool, typer.Option("--internal", help="Internal topics, too.")] = False,
+    internal: Annotated[bool, typer.Option("--internal", help="Include internal topics.")] = False,
 ) -> None:
     """List the topics."""
     async with client_within(settings) as client:
@@ -84,13 +89,13 @@ async def ls(
 
 @command(topics, "describe", example="logcluster topic describe orders -o json")
 async def describe(settings: Settings, name: NameArgument) -> None:
-    """Show a topic: partitions with leaders, replicas and offsets, and its settings."""
+    """Show a topic's partitions, offsets and settings."""
     async with client_within(settings) as client:
         facts = await client.admin.describe_topic(name)
         try:
             config = await client.admin.describe_config(name)
         except TopicAuthorizationFailed as error:
-            note(f"without its settings: {error.message}")
+            note(f"settings are not shown: {error.message}")
             config = {}
         is_led = all(partition.leader_id is not None for partition in facts.partitions)
         starts = await client.admin.list_offsets(name, "earliest") if is_led else None
@@ -132,19 +137,22 @@ async def alter(
         typer.Option(
             "--unset",
             metavar="KEY",
-            help="Back to the default; may be repeated.",
+            help="Reset a setting to its default. Can be repeated.",
             autocompletion=complete_setting_names,
         ),
     ] = None,
     partitions: Annotated[
-        int | None, typer.Option("-p", "--partitions", help="The new total; it can only grow.")
+        int | None, typer.Option("-p", "--partitions", help="New total number of partitions. It can only be increased.")
     ] = None,
     dry_run: DryRunOption = False,
 ) -> None:
-    """Change settings of a topic, or give it more partitions (keys then go to other partitions than before)."""
+    """Change a topic's settings or add partitions.
+
+    Adding partitions changes which partition a key maps to.
+    """
     changes = settings_map(config)
     if not changes and not unset and partitions is None:
-        raise typer.BadParameter("nothing to change; give -c KEY=VALUE, --unset KEY or -p N")
+        raise typer.BadParameter("nothing to change; specify -c KEY=VALUE, --unset KEY or -p N")
     async with client_within(settings) as client:
         if changes or unset:
             await client.admin.alter_topic(name, changes, unset=unset or (), validate_only=dry_run)
@@ -166,10 +174,13 @@ async def alter(
 async def delete(
     settings: Settings,
     name: NameArgument,
-    yes: Annotated[bool, typer.Option("-y", "--yes", help="Do not ask.")] = False,
-    if_exists: Annotated[bool, typer.Option("--if-exists", help="A missing topic is no error.")] = False,
+    yes: Annotated[bool, typer.Option("-y", "--yes", help="Skip the confirmation prompt.")] = False,
+    if_exists: Annotated[bool, typer.Option("--if-exists", help="Succeed if the topic does not exist.")] = False,
 ) -> None:
-    """Delete a topic with all its records. Asks for the name on a terminal, unless --yes is given."""
+    """Delete a topic and all its records.
+
+    On a terminal, asks you to confirm by typing the name.
+    """
     _confirm(settings, name, yes=yes)
     async with client_within(settings) as client:
         await client.admin.delete_topic(name, missing_ok=if_exists)
@@ -181,6 +192,6 @@ def _confirm(settings: Settings, name: str, *, yes: bool) -> None:
 
     if yes or settings.is_json or not sys.stdin.isatty():
         return
-    typed = ask(f"This deletes all records of {name}. Type its name to go on")
+    typed = ask(f"This deletes all records of {name}. Type the topic name to confirm")
     if typed != name:
         raise CommandFailed("not deleted: the name does not match", exit_code=ExitCode.FAILED)

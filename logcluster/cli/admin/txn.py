@@ -24,10 +24,10 @@ if TYPE_CHECKING:
     from logcluster.client.records import ConsumerRecord
     from logcluster.client.transactions.prepared import PreparedFacts, PreparedTransaction
 
-transactions = new_group("Transactions: list, describe, commit, abort.")
+transactions = new_group("Inspect, commit and abort transactions.")
 
 COLUMNS: Final = ["transactional_id", "state", "open_for", "producer_id", "producer_epoch", "coordinator_id"]
-PREPARED_COLUMNS: Final = ["token", "records", "prepared", "asked", "next_question"]
+PREPARED_COLUMNS: Final = ["token", "records", "prepared", "checks", "next_check"]
 ABORTABLE: Final = "ongoing"
 RECORDS_SHOWN_MAX: Final = 10
 LINE_LENGTH_MAX: Final = 200
@@ -42,7 +42,9 @@ class TransactionStateChoice(StrEnum):
     ABORTING = "aborting"
 
 
-IdArgument = Annotated[str, typer.Argument(metavar="ID", help="The transactional id.")]
+IdArgument = Annotated[
+    str, typer.Argument(metavar="ID", help="Transactional id, or the token of a prepared transaction.")
+]
 
 
 @command(transactions, "ls", example="logcluster txn ls --state ongoing\nlogcluster txn ls -o json")
@@ -50,20 +52,18 @@ async def ls(
     settings: Settings,
     states: Annotated[
         list[TransactionStateChoice] | None,
-        typer.Option("--state", help="Only transactional ids in this state; may be repeated."),
+        typer.Option("--state", help="List only transactional ids in this state. Can be repeated."),
     ] = None,
-    prepared: Annotated[
-        bool, typer.Option("--prepared", help="Instead, prepared transactions that nobody has decided about.")
-    ] = False,
+    prepared: Annotated[bool, typer.Option("--prepared", help="List undecided prepared transactions instead.")] = False,
 ) -> None:
-    """List the transactional ids of all coordinators.
+    """List transactional ids and their states.
 
-    `empty`: no transaction is open. `committing`, `aborting`: it is decided, and some partitions or groups do not know
-    it yet.
+    In the state `empty`, no transaction is open. In `committing` and `aborting`, the outcome is decided but has not yet
+    reached all partitions and groups.
     """
     if prepared:
         if states:
-            raise typer.BadParameter("--state: prepared transactions are undecided, and have no other state")
+            raise typer.BadParameter("--state and --prepared cannot be combined")
         async with client_within(settings) as client:
             undecided = await client.admin.transactions.prepared()
         rows = [prepared_json(facts) if settings.is_json else prepared_text(facts) for facts in undecided]
@@ -79,10 +79,11 @@ async def ls(
 
 @command(transactions, "describe", example="logcluster txn describe payments\nlogcluster txn describe payments -o json")
 async def describe(settings: Settings, transactional_id: IdArgument) -> None:
-    """Show a transactional id: its open transaction with what it has written to, and how the last one ended.
+    """Show the current and last transaction of an id.
 
-    While a transaction is committing or aborting, WAITS FOR names whoever does not know it yet. Given the token of a
-    prepared transaction, show what waits for a decision, or how it was decided.
+    For an open transaction, `written to` lists its partitions. While it is committing or aborting, `waits for` lists
+    those that have not yet received the outcome. For the token of a prepared transaction, shows its pending records or
+    its outcome.
     """
     if is_token(transactional_id) and await _describe_prepared(settings, transactional_id):
         return
@@ -97,12 +98,15 @@ async def describe(settings: Settings, transactional_id: IdArgument) -> None:
 @command(transactions, "commit", example="logcluster txn commit orders#0f9a2c1e-5b7d-4c55-9a52-3c1f0a7be001")
 async def commit(
     settings: Settings,
-    token: Annotated[str, typer.Argument(metavar="TOKEN", help="As `txn ls --prepared` shows it.")],
-    yes: Annotated[bool, typer.Option("-y", "--yes", help="Do not ask.")] = False,
+    token: Annotated[
+        str, typer.Argument(metavar="TOKEN", help="Token of the prepared transaction, from `txn ls --prepared`.")
+    ],
+    yes: Annotated[bool, typer.Option("-y", "--yes", help="Skip the confirmation prompt.")] = False,
 ) -> None:
-    """Commit a prepared transaction: its records are appended to their topics.
+    """Commit a prepared transaction.
 
-    Look first whether the database that it belongs to has committed. Asks on a terminal, unless --yes is given.
+    Appends its records to their topics. First check that the corresponding database transaction has committed. On a
+    terminal, asks for confirmation.
     """
     async with client_within(settings) as client:
         waiting = client.resume(token)
@@ -117,14 +121,18 @@ async def abort(
     transactional_id: IdArgument,
     epoch: Annotated[
         int | None,
-        typer.Option("--epoch", min=0, help="Only the transaction with this PRODUCER-EPOCH; by default any."),
+        typer.Option(
+            "--epoch", min=0, help="Abort only if the transaction has this producer epoch. [default: any epoch]"
+        ),
     ] = None,
-    yes: Annotated[bool, typer.Option("-y", "--yes", help="Do not ask.")] = False,
+    yes: Annotated[bool, typer.Option("-y", "--yes", help="Skip the confirmation prompt.")] = False,
 ) -> None:
-    """Abort an open transaction, as its timeout would. Its producer is told, and can begin another one.
+    """Abort an open or prepared transaction.
 
-    Given the token of a prepared transaction, forget its records. Look first whether the database that it belongs to
-    has committed. Asks on a terminal, unless --yes is given.
+    An open transaction is aborted as if it had timed out. Its producer is notified and can start a new one.
+
+    Aborting a prepared transaction discards its records. First check that the corresponding database transaction has
+    not committed. On a terminal, asks for confirmation.
     """
     if is_token(transactional_id) and await _abort_prepared(settings, transactional_id, is_sure=yes):
         return
@@ -134,7 +142,7 @@ async def abort(
         if facts.state == ABORTABLE:
             epoch = facts.producer_epoch if epoch is None else epoch
             open_for = span_text(facts.open_ms)
-            if not confirm(f"Abort the transaction of {transactional_id} that is open for {open_for}?"):
+            if not confirm(f"Abort the transaction of {transactional_id}, which has been open for {open_for}?"):
                 raise CommandFailed("nothing was aborted", exit_code=ExitCode.FAILED)
     async with client_within(settings) as client:
         await client.admin.transactions.abort(transactional_id, producer_epoch=epoch)
@@ -199,7 +207,7 @@ async def _confirm_decision(settings: Settings, what: str, waiting: PreparedTran
         return
     _show_records(await waiting.records())
     if not confirm(f"{what} {count_text(facts.record_count, 'record')}, prepared {time_text(facts.prepared_ms)}?"):
-        raise CommandFailed("nothing was decided", exit_code=ExitCode.FAILED)
+        raise CommandFailed("the transaction was left undecided", exit_code=ExitCode.FAILED)
 
 
 def prepared_json(facts: PreparedFacts) -> dict[str, object]:
@@ -220,13 +228,13 @@ def prepared_text(facts: PreparedFacts) -> dict[str, object]:
     if next_ms is None:
         question = "never"
     else:
-        question = time_text(next_ms) if next_ms > SystemClock().now_ms() else "when a client listens"
+        question = time_text(next_ms) if next_ms > SystemClock().now_ms() else "when a client is listening"
     return {
         "token": facts.token,
         "records": facts.record_count,
         "prepared": time_text(facts.prepared_ms),
-        "asked": facts.asked_count,
-        "next_question": question,
+        "checks": facts.asked_count,
+        "next_check": question,
     }
 
 
@@ -270,8 +278,8 @@ def facts_text(facts: TransactionFacts) -> dict[str, object]:
     shown: dict[str, object] = {"transactional_id": facts.transactional_id, "state": facts.state}
     if facts.started_ms is not None:
         shown["open_for"] = f"{span_text(facts.open_ms)}, since {time_text(facts.started_ms)}"
-        told = "written_to" if facts.state == ABORTABLE else "waits_for"
-        shown[told] = partitions_text((topic or "(deleted)", partition) for topic, partition in facts.partitions)
+        label = "written_to" if facts.state == ABORTABLE else "waits_for"
+        shown[label] = partitions_text((topic or "(deleted)", partition) for topic, partition in facts.partitions)
         if facts.groups:
             shown["groups"] = facts.groups
         if facts.queues:
@@ -284,5 +292,5 @@ def facts_text(facts: TransactionFacts) -> dict[str, object]:
     shown["producer"] = f"{facts.producer_id}, epoch {facts.producer_epoch}"
     shown["coordinator_id"] = facts.coordinator_id
     ended = {None: "-", "commit": "committed", "abort": "aborted"}.get(facts.last_outcome, facts.last_outcome)
-    shown["last_one"] = f"{ended}: {facts.last_reason}" if facts.last_reason else ended
+    shown["last_transaction"] = f"{ended}: {facts.last_reason}" if facts.last_reason else ended
     return shown

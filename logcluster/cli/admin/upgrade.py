@@ -19,11 +19,16 @@ def register(group: typer.Typer) -> None:
 
 async def upgrade(
     settings: Settings,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the nodes' levels only; change nothing.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show the feature level of each node without changing anything.")
+    ] = False,
 ) -> None:
-    """Raise the feature level to the newest that every node knows. Nodes cannot go back to an older version then.
+    """Raise the cluster's feature level.
 
-    The cluster does this by itself unless `cluster.auto_upgrade` is false. Exit code 1 while a node stands in the way.
+    The new level is the highest that all nodes support. Afterwards, nodes cannot be downgraded to an older version. The
+    cluster upgrades automatically unless `cluster.auto_upgrade` is false.
+
+    If nodes prevent the upgrade, the command names them and exits with code 1.
     """
     async with open_client(settings) as client:
         facts = await client.admin.upgrade_cluster(validate_only=dry_run)
@@ -52,7 +57,7 @@ async def upgrade(
         if after > before:
             echo(f"{'would raise' if dry_run else 'raised'} the feature level from {before} to {after}")
         elif not facts.hindrance:
-            echo(f"the cluster is at feature level {before}, the newest")
+            echo(f"the cluster is already at the newest feature level, {before}")
         if dry_run:
             print_table(["node_id", "is_broker", "is_voter", "feature_level_max"], nodes)
     if facts.hindrance:

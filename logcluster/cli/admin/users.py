@@ -26,20 +26,20 @@ if TYPE_CHECKING:
     from logcluster.client.admin.rights import UserFacts
     from logcluster.client.client import Client
 
-users = new_group("Users: create, list, describe, alter, change passwords, delete.")
+users = new_group("Manage users, passwords and roles.")
 
 COLUMNS = ["name", "superuser", "roles", "mechanisms"]
 WHAT_CHANGES = (
-    "This is the first user of the cluster, and may do everything. From now on others get in with a right only: "
-    "clients that do not say who they are will be refused."
+    "This is the cluster's first user and will be a super user. From now on, all other clients need ACLs, and "
+    "anonymous clients will be denied."
 )
 
-NameArgument = Annotated[str, typer.Argument(metavar="NAME", help="The user.", autocompletion=complete_users)]
+NameArgument = Annotated[str, typer.Argument(metavar="NAME", help="User name.", autocompletion=complete_users)]
 RolesOption = Annotated[
     list[str] | None,
-    typer.Option("--role", metavar="NAME", help="A role; may be repeated.", autocompletion=complete_roles),
+    typer.Option("--role", metavar="NAME", help="Role to assign. Can be repeated.", autocompletion=complete_roles),
 ]
-YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")]
+YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Skip the confirmation prompt.")]
 PasswordOption = Annotated[str | None, NewPasswordFileOption]
 
 
@@ -51,35 +51,44 @@ PasswordOption = Annotated[str | None, NewPasswordFileOption]
 )
 async def create(
     settings: Settings,
-    name: Annotated[str, typer.Argument(metavar="NAME", help="Of the new user.")],
+    name: Annotated[str, typer.Argument(metavar="NAME", help="Name of the new user.")],
     roles: RolesOption = None,
-    superuser: Annotated[bool, typer.Option("--superuser", help="May do everything; no rule is asked.")] = False,
+    superuser: Annotated[bool, typer.Option("--superuser", help="Create a super user, who bypasses all ACLs.")] = False,
     new_password_file: PasswordOption = None,
     no_password: Annotated[
-        bool, typer.Option("--no-password", help="Somebody who comes with a certificate or a token.")
+        bool,
+        typer.Option("--no-password", help="Set no password; the user authenticates with a certificate or a token."),
     ] = False,
     keep_open: Annotated[
         bool,
-        typer.Option("--keep-open", help="With the first user: first add rules that let everybody go on as before."),
+        typer.Option(
+            "--keep-open", help="For the first user only: add ACLs for 'User:*' so that existing clients keep working."
+        ),
     ] = False,
     yes: YesOption = False,
 ) -> None:
-    """Create a user. The first one is a super user, and from then on nobody gets in without a right.
+    """Create a user.
 
-    --keep-open adds rules for 'User:*' before: clients that do not say who they are go on, but cannot alter the
-    cluster. `logcluster acl rm 'User:*'` closes the door when all have users.
+    The first user is always a super user, and creating it enables access control: all other clients then need ACLs.
+
+    With --keep-open, anonymous clients keep their access, except that they cannot alter the cluster. When all clients
+    have credentials, remove this access with `logcluster acl rm 'User:*'`.
     """
     if no_password and new_password_file is not None:
-        raise typer.BadParameter("--no-password and --new-password-file contradict one another")
+        raise typer.BadParameter("--no-password and --new-password-file cannot be combined")
     settings, new_password_file = without_strange_password(settings, new_password_file)
     async with client_within(settings) as client:
         is_first = not await client.admin.users()
         kept = [] if not is_first else await client.admin.acls(principal=EVERYBODY)
     if is_first and not keep_open:
-        note(WHAT_CHANGES if not kept else f"{WHAT_CHANGES} But there are rules for {EVERYBODY} already.")
-        require_yes(settings, "Go on? (--keep-open lets existing clients in until you say otherwise)", yes=yes)
+        note(
+            WHAT_CHANGES
+            if not kept
+            else f"{WHAT_CHANGES} However, ACLs for {EVERYBODY} already exist and will apply to them."
+        )
+        require_yes(settings, "Continue? (use --keep-open to let existing clients keep working)", yes=yes)
     if keep_open and not is_first:
-        note("there are users already: --keep-open changes nothing")
+        note("--keep-open has no effect because users already exist")
     password = None if no_password else new_password(name, new_password_file)
     async with client_within(settings) as client:
         opened = await _open_for_everybody(client, kept) if keep_open and is_first else []
@@ -93,9 +102,10 @@ async def create(
     done(settings, facts, f"created {'super user' if is_super else 'user'} {name}")
     if opened:
         note(
-            f"everybody goes on by {count_text(len(opened), 'rule')} for {EVERYBODY}: `logcluster acl ls '{EVERYBODY}'`"
+            f"added {count_text(len(opened), 'ACL')} for {EVERYBODY} so that existing clients keep working: "
+            f"`logcluster acl ls '{EVERYBODY}'`"
         )
-        note(f"when all clients have users: `logcluster --user {name} acl rm '{EVERYBODY}'`")
+        note(f"when all clients have credentials, remove them: `logcluster --user {name} acl rm '{EVERYBODY}'`")
 
 
 async def _open_for_everybody(client: Client, existing: Sequence[Acl]) -> list[Acl]:
@@ -113,17 +123,23 @@ async def _close_again(client: Client, opened: Sequence[Acl]) -> None:
 
 @command(users, "ls", example="logcluster user ls -o json")
 async def ls(settings: Settings) -> None:
-    """List the users. Without any, everybody may do everything."""
+    """List the users.
+
+    While there are no users, access control is disabled.
+    """
     async with client_within(settings) as client:
         found = await client.admin.users()
     print_rows(settings, [user_json(user) for user in found], COLUMNS)
     if not found:
-        note("there are no users, so everybody may do everything; see `logcluster user create --help`")
+        note("there are no users, so access control is disabled; see `logcluster user create --help`")
 
 
 @command(users, "describe", example="logcluster user describe alice")
 async def describe(settings: Settings, name: NameArgument) -> None:
-    """Show a user with all rules and quotas that are for it, its roles, or everybody."""
+    """Show a user's roles, ACLs and quotas.
+
+    Includes the ACLs of the user's roles and those for 'User:*'.
+    """
     async with client_within(settings) as client:
         user = await _user(client, name)
         principals = [USER + name, *(ROLE + role for role in user.roles), EVERYBODY]
@@ -154,16 +170,19 @@ async def alter(
     remove_roles: Annotated[
         list[str] | None,
         typer.Option(
-            "--remove-role", metavar="NAME", help="A role to take away; may be repeated.", autocompletion=complete_roles
+            "--remove-role", metavar="NAME", help="Role to remove. Can be repeated.", autocompletion=complete_roles
         ),
     ] = None,
     superuser: Annotated[
-        bool | None, typer.Option("--superuser/--no-superuser", help="Whether the user may do everything.")
+        bool | None, typer.Option("--superuser/--no-superuser", help="Grant or revoke super user status.")
     ] = None,
 ) -> None:
-    """Give a user roles or take them away, or make it a super user. Holds at once, for open connections too."""
+    """Change a user's roles or super user status.
+
+    Changes apply immediately, including to open connections.
+    """
     if superuser is None and not roles and not remove_roles:
-        raise typer.BadParameter("nothing to change; give --role, --remove-role, --superuser or --no-superuser")
+        raise typer.BadParameter("nothing to change; specify --role, --remove-role, --superuser or --no-superuser")
     async with client_within(settings) as client:
         await client.admin.alter_user(
             name, superuser=superuser, add_roles=tuple(roles or ()), remove_roles=tuple(remove_roles or ())
@@ -177,7 +196,10 @@ async def alter(
     users, "passwd", example="logcluster user passwd alice\nlogcluster user passwd alice --new-password-file alice.new"
 )
 async def passwd(settings: Settings, name: NameArgument, new_password_file: PasswordOption = None) -> None:
-    """Set a user's password. Connections that came in by the old one end, and have to come in again."""
+    """Change a user's password.
+
+    Connections that authenticated with the old password are closed.
+    """
     settings, new_password_file = without_strange_password(settings, new_password_file)
     login_options(settings)  # who is asked for two passwords is asked for the own one first
     password = new_password(name, new_password_file)
@@ -194,28 +216,38 @@ async def delete(
     name: NameArgument,
     yes: YesOption = False,
     open_cluster: Annotated[
-        bool, typer.Option("--open-cluster", help="Even the last user: then everybody may do everything again.")
+        bool, typer.Option("--open-cluster", help="Allow deleting the last user, which disables access control.")
     ] = False,
 ) -> None:
-    """Delete a user; its connections end. The last super user stays, unless --open-cluster is given."""
-    consequence = " With the last one gone, everybody may do everything." if open_cluster else ""
+    """Delete a user and close its connections.
+
+    The last super user can be deleted only with --open-cluster.
+    """
+    consequence = " Deleting the last user disables access control." if open_cluster else ""
     require_yes(settings, f"Delete user {name}?{consequence}", yes=yes)
     async with client_within(settings) as client:
         rules = await client.admin.acls(principal=USER + name)
         await client.admin.delete_user(name, open_cluster=open_cluster)
     done(settings, {"name": name, "deleted": True}, f"deleted user {name}")
     if rules and name == KAFKAS_ANONYMOUS:
-        note(f"{USER}{name} now names anonymous callers: its deny rules apply to them, its former allow rules do not")
-    elif rules:
-        left = f"{count_text(len(rules), 'rule')} for {USER}{name} stay"
         note(
-            f"{left}, and would apply to a new user of this name: `logcluster acl rm {shlex.quote(name)}` removes them"
+            f"{USER}{name} now refers to anonymous callers: its deny ACLs apply to them, but its former allow "
+            "ACLs do not"
+        )
+    elif rules:
+        left = f"kept {count_text(len(rules), 'ACL')} for {USER}{name}"
+        note(
+            f"{left}, which would apply to a new user with this name; to remove: `logcluster acl rm "
+            f"{shlex.quote(name)}`"
         )
 
 
 @command(users, "whoami", example="logcluster user whoami\nlogcluster --user alice user whoami -o json")
 async def whoami(settings: Settings) -> None:
-    """Show who you are to the cluster: your name, roles, and the address that it sees."""
+    """Show your principal, roles and address.
+
+    The address is the one from which the broker sees you connect.
+    """
     async with client_within(settings) as client:
         found = await client.admin.who_am_i()
     print_facts(
@@ -233,7 +265,7 @@ async def whoami(settings: Settings) -> None:
 async def _user(client: Client, name: str) -> UserFacts:
     found = [user for user in await client.admin.users() if user.name == name]
     if not found:
-        raise UserNotFound(f"there is no user {name!r}")
+        raise UserNotFound(f"user {name!r} does not exist")
     return found[0]
 
 

@@ -14,7 +14,12 @@ from logcluster.cli.values import size_bytes
 if TYPE_CHECKING:
     from logcluster.cli.bench.report import Figures, Target
 
-app = new_group("Measure a cluster: a temporary one of three brokers, or the one that --bootstrap names.")
+app = new_group(
+    "Benchmark a cluster.\n"
+    "\n"
+    "Each benchmark starts a temporary cluster of three brokers, unless --bootstrap or `LOGCLUSTER_BOOTSTRAP` "
+    "selects an existing one. `broker_cpu_s` and `broker_rss_mb_max` are reported only for temporary clusters."
+)
 
 
 class FlushMode(StrEnum):
@@ -31,13 +36,20 @@ class Transport(StrEnum):
     GRPC = "grpc"
 
 
-RunsOption = Annotated[int, typer.Option("--runs", min=1, help="Repeat; the medians are printed.")]
-SizeOption = Annotated[str, typer.Option("--size", metavar="BYTES", help="Size of a value: 100, 64KiB.")]
-RecordsOption = Annotated[int, typer.Option("--records", min=1, help="How many records.")]
-PartitionsOption = Annotated[int, typer.Option("--partitions", min=1, help="Partitions of the topic.")]
-ReplicasOption = Annotated[int, typer.Option("--replicas", min=1, help="Replicas of each partition.")]
-FlushOption = Annotated[FlushMode, typer.Option("--flush-mode", help="sync: on disk before the acknowledgement.")]
-TransportOption = Annotated[Transport, typer.Option("--transport", help="The client's carrier.")]
+RunsOption = Annotated[int, typer.Option("--runs", min=1, help="Number of runs. The median of each figure is printed.")]
+SizeOption = Annotated[
+    str, typer.Option("--size", metavar="BYTES", help="Size of each record value, such as 100 or 64KiB.")
+]
+RecordsOption = Annotated[int, typer.Option("--records", min=1, help="Number of records.")]
+PartitionsOption = Annotated[int, typer.Option("--partitions", min=1, help="Number of partitions.")]
+ReplicasOption = Annotated[int, typer.Option("--replicas", min=1, help="Replication factor.")]
+FlushOption = Annotated[
+    FlushMode,
+    typer.Option(
+        "--flush-mode", help="The topic's flush.mode. With sync, records are on disk before they are acknowledged."
+    ),
+]
+TransportOption = Annotated[Transport, typer.Option("--transport", help="Client transport.")]
 
 
 async def _measure(
@@ -54,15 +66,22 @@ async def produce(
     settings: Settings,
     size: SizeOption = "100",
     records: RecordsOption = 1_000_000,
-    batch_size: Annotated[str | None, typer.Option("--batch-size", metavar="BYTES", help="Of the producer.")] = None,
-    compression: Annotated[str, typer.Option("--compression", help="none, zstd, lz4, snappy or gzip.")] = "none",
+    batch_size: Annotated[
+        str | None,
+        typer.Option(
+            "--batch-size", metavar="BYTES", help="Batch size of the producer. [default: the client's default]"
+        ),
+    ] = None,
+    compression: Annotated[
+        str, typer.Option("--compression", help="Compression codec: none, zstd, lz4, snappy or gzip.")
+    ] = "none",
     flush_mode: FlushOption = FlushMode.SYNC,
     transport: TransportOption = Transport.LANE,
     partitions: PartitionsOption = 6,
     replicas: ReplicasOption = 3,
     runs: RunsOption = 3,
 ) -> None:
-    """Throughput of one producer, acks=all."""
+    """Measure the throughput of one producer with acks=all."""
     from logcluster.cli.bench.workloads import TopicShape, produce_once
 
     options: dict[str, Any] = {"compression": compression}
@@ -89,15 +108,18 @@ async def produce(
 async def batches(
     settings: Settings,
     size: SizeOption = "1024",
-    in_flight: Annotated[int, typer.Option("--in-flight", min=1, help="Calls open at once.")] = 100,
-    seconds: Annotated[float, typer.Option("--seconds", min=0.1, help="How long.")] = 5.0,
+    in_flight: Annotated[int, typer.Option("--in-flight", min=1, help="Number of concurrent requests.")] = 100,
+    seconds: Annotated[float, typer.Option("--seconds", min=0.1, help="Duration of each run in seconds.")] = 5.0,
     flush_mode: FlushOption = FlushMode.SYNC,
     transport: TransportOption = Transport.LANE,
     partitions: PartitionsOption = 6,
     replicas: ReplicasOption = 3,
     runs: RunsOption = 3,
 ) -> None:
-    """Raw Produce calls with prebuilt batches: what the brokers can do."""
+    """Measure broker throughput with prebuilt batches.
+
+    Sends raw Produce requests, bypassing the producer. Reports acknowledged batches per second, MB/s and latency.
+    """
     from logcluster.cli.bench.workloads import TopicShape, batches_once
 
     shape = TopicShape(partitions=partitions, replication_factor=replicas, flush_mode=flush_mode.value)
@@ -114,7 +136,9 @@ async def batches(
 @command(app, "send", example="logcluster bench send --senders 200")
 async def send(
     settings: Settings,
-    senders: Annotated[int, typer.Option("--senders", min=1, help="Tasks that each await one send at a time.")] = 200,
+    senders: Annotated[
+        int, typer.Option("--senders", min=1, help="Number of tasks, each awaiting one send at a time.")
+    ] = 200,
     size: SizeOption = "100",
     records: RecordsOption = 50_000,
     flush_mode: FlushOption = FlushMode.SYNC,
@@ -123,7 +147,7 @@ async def send(
     replicas: ReplicasOption = 3,
     runs: RunsOption = 3,
 ) -> None:
-    """Many concurrent `await producer.send()`."""
+    """Measure many concurrent `await producer.send()` calls."""
     from logcluster.cli.bench.workloads import TopicShape, send_once
 
     shape = TopicShape(partitions=partitions, replication_factor=replicas, flush_mode=flush_mode.value)
@@ -147,7 +171,10 @@ async def consume(
     replicas: ReplicasOption = 3,
     runs: RunsOption = 3,
 ) -> None:
-    """Throughput of one consumer that reads a topic from its beginning."""
+    """Measure the throughput of one consumer.
+
+    Reads a topic from the beginning in three ways: by batches, by columns of values, and record by record.
+    """
     from logcluster.cli.bench.workloads import TopicShape, consume_once
 
     shape = TopicShape(partitions=partitions, replication_factor=replicas)
@@ -166,13 +193,19 @@ async def latency(
     settings: Settings,
     size: SizeOption = "100",
     records: RecordsOption = 2_000,
-    rate: Annotated[int, typer.Option("--rate", min=1, help="Records per second, end to end.")] = 500,
+    rate: Annotated[
+        int, typer.Option("--rate", min=1, help="Records per second for the end-to-end measurement.")
+    ] = 500,
     flush_mode: FlushOption = FlushMode.SYNC,
     transport: TransportOption = Transport.LANE,
     replicas: ReplicasOption = 3,
     runs: RunsOption = 3,
 ) -> None:
-    """Acknowledgement with one record in flight, and from send to receipt at a fixed rate: p50, p99, worst."""
+    """Measure acknowledgement and end-to-end latency.
+
+    Acknowledgement latency is measured with one record in flight, and end-to-end latency at a fixed rate. Reports p50,
+    p99 and the maximum.
+    """
     from logcluster.cli.bench.workloads import TopicShape, latency_once
 
     shape = TopicShape(partitions=1, replication_factor=replicas, flush_mode=flush_mode.value)
@@ -189,11 +222,15 @@ async def latency(
 @command(app, "failover", example="logcluster bench failover --kills 10 --rate 200")
 async def failover(
     settings: Settings,
-    kills: Annotated[int, typer.Option("--kills", min=1, help="How often the leader is killed.")] = 10,
+    kills: Annotated[int, typer.Option("--kills", min=1, help="Number of times to kill the leader.")] = 10,
     rate: Annotated[int, typer.Option("--rate", min=1, help="Acknowledged writes per second.")] = 200,
     runs: RunsOption = 1,
 ) -> None:
-    """Kill the leader with -9 under load: how long writes stop, and proof that nothing is lost."""
+    """Measure how long writes pause when a leader is killed.
+
+    Kills the leader with SIGKILL under load, then verifies that no acknowledged record was lost, duplicated or
+    reordered.
+    """
     from logcluster.cli.bench.failover import failover_once
 
     await _measure(settings, "failover", runs, lambda target: failover_once(target, kills=kills, rate=rate))
@@ -202,10 +239,15 @@ async def failover(
 @command(app, "idle", example="logcluster bench idle --seconds 10")
 async def idle(
     settings: Settings,
-    seconds: Annotated[float, typer.Option("--seconds", min=0.5, help="How long to watch.")] = 10.0,
+    seconds: Annotated[
+        float, typer.Option("--seconds", min=0.5, help="Duration of the measurement in seconds.")
+    ] = 10.0,
     runs: RunsOption = 1,
 ) -> None:
-    """Memory and processor time at rest, and the time to create a topic of 1,000 partitions."""
+    """Measure the memory and CPU usage of idle brokers.
+
+    Also measures the time to create a topic with 1,000 partitions.
+    """
     from logcluster.cli.bench.start import idle_once
 
     await _measure(settings, "idle", runs, lambda target: idle_once(target, seconds=seconds))
@@ -214,10 +256,10 @@ async def idle(
 @command(app, "startup", example="logcluster bench startup --runs 5")
 async def startup(
     settings: Settings,
-    brokers: Annotated[int, typer.Option("-n", "--nodes", min=1, help="How many brokers.")] = 3,
+    brokers: Annotated[int, typer.Option("-n", "--nodes", min=1, help="Number of brokers.")] = 3,
     runs: RunsOption = 3,
 ) -> None:
-    """Time until a fresh cluster is ready, memory of a fresh broker, import time."""
+    """Measure startup time, initial memory and import time."""
     from logcluster.cli.bench.report import repeated, report
     from logcluster.cli.bench.start import startup_once
 
@@ -227,9 +269,14 @@ async def startup(
 @command(app, "all", example="logcluster bench all --quick -o json > bench.json")
 async def every(
     settings: Settings,
-    quick: Annotated[bool, typer.Option("--quick", help="Small counts, one run: seconds instead of minutes.")] = False,
+    quick: Annotated[
+        bool,
+        typer.Option(
+            "--quick", help="Use small record counts and a single run, to finish in seconds instead of minutes."
+        ),
+    ] = False,
 ) -> None:
-    """Every benchmark, one after another, into one document."""
+    """Run all benchmarks and print one report."""
     from logcluster.cli.bench.suite import run_all
 
     await run_all(settings, is_quick=quick)

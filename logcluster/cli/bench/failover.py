@@ -68,7 +68,10 @@ async def failover_once(target: Target, *, kills: int, rate: int) -> Figures:
         CommandFailed: an acknowledged record was lost, doubled or out of order; or writes did not resume.
     """
     if target.cluster is None:
-        raise CommandFailed("this benchmark kills brokers, so it needs a cluster of its own: leave out --bootstrap")
+        raise CommandFailed(
+            "this benchmark kills brokers and requires a temporary cluster; omit --bootstrap and unset "
+            "LOGCLUSTER_BOOTSTRAP"
+        )
     gaps: list[float] = []
     async with target.client() as client, bench_topic(client, TopicShape(partitions=1)) as topic:
         async with client.producer() as producer, TaskScope("failover") as scope:

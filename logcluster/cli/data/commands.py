@@ -14,7 +14,7 @@ from logcluster.cli.data.formats import compile_format, json_line, value_per_lin
 from logcluster.cli.data.input_records import JSON_LINE_BYTES_MAX, JsonReader, LineReader, ReadRecord
 from logcluster.cli.data.lines import LINE_BYTES_MAX
 from logcluster.cli.file_text import CarriageReturns, Say
-from logcluster.cli.positions import PositionKind, place, say_local_day, time_ms
+from logcluster.cli.positions import PositionKind, position, say_local_day, time_ms
 from logcluster.cli.values import duration_ms, header_pairs, separator_bytes
 from logcluster.runtime.clock import SystemClock
 
@@ -64,35 +64,60 @@ def register(app: typer.Typer) -> None:
     )(consume_command)
 
 
-FileArgument = Annotated[Path | None, typer.Argument(metavar="[FILE]", help="Default: standard input.")]
+FileArgument = Annotated[Path | None, typer.Argument(metavar="FILE", help="Input file. [default: standard input]")]
 InputFormatOption = Annotated[
     InputFormat,
-    typer.Option("-f", "--format", help="Each line is a value, or an object as `consume -o json` writes it."),
+    typer.Option(
+        "-f",
+        "--format",
+        help=(
+            "Input format. With line, each line is a value. With json, each line is an object as printed by "
+            "`consume -o json`."
+        ),
+    ),
 ]
 KeySeparatorOption = Annotated[
     str | None,
     typer.Option(
-        "-K", "--key-separator", metavar="S", help=r"What precedes the first S in a line is the key; \t works."
+        "-K",
+        "--key-separator",
+        metavar="S",
+        help=(
+            "Split each line into key and value at the first S. A line without S has no key. Escapes such as \\t are "
+            "supported."
+        ),
     ),
 ]
 HeaderOption = Annotated[
     list[str] | None,
-    typer.Option("-H", "--header", metavar="NAME=VALUE", help="A header of every record; may be repeated."),
+    typer.Option("-H", "--header", metavar="NAME=VALUE", help="Add a header to every record. Can be repeated."),
 ]
 CrlfOption = Annotated[
-    bool, typer.Option("--crlf", help="Lines end with carriage return and line feed, as on Windows.")
+    bool, typer.Option("--crlf", help="Remove the carriage return at the end of each line (Windows line endings).")
 ]
 RawOption = Annotated[
-    bool, typer.Option("--raw", help="Bytes as they are: keep a byte order mark, leave UTF-16 alone, notice nothing.")
+    bool,
+    typer.Option(
+        "--raw",
+        help="Send the input bytes unchanged: keep a byte order mark, do not convert UTF-16, and print no notices.",
+    ),
 ]
 AcksOption = Annotated[
-    str, typer.Option("--acks", metavar="all|1|0", help="Wait for all in-sync replicas, the leader, or nobody.")
+    str,
+    typer.Option(
+        "--acks",
+        metavar="all|1|0",
+        help="Required acknowledgements: all in-sync replicas (all), the leader (1), or none (0).",
+    ),
 ]
 CompressionOption = Annotated[
-    CompressionChoice | None, typer.Option("-z", "--compression", help="Codec of the batches. [default: zstd]")
+    CompressionChoice | None, typer.Option("-z", "--compression", help="Compression codec. [default: zstd]")
 ]
 KeepPartitionsOption = Annotated[
-    bool, typer.Option("--keep-partitions", help="With --format json: the partition that each record names.")
+    bool,
+    typer.Option(
+        "--keep-partitions", help="With --format json, send each record to the partition in its `partition` field."
+    ),
 ]
 
 
@@ -101,34 +126,58 @@ async def produce_command(  # noqa: PLR0913  (one per option)
     topic: TopicArgument,
     file: FileArgument = None,
     input_format: InputFormatOption = InputFormat.LINE,
-    key: Annotated[str | None, typer.Option("-k", "--key", help="Key of every record.")] = None,
+    key: Annotated[str | None, typer.Option("-k", "--key", help="Key for every record.")] = None,
     key_separator: KeySeparatorOption = None,
     headers: HeaderOption = None,
     tombstone: Annotated[
-        bool, typer.Option("-Z", "--tombstone", help="A line with an empty value deletes its key.")
+        bool, typer.Option("-Z", "--tombstone", help="Send an empty value as a tombstone, which deletes its key.")
     ] = False,
     crlf: CrlfOption = False,
     raw: RawOption = False,
     acks: AcksOption = "all",
     compression: CompressionOption = None,
     partition: Annotated[
-        int | None, typer.Option("-p", "--partition", min=0, help="Default: by key, or spread.")
+        int | None,
+        typer.Option(
+            "-p",
+            "--partition",
+            min=0,
+            help="Partition for every record. [default: by key; records without a key are spread]",
+        ),
     ] = None,
     keep_partitions: KeepPartitionsOption = False,
     delay: Annotated[
-        str | None, typer.Option("--delay", metavar="10m", help="The records come into the topic so much later.")
+        str | None,
+        typer.Option(
+            "--delay",
+            metavar="DURATION",
+            help=(
+                "Deliver the records to the topic after this delay, such as 10m. Until then, `schedule ls` lists them."
+            ),
+        ),
     ] = None,
     deliver_at: Annotated[
-        str | None, typer.Option("--deliver-at", metavar="TIME", help="The records come into the topic then.")
+        str | None,
+        typer.Option(
+            "--deliver-at",
+            metavar="TIME",
+            help="Deliver the records to the topic at this time, such as 2026-12-24T08:00.",
+        ),
     ] = None,
     ttl: Annotated[
-        str | None, typer.Option("--ttl", metavar="1h", help="Consumers leave the records out when they are older.")
+        str | None,
+        typer.Option(
+            "--ttl", metavar="DURATION", help="Time to live, such as 1h. Consumers skip records that are older."
+        ),
     ] = None,
 ) -> None:
-    """Write records: each line of the input is one.
+    """Write records to a topic, one per input line.
 
-    Stops at the first record that fails; with --timeout, one that is not acknowledged in that time has (without: two
-    minutes). The summary goes to standard error (standard output with -o json).
+    Stops at the first record that fails and reports its line number, how many records were acknowledged, and how many
+    have an unknown outcome. The summary goes to standard error, or to standard output with -o json.
+
+    --timeout limits how long each record waits for its acknowledgement (default: 2m). If it expires, the exit code is
+    7.
     """
     from logcluster.cli.data.produce import Notices, ProduceOptions, acks_option, produce
 
@@ -167,7 +216,7 @@ def _timing(delay: str | None, deliver_at: str | None, ttl: str | None) -> dict[
         typer.BadParameter: one is no such time.
     """
     if delay is not None and deliver_at is not None:
-        raise typer.BadParameter("--delay and --deliver-at say the same: give one of them")
+        raise typer.BadParameter("--delay and --deliver-at cannot be combined")
     timing: dict[str, int] = {}
     if delay is not None:
         timing["delay_ms"] = duration_ms(delay)
@@ -185,7 +234,7 @@ def carriage_returns(input_format: InputFormat, *, is_crlf: bool, is_raw: bool) 
         typer.BadParameter: --crlf and --raw contradict one another.
     """
     if is_crlf and is_raw:
-        raise typer.BadParameter("--crlf changes lines, and --raw leaves them alone: give one of them")
+        raise typer.BadParameter("--crlf and --raw cannot be combined")
     if is_crlf or input_format is InputFormat.JSON:
         return CarriageReturns.REMOVED
     return CarriageReturns.KEPT if is_raw else CarriageReturns.NOTICED
@@ -210,14 +259,14 @@ def record_reader(
     pairs = header_pairs(headers)
     if input_format is InputFormat.JSON:
         if key is not None or key_separator is not None or tombstone:
-            raise typer.BadParameter("with --format json, each object says its own key and value")
+            raise typer.BadParameter("--key, --key-separator and --tombstone cannot be combined with --format json")
         if keep_partitions and partition is not None:
-            raise typer.BadParameter("--partition and --keep-partitions: give one of them")
+            raise typer.BadParameter("--partition and --keep-partitions cannot be combined")
         return JsonReader(headers=pairs, partition=partition, is_partition_kept=keep_partitions, say=say)
     if keep_partitions:
-        raise typer.BadParameter("--keep-partitions needs --format json")
+        raise typer.BadParameter("--keep-partitions requires --format json")
     if key is not None and key_separator is not None:
-        raise typer.BadParameter("--key and --key-separator: give one of them")
+        raise typer.BadParameter("--key and --key-separator cannot be combined")
     return LineReader(
         key=None if key is None else os.fsencode(key),
         key_separator=None if key_separator is None else separator_bytes(key_separator),
@@ -233,14 +282,23 @@ FormatOption = Annotated[
         "-f",
         "--format",
         metavar="FORMAT",
-        help=r"%t topic %p partition %o offset %k key %v %s value %h headers %T time %K %S lengths, \n \t, "
-        "%v{hex}, %v{base64}. [default: %v\\n]",
+        help=(
+            "Output template: %t topic, %p partition, %o offset, %k key, %v or %s value, %h headers "
+            "(name=value,...), %T timestamp in ms, %K and %S length of key and value (-1 if absent), %% a "
+            "percent sign. Add {hex} or {base64} to %k or %v to encode it. Escapes: \\n"
+            " \\t \\r \\0 \\\\ \\xNN. [default: %v\\n"
+            "]"
+        ),
     ),
 ]
 IsolationOption = Annotated[
     IsolationChoice,
     typer.Option(
-        "--isolation", help="read_committed skips aborted transactions, and stops at the first one that is open."
+        "--isolation",
+        help=(
+            "With read_uncommitted, records of open and aborted transactions are included. With read_committed, only "
+            "committed records are read, and `end` is the start of the oldest open transaction."
+        ),
     ),
 ]
 
@@ -252,44 +310,61 @@ async def consume_command(
         str,
         typer.Option(
             "--from",
-            metavar="PLACE",
-            help="beginning, end, an offset, -5 (the last five of each partition), or a time: -15m, -1h30m, now, "
-            "today, yesterday, 2026-11-22T08:00 (local), @1700000000 (since 1970).",
+            metavar="POSITION",
+            help=(
+                "Start position: beginning, end, an offset, -5 (the last five records of each partition), or "
+                "a time such as -15m, now, today, yesterday, 2026-11-22T08:00 (local time) or @1700000000 "
+                "(Unix time)."
+            ),
         ),
     ] = "beginning",
     until: Annotated[
         str | None,
-        typer.Option("--until", metavar="PLACE", help="Stop before this place; without it, wait for more records."),
+        typer.Option(
+            "--until",
+            metavar="POSITION",
+            help="Stop before this position. An offset that does not exist yet is waited for.",
+        ),
     ] = None,
-    count_max: Annotated[int | None, typer.Option("-n", "--max", min=1, help="Stop after so many records.")] = None,
+    count_max: Annotated[
+        int | None, typer.Option("-n", "--max", min=1, help="Stop after this number of records.")
+    ] = None,
     record_format: FormatOption = None,
     partitions: Annotated[
-        list[int] | None, typer.Option("-p", "--partition", min=0, help="Only this one; may be repeated.")
+        list[int] | None, typer.Option("-p", "--partition", min=0, help="Read only this partition. Can be repeated.")
     ] = None,
     group: Annotated[
         str | None,
         typer.Option(
-            "-g", "--group", help="Share the partitions with the group's other members, and go on where it stopped."
+            "-g",
+            "--group",
+            help=(
+                "Join this consumer group and resume from its committed offsets. --from then applies only to "
+                "partitions without a committed offset."
+            ),
         ),
     ] = None,
     with_expired: Annotated[
-        bool, typer.Option("--with-expired", help="Read also records whose time to live is over.")
+        bool, typer.Option("--with-expired", help="Include records whose time to live has expired.")
     ] = False,
     isolation: IsolationOption = IsolationChoice.READ_UNCOMMITTED,
 ) -> None:
-    """Read records: the value of each on a line, or by format, or as JSON lines with -o json.
+    """Read records from a topic and print them.
 
-    Reads all partitions, each in its order, and waits for more until Ctrl-C; --until and -n give it an end; then,
-    --timeout is how long to wait while nothing comes. In a group, --from says where to begin what the group has not
-    read yet.
+    Prints one value per line, unless --format or -o json is given. Each partition is read in order. Without --until or
+    -n, the command waits for new records until Ctrl-C. It also exits as soon as its output is closed, as with `| head
+    -1`.
+
+    With --until or -n, an explicit --timeout limits the wait for the next record. If it expires, the command reports
+    how many records it printed and exits with code 7.
     """
     from logcluster.cli.data.consume import ConsumeOptions, consume
     from logcluster.runtime.clock import SystemClock
 
     now_ms = SystemClock().now_ms()
-    start_place = place(start, now_ms=now_ms)
-    if group is not None and start_place.kind is PositionKind.LAST:
-        raise typer.BadParameter("--from: a group begins at beginning, end, an offset or a time")
+    start_position = position(start, now_ms=now_ms)
+    if group is not None and start_position.kind is PositionKind.LAST:
+        raise typer.BadParameter("with --group, --from must be beginning, end, an offset or a time")
     for option, text in (("--from", start), ("--until", until or "")):
         say_local_day(settings, option, text, now_ms=now_ms)
     if record_format is not None:
@@ -298,8 +373,8 @@ async def consume_command(
         format_record = json_line if settings.is_json else value_per_line
     options = ConsumeOptions(
         topic=topic,
-        start=start_place,
-        until=None if until is None else place(until, now_ms=now_ms),
+        start=start_position,
+        until=None if until is None else position(until, now_ms=now_ms),
         count_max=count_max,
         partitions=partitions or None,
         format_record=format_record,

@@ -132,9 +132,13 @@ async def _copy(consumer: Consumer, format_record: Formatter, silence_ms_max: in
             return
         elif silence_ms_max is not None and clock.monotonic_ms() - last_ms >= silence_ms_max:
             raise CommandFailed(
-                f"nothing came for {silence_ms_max / 1000:g} s, and the end is not reached; printed before: {count}",
+                f"no record arrived for {silence_ms_max / 1000:g} s before the end was reached; records printed: "
+                f"{count}",
                 exit_code=ExitCode.TIMEOUT,
-                hint="`logcluster partition ls --unhealthy` shows partitions without a leader; or wait longer",
+                hint=(
+                    "check for partitions without a leader with `logcluster partition ls --unhealthy`, or "
+                    "increase --timeout"
+                ),
                 printed=count,
             )
 
@@ -168,11 +172,11 @@ async def _range(client: Client, options: ConsumeOptions) -> _Range:
     return _Range("latest", limits, firsts)
 
 
-def _point(place: Position) -> Point:
+def _point(position: Position) -> Point:
     from logcluster.client.records import Timestamp
 
-    if place.kind is PositionKind.BEGINNING:
+    if position.kind is PositionKind.BEGINNING:
         return "earliest"
-    if place.kind in {PositionKind.END, PositionKind.LAST}:
+    if position.kind in {PositionKind.END, PositionKind.LAST}:
         return "latest"
-    return place.value if place.kind is PositionKind.OFFSET else Timestamp(place.value)
+    return position.value if position.kind is PositionKind.OFFSET else Timestamp(position.value)

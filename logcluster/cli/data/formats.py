@@ -73,7 +73,9 @@ def compile_format(template: str) -> Formatter:
         _add_literal(pieces, template[position : match.start()])
         verb, encoding = match[1], match[2]
         if verb not in _VERBS:
-            raise typer.BadParameter(f"unknown verb %{verb} in the format; known: " + " ".join(f"%{v}" for v in _VERBS))
+            raise typer.BadParameter(
+                f"unknown placeholder %{verb} in the format; valid placeholders: " + " ".join(f"%{v}" for v in _VERBS)
+            )
         position = match.end()
         if encoding is None or verb == "%":
             position = match.start() + 2
@@ -81,7 +83,9 @@ def compile_format(template: str) -> Formatter:
         elif encoding in _ENCODINGS and verb in "kvs":
             pieces.append(_encoded(_VERBS[verb], _ENCODINGS[encoding]))
         else:
-            raise typer.BadParameter(f"%{verb}{{{encoding}}} is not known; encodings are hex and base64, of %k and %v")
+            raise typer.BadParameter(
+                f"%{verb}{{{encoding}}} is not valid; only %k and %v can be encoded, as hex or base64"
+            )
     if template[position:].endswith("%"):
         raise typer.BadParameter("the format ends with a single %; write %% for a percent sign")
     _add_literal(pieces, template[position:])

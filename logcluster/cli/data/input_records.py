@@ -85,14 +85,14 @@ class JsonReader:
         if not self._fields.issuperset(document):
             unknown = [name for name in document if name not in self._fields]
             self._fields.update(unknown)
-            self._say(f"left out, as no record has such a field: {', '.join(map(repr, unknown))}")
+            self._say(f"ignoring unknown fields: {', '.join(map(repr, unknown))}")
         if "value" not in document and "value_base64" not in document:
-            raise InputRefused("there is no value", hint='a record that deletes its key has "value": null')
+            raise InputRefused("the value field is missing", hint='use "value": null for a tombstone')
         partition = self._partition
         if self._is_partition_kept:
             partition = _integer(document, "partition", 2**31 - 1)
             if partition is None:
-                raise InputRefused("there is no partition to keep", hint="leave out --keep-partitions")
+                raise InputRefused("the partition field is missing", hint="add the field, or omit --keep-partitions")
         return InputRecord(
             _bytes(document, "value"),
             _bytes(document, "key"),
@@ -107,21 +107,23 @@ def _object(line: bytes) -> dict[str, object]:
         document = json.loads(line.decode())
     except UnicodeDecodeError as error:
         raise InputRefused(
-            f"byte {error.start + 1} is not UTF-8: {_excerpt(line)}", hint="JSON is UTF-8; `iconv` converts other text"
+            f"byte {error.start + 1} is not UTF-8: {_excerpt(line)}",
+            hint="JSON must be UTF-8; convert the input with `iconv`",
         ) from error
     except (json.JSONDecodeError, RecursionError) as error:
         why = (
             f"{error.msg} at character {error.pos + 1}"
             if isinstance(error, json.JSONDecodeError)
-            else "nested too deep"
+            else "nested too deeply"
         )
         raise InputRefused(
-            f"this is no JSON: {why}: {_excerpt(line)}",
-            hint="each line is one object, as `consume -o json` and `jq -c` write them",
+            f"invalid JSON: {why}: {_excerpt(line)}",
+            hint="each line must be one object, as printed by `consume -o json` or `jq -c`",
         ) from error
     if not isinstance(document, dict):
         raise InputRefused(
-            f"this is no JSON object: {_excerpt(line)}", hint="`jq -c '.[]'` writes the items of a list on lines"
+            f"expected a JSON object: {_excerpt(line)}",
+            hint="use `jq -c '.[]'` to print the items of an array one per line",
         )
     return document
 
@@ -131,16 +133,17 @@ def _bytes(document: dict[str, object], name: str) -> bytes | None:
     text, encoded = document.get(name), document.get(f"{name}_base64")
     if encoded is not None:
         if text is not None:
-            raise InputRefused(f"{name} and {name}_base64 are both there", hint="leave one of them out, or null")
+            raise InputRefused(f"{name} and {name}_base64 are both set", hint="omit one of them, or set it to null")
         try:
             return base64.b64decode(encoded, validate=True)  # type: ignore[arg-type]  # what is no text is refused, too
         except (ValueError, TypeError) as error:
-            raise InputRefused(f"{name}_base64 is no base64: {_excerpt(encoded)}") from error
+            raise InputRefused(f"{name}_base64 is not valid base64: {_excerpt(encoded)}") from error
     if text is None:
         return None
     if not isinstance(text, str):
         raise InputRefused(
-            f"{name} is no text: {_excerpt(text)}", hint=f"`jq -c '.{name} |= tojson'` makes text of any value"
+            f"{name} must be a string: {_excerpt(text)}",
+            hint=f"use `jq -c '.{name} |= tojson'` to convert it to a string",
         )
     return _encoded(text, name)
 
@@ -149,7 +152,9 @@ def _encoded(text: str, name: str) -> bytes:
     try:
         return text.encode()
     except UnicodeEncodeError as error:
-        raise InputRefused(f"{name} has half of a surrogate pair: {json.dumps(text)[:_EXCERPT_LENGTH_MAX]}") from error
+        raise InputRefused(
+            f"{name} contains an unpaired surrogate: {json.dumps(text)[:_EXCERPT_LENGTH_MAX]}"
+        ) from error
 
 
 def _headers(found: object) -> Headers:
@@ -160,7 +165,7 @@ def _headers(found: object) -> Headers:
         return [(name, _bytes({"value": value}, "value")) for name, value in found.items()]
     if not isinstance(found, list) or not all(isinstance(header, dict) for header in found):
         raise InputRefused(
-            f"headers are no list of objects: {_excerpt(found)}", hint='write [{"key": "a", "value": "1"}]'
+            f"headers must be an array of objects: {_excerpt(found)}", hint='write [{"key": "a", "value": "1"}]'
         )
     headers: Headers = []
     for header in found:
@@ -178,7 +183,7 @@ def _integer(document: dict[str, object], name: str, most: int) -> int | None:
     if number is None or number == -1:
         return None
     if not isinstance(number, int) or isinstance(number, bool) or not 0 <= number <= most:
-        raise InputRefused(f"{name} is no whole number from 0 to {most}: {_excerpt(number)}")
+        raise InputRefused(f"{name} must be an integer from 0 to {most}: {_excerpt(number)}")
     return number
 
 

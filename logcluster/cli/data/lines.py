@@ -62,8 +62,8 @@ class LineSplitter:
         """
         if self._held_bytes > self._size_bytes_max:
             raise InputRefused(
-                f"line {self.line_count + 1} is too long for a record: it has more than {self._size_bytes_max:,} bytes",
-                hint="each line is a record: does this file have lines?",
+                f"line {self.line_count + 1} is too long for a record: it exceeds {self._size_bytes_max:,} bytes",
+                hint="each line becomes one record; check that the input contains line breaks",
                 line=self.line_count + 1,
             )
 

@@ -33,7 +33,7 @@ TURN_LINES: Final = 2_000
 """After so many lines the event loop gets its turn to send."""
 LOOK_MS: Final = 100
 """How often outcomes are looked at while the input has nothing new."""
-_SILENCE_HINT: Final = "`logcluster cluster health` shows who answers; --timeout is how long to wait"
+_SILENCE_HINT: Final = "check the brokers with `logcluster cluster health`, or increase --timeout"
 DELIVERY_TIMEOUT_MS_MAX: Final = 24 * 60 * 60 * 1000
 
 
@@ -112,7 +112,7 @@ def acks_option(text: str) -> Literal["all", "leader", "none"]:
     """
     words: dict[str, Literal["all", "leader", "none"]] = {"all": "all", "-1": "all", "1": "leader", "0": "none"}
     if text not in words:
-        raise typer.BadParameter(f"--acks {text!r} is not all, 1 or 0")
+        raise typer.BadParameter(f"--acks must be all, 1 or 0, not {text!r}")
     return words[text]
 
 
@@ -129,7 +129,7 @@ async def produce(settings: Settings, options: ProduceOptions) -> None:
     except OSError as error:
         raise CommandFailed(f"cannot read {options.path}: {error.strerror}") from error
     if options.path is None and sys.stdin.isatty():
-        note(f"type records for {options.topic}, one a line; end with Ctrl-D")
+        note(f"type records for {options.topic}, one per line; finish with Ctrl-D")
     if settings.has_timeout:
         options.producer["delivery_timeout_ms"] = min(max(1, settings.timeout_ms), DELIVERY_TIMEOUT_MS_MAX)
     started_ns = perf_counter_ns()
@@ -218,8 +218,8 @@ def _record_on(line: bytes, options: ProduceOptions, tally: Tally) -> InputRecor
             line = line[:-1]
         else:
             options.notices.say(
-                f"line {tally.line_count} ends with a carriage return, as Windows writes them; it stays in the record, "
-                "and --crlf removes it"
+                f"line {tally.line_count} ends with a carriage return (Windows line ending), which is kept in the "
+                "record; use --crlf to remove it"
             )
             options.carriage_returns = CarriageReturns.KEPT
     try:
@@ -282,15 +282,17 @@ def _report(settings: Settings, options: ProduceOptions, tally: Tally, *, second
         doubt = f", {tally.unknown} of them with an unknown outcome" if tally.unknown else ""
         why, hint = error.message, error.hint
         if isinstance(error, RequestTimedOut):
-            why, hint = "no acknowledgement in time", _SILENCE_HINT if hint in {"", error.default_hint} else hint
+            why = "timed out waiting for the acknowledgement"
+            hint = _SILENCE_HINT if hint in {"", error.default_hint} else hint
         raise CommandFailed(
-            f"{tally.failed} of {tally.sent} records failed{doubt}; the first, line {tally.first_failed_line}: {why}",
+            f"{tally.failed} of {tally.sent} records failed{doubt}; first failure at line {tally.first_failed_line}: "
+            f"{why}",
             exit_code=max(ExitCode.FAILED, exit_code_of(error)),
             hint=hint,
         )
     refusal = tally.refusal
     if refusal is not None:
         # Under the name that every failure of this kind has; the summary above says what was acknowledged.
-        failure = CommandFailed(f"{refusal.message}; sent before it: {tally.sent}", hint=refusal.hint)
+        failure = CommandFailed(f"{refusal.message}; records sent before the error: {tally.sent}", hint=refusal.hint)
         failure.facts |= refusal.facts
         raise failure

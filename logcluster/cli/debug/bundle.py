@@ -91,7 +91,7 @@ async def cluster_parts(client: Client, *, has_groups: bool) -> list[Part]:
     parts = [
         await _asked("metadata.json", "cluster, brokers, topics, partitions", lambda: _metadata(client)),
         await _asked("quorum.json", "metadata quorum and its voters", lambda: _quorum(client)),
-        await _asked("brokers.json", "what each broker says of itself", lambda: _brokers(client)),
+        await _asked("brokers.json", "status of each broker", lambda: _brokers(client)),
         await _asked("replicas.json", "offsets and sizes of each broker's replicas", lambda: _replicas(client)),
         await _asked("transactions.json", "open and undecided transactions", lambda: _transactions(client)),
     ]
@@ -104,7 +104,7 @@ async def cluster_parts(client: Client, *, has_groups: bool) -> list[Part]:
 def unreachable_parts(error: LogClusterError, *, has_groups: bool) -> list[Part]:
     """In place of `cluster_parts`, when nobody answers."""
     wanted = [*OF_CLUSTER, *(OF_GROUPS if has_groups else ())]
-    return [document(name, "not known: no broker answered", error_json(error), error.message) for name in wanted]
+    return [document(name, "unavailable: no broker responded", error_json(error), error.message) for name in wanted]
 
 
 async def _asked(name: str, what: str, ask: Callable[[], Awaitable[object]]) -> Part:
@@ -176,7 +176,7 @@ async def _queues(client: Client) -> object:
     failures = 0
     for group in dict.fromkeys(queue.group for queue in await client.admin.queues.list()):
         if failures >= GROUP_FAILURES_MAX:
-            found.append({"group": group, "error": "not asked, because others did not answer"})
+            found.append({"group": group, "error": "skipped because requests for other groups failed"})
             continue
         try:
             facts = await client.admin.queues.describe(group)
@@ -195,7 +195,7 @@ async def _groups(client: Client) -> object:
     failures = 0
     for listing in listed:
         if failures >= GROUP_FAILURES_MAX:
-            found.append({"group": listing.group, "error": "not asked, because others did not answer"})
+            found.append({"group": listing.group, "error": "skipped because requests for other groups failed"})
             continue
         try:
             (facts,) = await client.admin.groups.describe(listing.group)
@@ -240,7 +240,9 @@ def log_part(path: Path, number: int, lines_max: int) -> Part:
 def archive(parts: list[Part], *, directory: str, now_ms: int) -> bytes:
     """A compressed tar archive with everything in one directory, `manifest.json` first."""
     manifest = document(
-        "manifest.json", "list of what is here", {"created_ms": now_ms, "files": [part.row() for part in parts]}
+        "manifest.json",
+        "list of the files in the bundle",
+        {"created_ms": now_ms, "files": [part.row() for part in parts]},
     )
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w:gz") as tar:

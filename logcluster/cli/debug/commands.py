@@ -20,7 +20,7 @@ from logcluster.runtime.clock import SystemClock
 
 ANSWER_TIMEOUT_MS: Final = 5_000
 """For one answer, unless --timeout says otherwise: a cluster without quorum is no reason to wait for long."""
-app = new_group("Finding out what is wrong: bundles for bug reports.")
+app = new_group("Collect diagnostics for bug reports.")
 
 
 @command(
@@ -32,24 +32,39 @@ app = new_group("Finding out what is wrong: bundles for bug reports.")
 async def bundle(
     settings: Settings,
     out: Annotated[
-        Path | None, typer.Option("--out", metavar="FILE.tar.gz", help="Default: logcluster-debug-TIME.tar.gz, here.")
+        Path | None,
+        typer.Option(
+            "--out",
+            metavar="FILE.tar.gz",
+            help="Output file. [default: logcluster-debug-TIME.tar.gz in the current directory]",
+        ),
     ] = None,
     logs: Annotated[
-        list[Path] | None, typer.Option("--log", metavar="FILE", help="A node's log; may be repeated.")
+        list[Path] | None, typer.Option("--log", metavar="FILE", help="Node log file to include. Can be repeated.")
     ] = None,
-    lines: Annotated[int, typer.Option("--lines", min=1, help="Of each log, the last so many.")] = 2_000,
-    groups: Annotated[bool, typer.Option("--groups", help="Consumer groups, too: members and offsets.")] = False,
+    lines: Annotated[
+        int, typer.Option("--lines", min=1, help="Number of lines to include from the end of each log.")
+    ] = 2_000,
+    groups: Annotated[
+        bool, typer.Option("--groups", help="Include consumer groups and queues (groups.json, queues.json).")
+    ] = False,
 ) -> None:
-    """Collect facts for a bug report in one file: versions, metadata, quorum, brokers, replicas, ends of logs.
+    """Create an archive of diagnostics for a bug report.
 
-    Passwords, tokens and keys are taken out, and no record is ever read. Names of hosts, topics and groups stay: look
-    at the file before you give it away. When nobody answers, it holds why. --timeout is for each answer (default 5s).
+    The archive is readable only by its owner. It contains `manifest.json`, `versions.json`, `metadata.json`,
+    `quorum.json`, `brokers.json`, `replicas.json`, `transactions.json` and the end of each log. If a request fails, its
+    error is stored instead, so the command also works on a broken cluster. --timeout applies to each request (default:
+    5s).
+
+    Records are never read. Private keys, bearer tokens, passwords in URLs, and values with names such as password,
+    secret, token or key are replaced by `[redacted]`. Names of hosts, topics, groups and transactions are kept, so
+    review the archive before you share it.
     """
     now_ms = SystemClock().now_ms()
     name = f"logcluster-debug-{datetime.fromtimestamp(now_ms / 1000, tz=UTC):%Y%m%dT%H%M%SZ}"
     path = out if out is not None else Path(f"{name}.tar.gz")
     if path.exists():
-        raise CommandFailed(f"{path} exists already", hint="choose another name with --out, or delete it")
+        raise CommandFailed(f"{path} already exists", hint="delete it, or choose another name with --out")
     if not settings.has_timeout:
         settings = replace(settings, timeout_ms=ANSWER_TIMEOUT_MS)
     parts = [machine_part()]
@@ -73,7 +88,9 @@ def write(path: Path, content: bytes) -> None:
         with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
             file.write(content)
     except OSError as error:
-        raise CommandFailed(f"cannot write {path}: {error.strerror}", hint="choose another place with --out") from error
+        raise CommandFailed(
+            f"cannot write {path}: {error.strerror}", hint="choose another location with --out"
+        ) from error
 
 
 def report(settings: Settings, path: Path, parts: list[Part]) -> None:
@@ -82,9 +99,9 @@ def report(settings: Settings, path: Path, parts: list[Part]) -> None:
     if settings.is_json:
         print_json({"path": str(path), "size_bytes": path.stat().st_size, "files": rows})
         return
-    print_table(["name", "size_bytes", "what"], rows)
+    print_table(["name", "size_bytes", "contents"], [row | {"contents": row["what"]} for row in rows])
     echo("", f"wrote {path} ({path.stat().st_size:,} bytes)")
     for part in parts:
         if part.problem:
-            note(f"not in it: {part.name}: {part.problem}")
-    note("secrets are taken out; names of hosts, topics, groups and so on are not: look at it before you give it away")
+            note(f"missing from the bundle: {part.name}: {part.problem}")
+    note("secrets are redacted, but names of hosts, topics and groups are not; review the bundle before you share it")

@@ -32,7 +32,7 @@ RIGHTS: Final = "rights"
 _NO_RIGHT: Final = "AuthorizationFailed"
 """How the names of all errors end that say so."""
 _WAYS_IN: Final = (
-    "--user NAME, --token-file FILE, or --tls-cert and --tls-key; whoever looks after the cluster gives them"
+    "--user NAME, --token-file FILE, or --tls-cert and --tls-key; the cluster's administrator issues credentials"
 )
 WANTED: Final[dict[ResourceType, tuple[AclOperation, ...]]] = {
     ResourceType.TOPIC: (AclOperation.READ, AclOperation.WRITE),
@@ -58,13 +58,16 @@ def next_step(problem: str, otherwise: str, settings: Settings, now_ms: int) -> 
     if TlsHandshakeFailed.__name__ in problem:
         return TlsHandshakeFailed.default_hint
     if AuthenticationFailed.__name__ in problem and "certificate" in problem and settings.tls_cert is not None:
-        return f"get another certificate than {settings.tls_cert}; `logcluster certificate ls` shows what is shut out"
+        return f"replace the certificate {settings.tls_cert}; `logcluster certificate ls` lists blocked certificates"
     if AuthenticationFailed.__name__ in problem:
         return _better_proof(settings, now_ms)
     if is_about_rights(problem):
         if settings.user is None and settings.token_file is None and settings.tls_cert is None:
-            return f"say who you are: {_WAYS_IN}"
-        return f"ask as a super user, or let one type `{_grant(settings.user or 'NAME', 'describe', '--cluster')}`"
+            return f"authenticate with {_WAYS_IN}"
+        return (
+            "run the check as a super user, or have one run "
+            f"`{_grant(settings.user or 'NAME', 'describe', '--cluster')}`"
+        )
     return otherwise
 
 
@@ -72,14 +75,14 @@ def _better_proof(settings: Settings, now_ms: int) -> str:
     if settings.token_file is not None:
         expired_ms = _token_end_ms(settings.token_file)
         if expired_ms is not None and expired_ms < now_ms:
-            return f"get another token: that in {settings.token_file} expired {span_text(now_ms - expired_ms)} ago"
-        return "is the token for this cluster? Its `iss` and `aud` must be those of `security.oidc_*` of the nodes"
+            return f"get a new token: the one in {settings.token_file} expired {span_text(now_ms - expired_ms)} ago"
+        return "check that the token's `iss` and `aud` claims match the `security.oidc_*` settings of the nodes"
     if settings.user is not None:
         return (
-            f"is the name right, and the password? A super user sees with `logcluster user ls` whether there is a user "
-            f"{settings.user}, and sets another password with `logcluster user passwd {settings.user}`"
+            f"check the user name and password; a super user can verify that {settings.user} exists with `logcluster "
+            f"user ls`, and set a new password with `logcluster user passwd {settings.user}`"
         )
-    return f"say who you are: {_WAYS_IN}"
+    return f"authenticate with {_WAYS_IN}"
 
 
 def _token_end_ms(path: str) -> int | None:
@@ -104,15 +107,20 @@ def login(found: CallerFacts, *, is_far: bool) -> Check:
         is_far: the cluster can be reached from other machines than its own.
     """
     if found.requires_authentication and found.principal == ANONYMOUS:
-        return failed(LOGIN, "", "the cluster requires authentication", f"say who you are: {_WAYS_IN}")
+        return failed(LOGIN, "", "the cluster requires authentication", f"authenticate with {_WAYS_IN}")
     if not found.rights_apply and not found.requires_authentication:
-        told = "there are no users: whoever reaches the cluster may do everything"
+        told = "there are no users: anyone who can reach the cluster has full access"
         if is_far:
-            return warned(LOGIN, "", told, "make users and rules, or close its ports to others: docs/security.md")
+            return warned(
+                LOGIN,
+                "",
+                told,
+                "create users and ACLs, or restrict access to the cluster's ports; see docs/security.md",
+            )
         return passed(LOGIN, "", told)
     if found.principal == ANONYMOUS:
-        step = f"say who you are: {_WAYS_IN}"
-        return warned(LOGIN, "", "you did not say who you are, and have the rights of everybody", step)
+        step = f"authenticate with {_WAYS_IN}"
+        return warned(LOGIN, "", "you are not authenticated and have only the permissions of anonymous callers", step)
     roles = f", with the roles {', '.join(found.roles)}" if found.roles else ""
     may = ", a super user" if found.is_super else roles
     return passed(LOGIN, "", f"{found.principal}{may}, from {found.address}")
@@ -128,9 +136,9 @@ def anonymous_access(rules: Sequence[Acl], nodes: Sequence[str]) -> Check:
     return warned(
         ANONYMOUS_ACCESS,
         "",
-        f"{EVERYBODY} includes anonymous callers at {', '.join(nodes)}, and has {count_text(len(rules), 'rule')}: "
+        f"{EVERYBODY} includes anonymous callers at {', '.join(nodes)}, and has {count_text(len(rules), 'ACL')}: "
         f"{rule_text(rules[0])}{', …' if rules[1:] else ''}",
-        f"set `security.require_authentication = true` on every node, or see `logcluster acl ls '{EVERYBODY}'`",
+        f"set `security.require_authentication = true` on every node, or review `logcluster acl ls '{EVERYBODY}'`",
     )
 
 
@@ -153,9 +161,9 @@ def rights(thing: Thing, answers: Answers, who: str) -> Check:
     if any(answer.is_allowed for _, answer in answers):
         return passed(RIGHTS, subject, told)
     if any(answer.rule is not None for _, answer in answers):
-        return failed(RIGHTS, subject, told, "a rule that denies comes before all others: `logcluster acl rm`")
+        return failed(RIGHTS, subject, told, "a deny ACL overrides all allow ACLs; remove it with `logcluster acl rm`")
     granted = _grant(who, word(answers[0][0]), f"--{word(thing.resource_type)} {shlex.quote(thing.name)}")
-    return failed(RIGHTS, subject, told, f"let a super user type `{granted}`")
+    return failed(RIGHTS, subject, told, f"have a super user run `{granted}`")
 
 
 def _grant(who: str, operation: str, thing: str) -> str:

@@ -50,19 +50,29 @@ async def doctor(
     settings: Settings,
     config: Annotated[
         Path | None,
-        typer.Option("--config", help="Look at this node, too: its node.toml, data directory, disk, limits."),
+        typer.Option(
+            "--config",
+            help=(
+                "Also check the local node with this configuration file: its settings, data directory, disk and "
+                "limits. Without --bootstrap, the command connects to that node."
+            ),
+        ),
     ] = None,
     topics: Annotated[
-        list[str] | None, typer.Option("--topic", metavar="NAME", help="May you use this topic? May be repeated.")
+        list[str] | None,
+        typer.Option("--topic", metavar="NAME", help="Check your permissions on this topic. Can be repeated."),
     ] = None,
     groups: Annotated[
-        list[str] | None, typer.Option("--group", metavar="NAME", help="May you read with this group? May be repeated.")
+        list[str] | None,
+        typer.Option("--group", metavar="NAME", help="Check your permissions on this group. Can be repeated."),
     ] = None,
 ) -> None:
-    """Check the way to a cluster, and the cluster: names, ports, your rights, quorum, brokers, partitions.
+    """Diagnose connectivity, access and cluster health.
 
-    Each check says what it found and what to do next; all of them run, whatever fails. With --config and without
-    --bootstrap, the node of that file is asked. --timeout is for each check (default 3s). Exit code 1 when one failed.
+    Run it on the machine where the client runs. Each check reports `ok`, `warning` or `failed`, what it found, and what
+    to do next. All checks run even if some fail. Exits with code 1 if any check failed.
+
+    --timeout applies to each check (default: 3s).
     """
     things = things_of(topics, groups, None, cluster=False)
     timeout_ms = settings.timeout_ms if settings.has_timeout else CHECK_TIMEOUT_MS
@@ -91,8 +101,8 @@ async def _own_node(settings: Settings, path: Path, timeout_ms: int) -> tuple[Se
         async with asyncio.timeout(timeout_ms / 1000):
             found = await disk.run(lambda: node_checks(node))
     except TimeoutError:
-        problem = f"no answer within {timeout_ms / 1000:g} s: the disk hangs"
-        step = "look at the kernel's messages (dmesg) and at the mount; restart the machine if need be"
+        problem = f"the disk did not respond within {timeout_ms / 1000:g} s"
+        step = "check the kernel log (dmesg) and the mount; restart the machine if necessary"
         return settings, [check, failed("data-directory", node.data.dir if node else "", problem, step)]
     disk.close()
     return settings, [check, *found, *await token_checks(node, timeout_ms)]

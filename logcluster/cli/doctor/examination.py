@@ -37,6 +37,7 @@ from logcluster.overview.cluster_checks import (
     advertised_host,
     broker_states,
     cluster_ids,
+    count,
     failed,
     machines,
     needs_min_in_sync,
@@ -57,7 +58,7 @@ if TYPE_CHECKING:
     from logcluster.runtime.clock import Clock
 
 Result = TypeVar("Result")
-SECOND_LOOK_MS: Final = 1_000
+RECHECK_MS: Final = 1_000
 OF_THE_CLUSTER: Final = (
     "quorum-leader",
     "broker-state",
@@ -98,14 +99,14 @@ class Examination:
             try:
                 endpoints.append(Endpoint.parse(text))
             except ValueError as error:
-                step = "write HOST:PORT, several with commas: --bootstrap or LOGCLUSTER_BOOTSTRAP"
+                step = "set --bootstrap or LOGCLUSTER_BOOTSTRAP to one or more HOST:PORT addresses, separated by commas"
                 results.append(failed("bootstrap-address", text.strip(), str(error), step))
         if endpoints and not results:
             results.append(passed("bootstrap-address", "", bootstrap))
         results += await self._all([self._bootstrap(endpoint) for endpoint in dict.fromkeys(endpoints)])
         answers = sorted(self._answers.items(), key=lambda item: item[1].metadata_offset, reverse=True)
         if not answers:
-            why = "access was refused" if self._is_refused else "no broker answered"
+            why = "access was denied" if self._is_refused else "no broker responded"
             return [*results, *(not_checked(name, why) for name in ("advertised", "cluster-id", *OF_THE_CLUSTER))]
         asked, newest = [endpoint for endpoint, _ in answers], answers[0][1]
         brokers = sorted(newest.brokers, key=lambda broker: broker.broker_id)
@@ -123,7 +124,7 @@ class Examination:
     def _qualified(self, check: Check) -> Check:
         """Brokers omit the topics, groups and transactions that the caller may not describe."""
         if self._is_restricted and check.status is Status.OK:
-            return replace(check, found=f"{check.found} (covers only what you may see)")
+            return replace(check, found=f"{check.found} (covers only what you may describe)")
         return check
 
     async def _all(self, work: Sequence[Coroutine[Any, Any, list[Check]]]) -> list[Check]:
@@ -154,7 +155,7 @@ class Examination:
         subject = str(endpoint)
         addresses, problem = await self._try(self._network.resolve(endpoint.host))
         if addresses is None:
-            step = f"correct the name, or make {endpoint.host} known to the resolver of this machine"
+            step = f"correct the name, or make sure that this machine can resolve {endpoint.host}"
             results = [failed("bootstrap-dns", subject, problem, step)]
         else:
             self._is_far = self._is_far or not any(is_local(address) for address in addresses)
@@ -163,17 +164,20 @@ class Examination:
         answer, problem = await self._try(self._network.metadata(endpoint))
         if answer is None:
             self._is_refused = self._is_refused or is_refusal(problem)
-            step = "see that a broker listens there, that it is the gRPC port, and what its log and /readyz say"
+            step = "check that this is the gRPC port of a running broker; then check the broker's log and /readyz"
             return [*results, failed("bootstrap-grpc", subject, problem, self._next_step(problem, step))]
         self._answers[endpoint] = answer
         self._cluster_ids[subject] = answer.cluster_id
-        return [*results, passed("bootstrap-grpc", subject, f"answers, knows {len(answer.brokers)} brokers")]
+        return [
+            *results,
+            passed("bootstrap-grpc", subject, f"responds, reports {count(len(answer.brokers), 'broker')}"),
+        ]
 
     async def _tcp(self, name: str, subject: str, endpoint: Endpoint) -> Check:
         _, problem = await self._try(self._network.connect(endpoint))
         if not problem:
             return passed(name, subject, "connected")
-        step = f"start the broker at {endpoint}, or open the way to it: port, firewall, network policy"
+        step = f"start the broker at {endpoint}, or check the port, firewall and network policy"
         return failed(name, subject, problem, step)
 
     async def _advertised(self, broker: BrokerFacts) -> list[Check]:
@@ -200,26 +204,30 @@ class Examination:
             return failed(name, subject, f"{endpoint}: {problem}", step)
         found, problem = await self._try(self._network.identity(endpoint, carrier))
         if found is None and is_about_rights(problem):
-            return passed(name, subject, f"{endpoint} answers; who may not describe the cluster is not told who it is")
+            return passed(
+                name, subject, f"{endpoint} responds; verifying its node id requires describe permission on the cluster"
+            )
         if found is None:
-            found_out = f"{endpoint} takes connections, but no call: {problem}"
+            found_out = f"{endpoint} accepts connections, but the request failed: {problem}"
             return failed(name, subject, found_out, self._next_step(problem, step))
         node_id, cluster_id = found
         if node_id != broker.broker_id:
-            return failed(name, subject, f"{endpoint} is node {node_id}, another one", step)
+            return failed(name, subject, f"{endpoint} belongs to a different node, {node_id}", step)
         self._cluster_ids[subject] = cluster_id
-        return passed(name, subject, f"{endpoint} answers")
+        return passed(name, subject, f"{endpoint} responds")
 
     async def _quorum(self, asked: Sequence[Endpoint], brokers: Sequence[BrokerFacts]) -> list[Check]:
         first, problem = await self._first(asked, self._network.quorum)
         if first is None and is_about_rights(problem):
             return [warned("quorum-leader", "", f"not checked: {problem}", self._next_step(problem, ""))]
         if first is None:
-            step = "start more than half of the voters in quorum.voters, and see that they reach each other's lane port"
-            return [failed("quorum-leader", "", f"no leader answers: {problem}", step)]
+            step = (
+                "start a majority of the voters in quorum.voters, and check that they can reach each other's lane port"
+            )
+            return [failed("quorum-leader", "", f"no leader responded: {problem}", step)]
         now: QuorumFacts | None = first
         if any(voter.match_index < first.commit_index for voter in first.voters):
-            await self._clock.sleep_ms(SECOND_LOOK_MS)
+            await self._clock.sleep_ms(RECHECK_MS)
             now, _ = await self._first(asked, self._network.quorum)
         unreachable = {}
         for voter in first.voters:
@@ -260,7 +268,7 @@ class Examination:
         found, problem = await self._try(self._network.ask(endpoint, ask_who))
         if found is None:
             if UnsupportedVersion.__name__ in problem:
-                return [passed(LOGIN, "", "the cluster runs a version without users")]
+                return [passed(LOGIN, "", "the cluster's version does not support users")]
             step = self._next_step(problem, "")
             return [failed(LOGIN, "", problem, step) if step else not_checked(LOGIN, problem)]
         results = [login(found, is_far=self._is_far)]
@@ -296,9 +304,9 @@ class Examination:
         if not problem:
             return question.judge(found, self._clock.now_ms())
         if UnsupportedVersion.__name__ in problem:
-            return [passed(question.name, "", "none: the cluster runs a version without them")]
+            return [passed(question.name, "", "none: the cluster's version does not support them")]
         if is_refusal(problem):
-            step = f"ask as a super user, or as a user who may run `{question.command}`"
+            step = f"run the check as a super user, or as a user who may run `{question.command}`"
             return [warned(question.name, "", f"not checked: {problem}", step)]
         return [not_answered(question, problem)]
 

@@ -197,9 +197,9 @@ def reason_of(error: OSError | UnicodeError | LogClusterError, timeout_ms: int) 
     if isinstance(error, UnicodeError):
         return "cannot be resolved: not a host name"
     if isinstance(error, TimeoutError):
-        return f"no answer within {timeout_ms / 1000:g} s"
+        return f"no response within {timeout_ms / 1000:g} s"
     if isinstance(error, ConnectionRefusedError):
-        return "connection refused: nobody listens there"
+        return "connection refused: no process is listening on this port"
     if isinstance(error, TlsHandshakeFailed):
         return f"{error.message} ({type(error).__name__})"
     if isinstance(error, LogClusterError):

@@ -42,7 +42,7 @@ def read_config(path: Path, environment: Mapping[str, str]) -> tuple[NodeConfig 
         config = load(path, environment=environment)
     except InvalidConfig as error:
         return None, failed(
-            "config-file", str(path), error.message, error.hint or "correct the file; docs/reference/settings.md"
+            "config-file", str(path), error.message, error.hint or "correct the file; see docs/reference/settings.md"
         )
     return config, passed("config-file", str(path), f"node {config.node.id}: {', '.join(config.node.roles)}")
 
@@ -70,7 +70,7 @@ async def token_checks(config: NodeConfig | None, timeout_ms: int) -> list[Check
         async with asyncio.timeout(timeout_ms / 1000):
             found = await worker.run(lambda: issuer_keys(security))
     except TimeoutError:
-        problem = f"no answer within {timeout_ms / 1000:g} s"
+        problem = f"no response within {timeout_ms / 1000:g} s"
         return [failed("token-keys", security.oidc_jwks or security.oidc_issuer, problem, "docs/tokens.md#keys")]
     worker.close()
     return [found]
@@ -85,7 +85,7 @@ def issuer_keys(security: SecuritySection) -> Check:
         keys = read_keys(security)
     except InvalidConfig as error:
         return failed(name, subject, error.message, error.hint or "docs/tokens.md")
-    return passed(name, subject, f"{count(len(keys), 'key')} of the tokens' issuer")
+    return passed(name, subject, f"loaded {count(len(keys), 'key')} of the token issuer")
 
 
 def cluster_secret(path: str) -> Check:
@@ -98,9 +98,9 @@ def cluster_secret(path: str) -> Check:
     except InvalidConfig as error:
         return failed(name, path, error.message, error.hint or "docs/security.md")
     if is_read_by_others(path):
-        step = f"chmod o-rwx {path}: who knows the secret may do everything"
-        return warned(name, path, "every user of this machine may read it", step)
-    return passed(name, path, "can be used")
+        step = f"run `chmod o-rwx {path}`; anyone who has the secret has full access to the cluster"
+        return warned(name, path, "readable by every user of this machine", step)
+    return passed(name, path, "valid")
 
 
 def certificate(files: TlsSection, now_ms: int) -> Check:
@@ -112,12 +112,12 @@ def certificate(files: TlsSection, now_ms: int) -> Check:
         days = (load_tls(files).expires_at_s - now_ms / 1000) / DAY_S
     except InvalidConfig as error:
         return failed(name, subject, error.message, error.hint or "docs/security.md")
-    step = f"renew it; a running node takes it up within tls.reload_interval_s={files.reload_interval_s}"
+    step = f"renew the certificate; a running node reloads it within tls.reload_interval_s={files.reload_interval_s}"
     if days <= 0:
         return failed(name, subject, f"expired {-days:.0f} days ago", step)
     if days < CERTIFICATE_DAYS_WARNED:
         return warned(name, subject, f"expires in {days:.0f} days", step)
-    return passed(name, subject, f"fits its key, expires in {days:.0f} days")
+    return passed(name, subject, f"matches its key, expires in {days:.0f} days")
 
 
 def data_directory(directory: Path) -> Check:
@@ -126,7 +126,7 @@ def data_directory(directory: Path) -> Check:
     if not directory.exists():
         parent = existing_parent(directory)
         if os.access(parent, os.W_OK | os.X_OK):
-            step = "nothing for a new node; if it has data, correct data.dir or mount the disk"
+            step = "no action is needed for a new node; otherwise correct data.dir or mount the disk"
             return warned(name, subject, "does not exist", step)
         return failed(
             name, subject, f"does not exist, and {parent} is not writable", f"create it: mkdir -p {directory}"
@@ -137,8 +137,8 @@ def data_directory(directory: Path) -> Check:
         with tempfile.TemporaryFile(dir=directory) as file:
             file.write(b"logcluster doctor")
     except OSError as error:
-        step = "give it to the user that runs the node (chown), or mount it for writing; this check ran as "
-        return failed(name, subject, f"cannot be written to: {error.strerror}", f"{step}user {os.geteuid()}")
+        step = "change its owner to the user that runs the node (chown), or mount it read-write; this check ran as "
+        return failed(name, subject, f"is not writable: {error.strerror}", f"{step}user {os.geteuid()}")
     return passed(name, subject, "exists, writable")
 
 
@@ -148,10 +148,12 @@ def disk_space(directory: Path) -> Check:
     try:
         usage = shutil.disk_usage(existing_parent(directory))
     except OSError as error:
-        return failed(name, subject, f"cannot be asked: {error.strerror}", "see that the disk is mounted and healthy")
+        return failed(
+            name, subject, f"cannot be determined: {error.strerror}", "check that the disk is mounted and healthy"
+        )
     share = usage.free / usage.total if usage.total else 0.0
     found = f"{usage.free / GIB:.1f} GiB free of {usage.total / GIB:.1f} ({share:.0%})"
-    step = "delete old records (retention.ms, retention.bytes), or give it a larger disk"
+    step = "reduce retention (retention.ms, retention.bytes), or enlarge the disk"
     if usage.free < DISK_FREE_BYTES_MIN:
         return failed(name, subject, found, step)
     if share < DISK_FREE_SHARE_WARNED:
@@ -163,7 +165,7 @@ def open_files() -> Check:
     """How many files a process that is started from here may have open."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     found = f"{limit_text(soft)}, may be raised to {limit_text(hard)}" if soft != hard else limit_text(soft)
-    step = f"raise it for the node: ulimit -n {OPEN_FILES_WANTED}, or LimitNOFILE= of its systemd unit"
+    step = f"raise the node's limit with ulimit -n {OPEN_FILES_WANTED}, or with LimitNOFILE= in its systemd unit"
     if soft == resource.RLIM_INFINITY or soft >= OPEN_FILES_WANTED:
         return passed("open-files", "", found)
     if soft < OPEN_FILES_MIN:
@@ -176,8 +178,11 @@ def interpreter() -> Check:
     running = running_interpreter()
     if running.kind != PLAIN:
         return passed("interpreter", "", str(running))
-    step = "use one built with a profile: Debian's, Docker's, conda-forge's, or --enable-optimizations --with-lto"
-    return warned("interpreter", "", f"{running}: a broker needs 14 to 20 % more processor time on it", step)
+    step = (
+        "use a profile-guided build: from Debian, Docker or conda-forge, or configured with "
+        "--enable-optimizations --with-lto"
+    )
+    return warned("interpreter", "", f"{running}: a broker uses 14 to 20 % more CPU time on this build", step)
 
 
 def limit_text(value: int) -> str:

@@ -17,19 +17,19 @@ from logcluster.cli.output import ask as ask_on_terminal, done
 if TYPE_CHECKING:
     from logcluster.cli.generate.overlay import Answers
 
-app = new_group("Files for other tools: Kubernetes manifests, Grafana dashboards, Prometheus rules.")
+app = new_group("Generate Kubernetes, Prometheus and Grafana files.")
 
 ANSWERS_FILE: Final = "answers.json"
 QUESTIONS: Final = {
     "namespace": "Namespace",
     "brokers": "Brokers",
-    "controllers": "Controllers beside them (0: the first brokers vote)",
+    "controllers": "Dedicated controllers (0: the first brokers are the voters)",
     "image": "Image, with a version or digest",
-    "storage": "Storage of each broker",
+    "storage": "Storage per broker",
     "storage_class": "Storage class (empty: the cluster's default)",
-    "cpu": "Processors requested for a broker",
-    "memory": "Memory of a broker",
-    "external_domain": "Domain for clients outside of the cluster (empty: none)",
+    "cpu": "CPU request per broker",
+    "memory": "Memory per broker",
+    "external_domain": "Domain for external clients (empty: none)",
 }
 
 
@@ -41,24 +41,41 @@ QUESTIONS: Final = {
 )
 def generate_k8s(  # noqa: PLR0913 - each is an option
     settings: Settings,
-    directory: Annotated[Path, typer.Argument(metavar="DIRECTORY", help="Where to write; made when missing.")],
-    ask: Annotated[bool, typer.Option("--ask", help="Ask for each answer on the terminal.")] = False,
-    namespace: Annotated[str | None, typer.Option(help="Of all objects. [default: logcluster]")] = None,
-    cluster_id: Annotated[str | None, typer.Option(help="Default: the namespace.")] = None,
-    brokers: Annotated[int | None, typer.Option(help="How many; never fewer than before. [default: 3]")] = None,
-    controllers: Annotated[
-        int | None, typer.Option(help="Nodes that only vote: 0, 1, 3 or 5; 0: the first brokers vote. [default: 0]")
+    directory: Annotated[
+        Path, typer.Argument(metavar="DIRECTORY", help="Output directory. Created if it does not exist.")
+    ],
+    ask: Annotated[bool, typer.Option("--ask", help="Prompt for each value that is not given as an option.")] = False,
+    namespace: Annotated[str | None, typer.Option(help="Kubernetes namespace. [default: logcluster]")] = None,
+    cluster_id: Annotated[str | None, typer.Option(help="Cluster id. [default: the namespace]")] = None,
+    brokers: Annotated[
+        int | None, typer.Option(help="Number of brokers. It cannot be reduced later. [default: 3]")
     ] = None,
-    image: Annotated[str | None, typer.Option(help="With a version or digest. [default: logcluster:VERSION]")] = None,
-    storage: Annotated[str | None, typer.Option(help="Of each broker. [default: 20Gi]")] = None,
-    storage_class: Annotated[str | None, typer.Option(help="Default: the cluster's default class.")] = None,
-    cpu: Annotated[str | None, typer.Option(help="Requested for a broker. [default: 500m]")] = None,
-    memory: Annotated[str | None, typer.Option(help="Of a broker, requested and limit. [default: 2Gi]")] = None,
+    controllers: Annotated[
+        int | None,
+        typer.Option(
+            help=(
+                "Number of dedicated controllers: 0, 1, 3 or 5. With 0, the first brokers are the voters. [default: 0]"
+            )
+        ),
+    ] = None,
+    image: Annotated[
+        str | None, typer.Option(help="Container image, with a version tag or digest. [default: logcluster:VERSION]")
+    ] = None,
+    storage: Annotated[str | None, typer.Option(help="Volume size per broker. [default: 20Gi]")] = None,
+    storage_class: Annotated[
+        str | None, typer.Option(help="Storage class. [default: the Kubernetes cluster's default class]")
+    ] = None,
+    cpu: Annotated[str | None, typer.Option(help="CPU request per broker. [default: 500m]")] = None,
+    memory: Annotated[str | None, typer.Option(help="Memory request and limit per broker. [default: 2Gi]")] = None,
     external_domain: Annotated[
-        str | None, typer.Option(help="A load balancer for each broker, called POD.DOMAIN. Default: none.")
+        str | None, typer.Option(help="Expose each broker through a load balancer named POD.DOMAIN. [default: none]")
     ] = None,
 ) -> None:
-    """Write a kustomize overlay for Kubernetes. Run again, it keeps the answers that are not given."""
+    """Generate a kustomize overlay for Kubernetes.
+
+    The overlay includes a copy of its base. The options are saved in `answers.json`; when you run the command again,
+    options that you omit keep their values.
+    """
     from logcluster.cli.generate.overlay import SECRET_FILE, Answers, overlay_files
     from logcluster.rpc.cluster_secret import new_secret
 
@@ -98,9 +115,14 @@ def generate_k8s(  # noqa: PLR0913 - each is an option
 @command(app, "monitoring", example="logcluster generate monitoring monitoring")
 def generate_monitoring(
     settings: Settings,
-    directory: Annotated[Path, typer.Argument(metavar="DIRECTORY", help="Where to write; made when missing.")],
+    directory: Annotated[
+        Path, typer.Argument(metavar="DIRECTORY", help="Output directory. Created if it does not exist.")
+    ],
 ) -> None:
-    """Write dashboards for Grafana, and alerts and an example configuration for Prometheus."""
+    """Generate Grafana dashboards and Prometheus alerts.
+
+    Also writes an example Prometheus configuration.
+    """
     files = {
         f"{part}/{name}": text
         for part, kind, marker in (

@@ -66,15 +66,15 @@ class Answers:
         InvalidRequest: an answer is not possible; names it.
         """
         problems = [
-            (bool(NAME.fullmatch(self.namespace)), f"namespace {self.namespace!r} is no name of a namespace"),
-            (0 < len(self.cluster_id) <= 64, "the cluster id has 1 to 64 characters"),
-            (1 <= self.brokers <= BROKERS_MAX, f"there are 1 to {BROKERS_MAX} brokers, not {self.brokers}"),
-            (self.controllers in VOTERS_ALLOWED, f"controllers: 0, 1, 3 or 5, not {self.controllers}"),
-            (bool(QUANTITY.fullmatch(self.storage)), f"storage {self.storage!r} is no size, such as 20Gi"),
-            (bool(QUANTITY.fullmatch(self.memory)), f"memory {self.memory!r} is no size, such as 2Gi"),
-            (bool(PROCESSORS.fullmatch(self.cpu)), f"cpu {self.cpu!r} is no number of processors, such as 500m"),
+            (bool(NAME.fullmatch(self.namespace)), f"namespace {self.namespace!r} is not a valid namespace name"),
+            (0 < len(self.cluster_id) <= 64, "the cluster id must have 1 to 64 characters"),
+            (1 <= self.brokers <= BROKERS_MAX, f"brokers must be 1 to {BROKERS_MAX}, not {self.brokers}"),
+            (self.controllers in VOTERS_ALLOWED, f"controllers must be 0, 1, 3 or 5, not {self.controllers}"),
+            (bool(QUANTITY.fullmatch(self.storage)), f"storage must be a size such as 20Gi, not {self.storage!r}"),
+            (bool(QUANTITY.fullmatch(self.memory)), f"memory must be a size such as 2Gi, not {self.memory!r}"),
+            (bool(PROCESSORS.fullmatch(self.cpu)), f"cpu must be a quantity such as 500m, not {self.cpu!r}"),
             (not self.external_domain or bool(DOMAIN.fullmatch(self.external_domain)),
-             f"external domain {self.external_domain!r} is no domain name"),
+             f"external domain {self.external_domain!r} is not a valid domain name"),
         ]  # fmt: skip
         for is_possible, text in problems:
             if not is_possible:
@@ -82,8 +82,8 @@ class Answers:
         found = IMAGE.fullmatch(self.image)
         if found is None or found.group("tag") == "latest":
             raise InvalidRequest(
-                f"image {self.image!r} is not fixed: it would change under running pods",
-                hint="name a version or a digest: NAME:VERSION or NAME@sha256:…",
+                f"image {self.image!r} is not pinned and could change while pods are running",
+                hint="specify a version or a digest: NAME:VERSION or NAME@sha256:…",
             )
 
     def check_follows(self, before: Answers) -> None:
@@ -92,16 +92,16 @@ class Answers:
         """
         if self.brokers < before.brokers:
             raise InvalidRequest(
-                f"refused: {before.brokers} brokers cannot become {self.brokers}: partitions on the last ones would "
-                "lose a replica each, and there is no command yet that moves them elsewhere first",
-                hint="keep the number; see docs/kubernetes.md, Scaling",
+                f"cannot reduce the number of brokers from {before.brokers} to {self.brokers}: partitions on the "
+                "removed brokers would lose replicas, and moving replicas is not supported yet",
+                hint="keep the current number; see docs/kubernetes.md",
             )
         for name in ("cluster_id", "namespace", "voters", "controllers"):
             if getattr(self, name) != getattr(before, name):
                 raise InvalidRequest(
-                    f"refused: {name.replace('_', ' ')} was {getattr(before, name)!r} when the cluster was made and "
-                    f"cannot become {getattr(self, name)!r}",
-                    hint="write a new cluster into another directory",
+                    f"{name.replace('_', ' ')} cannot be changed from {getattr(before, name)!r} to "
+                    f"{getattr(self, name)!r} after the cluster is created",
+                    hint="generate a new cluster in another directory",
                 )
 
     @property
@@ -154,12 +154,15 @@ def overlay_files(answers: Answers, manifests: Mapping[str, str], *, secret: str
                 "metadata": {"name": "logcluster-secret", "labels": LABELS},
                 "stringData": {"path": f"{SECRET_DIRECTORY}/value", "value": secret},
             },
-            comment="By this nodes know one another; who has it may do everything. Keep it out of repositories.",
+            comment="Nodes authenticate with this secret, which grants full access. Do not commit it.",
         )
     files["answers.json"] = answers.to_json()
     files["kustomization.yaml"] = yaml_text(
-        top, comment="Written by `logcluster generate k8s`, which reads answers.json when it runs again.\n"
-        "Apply it: kubectl apply -k . Your own patches go here: this file is kept, the others are written again.",
+        top, comment=(
+"Written by `logcluster generate k8s`, which reads answers.json when it runs again.\n"
+"Apply with `kubectl apply -k .`. Add your patches here: this file is kept, and the others are "
+"regenerated."
+),
     )  # fmt: skip
     files["namespace.yaml"] = yaml_text(
         {
@@ -188,7 +191,7 @@ def _broker_files(answers: Answers) -> dict[str, str]:
             "apiVersion": "policy/v1",
             "kind": "PodDisruptionBudget",
             "metadata": {"name": "logcluster"},
-        }, comment="A budget over one pod would keep its machine from ever being drained.")  # fmt: skip
+        }, comment="With one pod, a disruption budget would prevent its machine from being drained.")  # fmt: skip
     if answers.external_domain:
         resources.append("external.yaml")
         target = {"kind": "StatefulSet", "name": "logcluster"}
@@ -297,7 +300,7 @@ def _external_files(answers: Answers) -> dict[str, str]:
 
 def _image(image: str) -> dict[str, str]:
     found = IMAGE.fullmatch(image)
-    invariant(found is not None, "an image has a version or a digest", image=image)
+    invariant(found is not None, "an image must have a version or a digest", image=image)
     assert found is not None
     tag, digest = found.group("tag"), found.group("digest")
     return {"name": "logcluster", "newName": found.group("name"), **({"newTag": tag} if tag else {"digest": digest})}

@@ -47,7 +47,7 @@ async def check_configuration(settings: Settings, path: Path | None, overrides: 
     checks = [failed("config-file", subject, mistake.message, mistake.hint) for mistake in examined.mistakes]
     if examined.config is not None:
         if not checks:
-            checks.append(passed("config-file", subject, "every key is known, every value allowed"))
+            checks.append(passed("config-file", subject, "all keys and values are valid"))
         timeout_ms = settings.timeout_ms if settings.has_timeout else RESOLVE_TIMEOUT_MS
         checks += await machine_checks(examined, examined.config, timeout_ms=timeout_ms)
     report(settings, examined, subject or "the configuration", checks)
@@ -63,7 +63,7 @@ def report(settings: Settings, examined: Examined, subject: str, checks: Sequenc
     else:
         for found in (*mistakes, *warnings):
             about = f"{found.subject}: " if found.subject not in found.found and found.name != "config-file" else ""
-            echo(f"{'mistake' if found in mistakes else 'warning'}: {about}{found.found}")
+            echo(f"{'error' if found in mistakes else 'warning'}: {about}{found.found}")
             if found.next_step:
                 echo(f"  next: {found.next_step}")
         if not mistakes and examined.config is not None:
@@ -72,7 +72,7 @@ def report(settings: Settings, examined: Examined, subject: str, checks: Sequenc
             who = f"node {node.id} ({', '.join(node.roles)}){more}"
             echo(f"{subject} is valid: {who} of {examined.config.cluster.id}")
         else:
-            echo(f"{subject}: {count(len(mistakes), 'mistake')}, {count(len(warnings), 'warning')}")
+            echo(f"{subject}: {count(len(mistakes), 'error')}, {count(len(warnings), 'warning')}")
     if mistakes:
         raise typer.Exit(ExitCode.USAGE)
 
@@ -91,7 +91,7 @@ async def machine_checks(examined: Examined, config: NodeConfig, *, timeout_ms: 
         if "listeners.connections_max" not in wrong:
             found.append(open_files(config))
     if is_running:
-        found.append(not_checked("listeners", f"a node runs with {config.data.dir} and may have the ports"))
+        found.append(not_checked("listeners", f"a node is running on {config.data.dir} and may be using the ports"))
     elif "listeners.host" not in wrong:
         found += listeners(config, wrong)
     if not examined.mistakes:
@@ -135,7 +135,7 @@ def beside(config: NodeConfig, wrong: frozenset[str]) -> list[Check]:
     directory = Path(config.data.dir)
     found = [data_directory(directory), *owner(directory, config)]
     if in_use(directory):
-        return [*found, not_checked("listeners", f"a node runs with {config.data.dir} and may have the ports")]
+        return [*found, not_checked("listeners", f"a node is running on {config.data.dir} and may be using the ports")]
     return [*found, *listeners(config, wrong)]
 
 
@@ -149,8 +149,15 @@ def left_behind(config: NodeConfig) -> list[Check]:
     found = []
     for path in sorted(Path(config.data.dir).glob("broker-*")):
         if str(path) not in known and (path / IDENTITY_FILE).exists():
-            told = f"{path} holds data of a broker that node.processes={config.node.processes} does not start"
-            found.append(warned("data-directory", str(path), told, "raise node.processes: its replicas are missing"))
+            told = f"{path} contains the data of a broker that node.processes={config.node.processes} does not start"
+            found.append(
+                warned(
+                    "data-directory",
+                    str(path),
+                    told,
+                    "increase node.processes, or the replicas of that broker stay offline",
+                )
+            )
     return found
 
 
@@ -170,7 +177,9 @@ def owner(directory: Path, config: NodeConfig) -> list[Check]:
         return [failed(name, str(directory), error.message, error.hint)]
     except OSError as error:
         return [
-            failed(name, str(directory), f"{directory / IDENTITY_FILE}: {error.strerror}", "see whose it is: ls -l")
+            failed(
+                name, str(directory), f"{directory / IDENTITY_FILE}: {error.strerror}", "check its owner with `ls -l`"
+            )
         ]
     return [passed(name, str(directory), f"belongs to node {config.node.id} of {config.cluster.id}")]
 
@@ -194,7 +203,7 @@ def open_files(config: NodeConfig) -> Check:
     name, files = "open-files", look(config)
     if files.shortage:
         return warned(name, "", f"the node {files.shortage}", files.remedy)
-    return passed(name, "", f"the node wants {files.wanted:,}, and may have them")
+    return passed(name, "", f"the limit allows the {files.wanted:,} open files that the node needs")
 
 
 def listener(host: str, port: int, key: str) -> Check:
@@ -209,13 +218,19 @@ def listener(host: str, port: int, key: str) -> Check:
             probe.bind(address)
     except OSError as error:
         why, step = {
-            errno.EADDRINUSE: ("is in use by another process", f"stop it, or choose another listeners.{key}"),
+            errno.EADDRINUSE: ("is in use by another process", f"stop that process, or change listeners.{key}"),
             errno.EADDRNOTAVAIL: (
-                "is no address of this machine",
-                "listeners.host is where this node listens (0.0.0.0: everywhere); others use listeners.advertised_host",
+                "is not an address of this machine",
+                (
+                    "set listeners.host to a local address or 0.0.0.0; the address that others connect to belongs in "
+                    "listeners.advertised_host"
+                ),
             ),
-            errno.EACCES: ("needs more rights than this user has", f"choose a listeners.{key} above 1023"),
-        }.get(error.errno or 0, (f"cannot be listened on: {error.strerror}", "correct listeners.host"))
+            errno.EACCES: (
+                "requires privileges that this user does not have",
+                f"set listeners.{key} to a port above 1023",
+            ),
+        }.get(error.errno or 0, (f"cannot be bound: {error.strerror}", "correct listeners.host"))
         return failed(name, subject, f"listeners.{key}: {subject} {why}", step)
     return passed(name, subject, "free")
 
@@ -228,7 +243,7 @@ def certificates(files: TlsSection) -> list[Check]:
         try:
             Path(path).read_bytes()
         except OSError as error:
-            step = f"correct tls.{key}, or let this user read it"
+            step = f"correct tls.{key}, or make the file readable by this user"
             found.append(failed("tls-file", path, f"tls.{key}: cannot read {path}: {error.strerror}", step))
     return found or [certificate(files, SystemClock().now_ms())]
 
@@ -252,8 +267,8 @@ def own_voter(config: NodeConfig, wrong: frozenset[str]) -> list[Check]:
         return []
     if own is None or own.port == config.listeners.lane_port:
         return []
-    found = f"quorum.voters says {own} of this node, and listeners.lane_port is {config.listeners.lane_port}"
-    return [warned("own-voter", str(own), found, "make them the same, unless the port is mapped on the way")]
+    found = f"quorum.voters lists this node as {own}, but listeners.lane_port is {config.listeners.lane_port}"
+    return [warned("own-voter", str(own), found, "use the same port in both, unless port mapping is in use")]
 
 
 async def resolves(host: str, key: str, timeout_ms: int) -> Check:
@@ -263,8 +278,8 @@ async def resolves(host: str, key: str, timeout_ms: int) -> Check:
         async with asyncio.timeout(timeout_ms / 1000):
             await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except TimeoutError:
-        return warned(name, host, f"{key}: no answer in time about {host}", "see /etc/resolv.conf, or give --timeout")
+        return warned(name, host, f"{key}: timed out resolving {host}", "check /etc/resolv.conf, or increase --timeout")
     except (OSError, UnicodeError) as error:
         reason = error.strerror if isinstance(error, OSError) else str(error)
-        return failed(name, host, f"{key}: {host} does not resolve: {reason}", "correct the name, or add it to the DNS")
+        return failed(name, host, f"{key}: {host} does not resolve: {reason}", "correct the name, or add it to DNS")
     return passed(name, host, "resolves")

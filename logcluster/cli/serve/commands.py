@@ -26,21 +26,34 @@ def register(app: typer.Typer) -> None:
 def serve(
     settings: Settings,
     config: Annotated[
-        Path | None, typer.Option("--config", envvar=CONFIG_VARIABLE, help="The node's node.toml.")
+        Path | None,
+        typer.Option("--config", metavar="FILE", envvar=CONFIG_VARIABLE, help="Node configuration file (node.toml)."),
     ] = None,
     overrides: Annotated[
-        list[str] | None, typer.Option("--set", metavar="SECTION.KEY=VALUE", help="Overrides a key; may be repeated.")
+        list[str] | None,
+        typer.Option("--set", metavar="SECTION.KEY=VALUE", help="Override a setting. Can be repeated."),
     ] = None,
     check: Annotated[
-        bool, typer.Option("--check", help="Name every mistake of the configuration; start and change nothing.")
+        bool,
+        typer.Option(
+            "--check",
+            help=(
+                "Report all errors in the configuration without starting the node or changing anything. Exits "
+                "with code 2 if there are any."
+            ),
+        ),
     ] = False,
     exit_with_parent: Annotated[
-        bool, typer.Option("--exit-with-parent", help="Stop when the process that started this one ends (Linux).")
+        bool, typer.Option("--exit-with-parent", help="Stop when the parent process exits (Linux only).")
     ] = False,
 ) -> None:
-    """Run one node until SIGTERM or Ctrl-C. Settings: file, then LOGCLUSTER_SECTION_KEY variables, then --set.
+    """Run a node until SIGTERM or Ctrl-C.
 
-    With node.processes=N it is N brokers, one for each core; ids, ports and data directories follow from the first's.
+    Settings are read from the file, then from `LOGCLUSTER_SECTION_KEY` environment variables, then from --set. Later
+    sources take precedence.
+
+    With `node.processes=N`, the command runs N brokers, normally one per CPU core. Their ids, ports and data
+    directories are derived from those of the first.
     """
     require_server_extra("logcluster serve")
     if check:

@@ -99,7 +99,7 @@ def check_names(what: str, names: Iterable[str]) -> None:
     known = catalogue(what)
     unknown = [name for name in names if name not in known]
     if unknown:
-        raise typer.BadParameter(f"{', '.join(unknown)}: not among the {what}, which are {', '.join(known)}")
+        raise typer.BadParameter(f"{', '.join(unknown)}: not found; valid {what}: {', '.join(known)}")
 
 
 @dataclass(slots=True)
@@ -175,7 +175,7 @@ def run_until_interrupt(pool: WorkerPool, source: JobSource, *, on_tick: Callabl
     try:
         pool.run(source, on_tick=on_tick)
     except KeyboardInterrupt:
-        note("interrupted: here is what was done")
+        note("interrupted; showing partial results")
         return True
     return False
 
@@ -193,7 +193,7 @@ def shrink(pool: WorkerPool, report: SeedReport) -> SeedReport:
     from logcluster.sim.faults.plan import Plan
 
     if report.plan is None:
-        note(f"seed {report.seed}: the run gave no plan that could be made smaller")
+        note(f"seed {report.seed}: the run produced no fault plan to shrink")
         return report
     wanted = report.finding_names[0]
     job = Job(kind=report.kind, seed=report.seed, options=report.options)
@@ -208,8 +208,8 @@ def shrink(pool: WorkerPool, report: SeedReport) -> SeedReport:
 
         shrunk = shrinking.shrink(Plan.from_json(report.plan), fails, runs_max=SHRINK_RUNS_MAX, progress=show)
     count = len(shrunk.plan.faults)
-    rest = "" if shrunk.is_minimal else "; more runs could make it smaller"
-    note(f"seed {report.seed}: {len(report.plan['faults'])} faults made {count} in {shrunk.runs} runs{rest}")
+    rest = "" if shrunk.is_minimal else "; more runs might shrink it further"
+    note(f"seed {report.seed}: reduced {len(report.plan['faults'])} faults to {count} in {shrunk.runs} runs{rest}")
     history_directory = None if report.history_file is None else str(Path(report.history_file).parent)
     last = replace(job, plan=shrunk.plan.to_json(), history_directory=history_directory)
     smaller = pool.run_one(last).report()
@@ -239,7 +239,7 @@ def save_failures(directory: Path, failures: Iterable[SeedReport]) -> dict[tuple
         return {(report.kind, report.seed): write_replay(directory, report) for report in failures}
     except OSError as error:
         raise CommandFailed(
-            f"cannot write replay files to {directory}: {error}", hint="choose another --save"
+            f"cannot write replay files to {directory}: {error}", hint="choose another directory with --save"
         ) from error
 
 
@@ -266,5 +266,5 @@ def scenario_row(scenario: Any, outcome: Outcome) -> dict[str, Any]:
     if sides["with_safeguard"]:
         row["detail"] = "; ".join(f"{finding['name']}: {finding['detail']}" for finding in sides["with_safeguard"])
     elif not row["passed"]:
-        row["detail"] = "nothing is found without the safeguard"
+        row["detail"] = "no failure was detected without the safeguard"
     return row

@@ -23,7 +23,13 @@ if TYPE_CHECKING:
     from logcluster.sim.campaign import Job
     from logcluster.sim.report import Replay, SeedReport
 
-app = new_group("The deterministic simulator: whole clusters, their clients and their disks, all from one seed.")
+app = new_group(
+    "Test with the deterministic simulator.\n"
+    "\n"
+    "The simulator runs whole clusters, with their clients and disks, in one process, and derives everything "
+    "from a seed. It requires `logcluster[server]` but no cluster. Runs execute in worker processes; a worker "
+    "that dies or takes longer than two minutes is reported as the finding `crash`."
+)
 
 SAVE_DEFAULT: Final = Path("sim-failures")
 SEED_MAX: Final = 2**63 - 1
@@ -64,10 +70,13 @@ class Core(StrEnum):
 
 
 JobsOption = Annotated[
-    int | None, typer.Option("-j", "--jobs", min=1, help="Worker processes. [default: one per processor]")
+    int | None, typer.Option("-j", "--jobs", min=1, help="Number of worker processes. [default: one per CPU]")
 ]
-SaveOption = Annotated[Path, typer.Option("--save", metavar="DIR", help="Where replay files of failures go.")]
-KeepGoingOption = Annotated[bool, typer.Option("--keep-going", help="Do not stop at the first seed that fails.")]
+SaveOption = Annotated[
+    Path,
+    typer.Option("--save", metavar="DIR", help="Directory for the replay files and client histories of failed runs."),
+]
+KeepGoingOption = Annotated[bool, typer.Option("--keep-going", help="Continue after a seed fails.")]
 
 
 def seed_range(text: str) -> range:
@@ -78,15 +87,19 @@ def seed_range(text: str) -> range:
     """
     match = _RANGE.fullmatch(text.strip())
     if match is None:
-        hint = f"; a single one is --seed {text.strip()}" if text.strip().isdecimal() else ""
-        raise typer.BadParameter(f"--seeds: {text!r} is not a range of seeds; write 1..500{hint}")
+        hint = f"; for a single seed, use --seed {text.strip()}" if text.strip().isdecimal() else ""
+        raise typer.BadParameter(f"--seeds: {text!r} is not a range of seeds; use the form 1..500{hint}")
     first, last = int(match[1]), int(match[2])
     if last < first:
-        raise typer.BadParameter(f"--seeds: {text!r} is empty: the first seed is above the last; write {last}..{first}")
+        raise typer.BadParameter(
+            f"--seeds: {text!r} is empty because the first seed is greater than the last; use {last}..{first}"
+        )
     if last > SEED_MAX:
-        raise typer.BadParameter(f"--seeds: a seed is at most {SEED_MAX}")
+        raise typer.BadParameter(f"--seeds: a seed must be at most {SEED_MAX}")
     if last - first >= SEEDS_MAX:
-        raise typer.BadParameter(f"--seeds: {text!r} is more than {SEEDS_MAX:,} seeds; run it in parts")
+        raise typer.BadParameter(
+            f"--seeds: {text!r} contains more than {SEEDS_MAX:,} seeds; split it into several runs"
+        )
     return range(first, last + 1)
 
 
@@ -99,35 +112,57 @@ def seed_range(text: str) -> range:
 )
 def run(  # noqa: PLR0913  (one per option)
     settings: Settings,
-    seed: Annotated[int | None, typer.Option("--seed", min=0, max=SEED_MAX, help="Run this one and show it.")] = None,
-    seeds: Annotated[str | None, typer.Option("--seeds", metavar="A..B", help="Run all of these.")] = None,
+    seed: Annotated[
+        int | None, typer.Option("--seed", min=0, max=SEED_MAX, help="Run one seed and show its details.")
+    ] = None,
+    seeds: Annotated[
+        str | None, typer.Option("--seeds", metavar="A..B", help="Run this inclusive range of seeds.")
+    ] = None,
     replay: Annotated[
-        Path | None, typer.Option("--replay", metavar="FILE", help="Repeat a run; says whether it is the same again.")
+        Path | None,
+        typer.Option(
+            "--replay",
+            metavar="FILE",
+            help="Repeat the run in this replay file, and report whether its findings and trace are the same.",
+        ),
     ] = None,
     jobs: JobsOption = None,
-    ablate: Annotated[str | None, typer.Option("--ablate", metavar="NAME", help="Take this safeguard away.")] = None,
+    ablate: Annotated[
+        str | None, typer.Option("--ablate", metavar="NAME", help="Disable this safeguard. See `sim list ablations`.")
+    ] = None,
     mode: Annotated[
         Mode | None,
-        typer.Option("--mode", help="promised: faults that must be survived; beyond: it must stop, and serve no lie."),
+        typer.Option(
+            "--mode",
+            help=(
+                "With promised, inject only faults that the cluster must survive. With beyond, inject worse "
+                "faults: the cluster may stop but must not serve wrong data. [default: promised]"
+            ),
+        ),
     ] = None,
     duration_ms: Annotated[
-        int | None, typer.Option("--duration-ms", min=1, help="Virtual length of the phase with faults.")
+        int | None, typer.Option("--duration-ms", min=1, help="Virtual duration of the fault phase in milliseconds.")
     ] = None,
-    brokers: Annotated[int | None, typer.Option("--brokers", min=1, max=9, help="How many.")] = None,
+    brokers: Annotated[int | None, typer.Option("--brokers", min=1, max=9, help="Number of brokers.")] = None,
     transactions: Annotated[
-        bool | None, typer.Option("--transactions", help="Have transactions in every run, and not in some.")
+        bool | None, typer.Option("--transactions", help="Include transactions in every run instead of only in some.")
     ] = None,
-    schedules: Annotated[bool | None, typer.Option("--schedules", help="The same, of records that come later.")] = None,
-    queues: Annotated[bool | None, typer.Option("--queues", help="The same, of workers that share a queue.")] = None,
-    kafka: Annotated[bool | None, typer.Option("--kafka", help="The same, of clients of Apache Kafka.")] = None,
-    shrink: Annotated[bool, typer.Option("--shrink", help="Make the plan of faults of a failure small.")] = False,
+    schedules: Annotated[
+        bool | None, typer.Option("--schedules", help="Include scheduled records in every run.")
+    ] = None,
+    queues: Annotated[bool | None, typer.Option("--queues", help="Include queue workers in every run.")] = None,
+    kafka: Annotated[bool | None, typer.Option("--kafka", help="Include Kafka clients in every run.")] = None,
+    shrink: Annotated[
+        bool, typer.Option("--shrink", help="Reduce a failed run to the fewest faults that reproduce it.")
+    ] = False,
     keep_going: KeepGoingOption = False,
     save: SaveOption = SAVE_DEFAULT,
-    trace: Annotated[bool, typer.Option("--trace", help="Show the whole timeline, also of a run that passes.")] = False,
+    trace: Annotated[bool, typer.Option("--trace", help="Show the full timeline, even if the run passes.")] = False,
 ) -> None:
-    """Run one seed, many seeds, or a replay file.
+    """Run one seed, a range of seeds, or a replay file.
 
-    A failure is written to a replay file. Exit code 1 when a seed fails (with --replay: when the run fails).
+    The same seed with a different --duration-ms or --brokers is a different run. Each failure is saved as a replay
+    file. Exits with code 1 if any run fails.
     """
     options = _options(
         ablation=ablate,
@@ -140,9 +175,11 @@ def run(  # noqa: PLR0913  (one per option)
         kafka=kafka,
     )
     if sum(given is not None for given in (seed, seeds, replay)) != 1:
-        raise typer.BadParameter("give exactly one of --seed N, --seeds A..B and --replay FILE")
+        raise typer.BadParameter("specify exactly one of --seed N, --seeds A..B and --replay FILE")
     if replay is not None and options:
-        raise typer.BadParameter("a replay file brings its own options: leave --ablate, --mode and the like away")
+        raise typer.BadParameter(
+            "--replay uses the options in the file and cannot be combined with --ablate, --mode or similar options"
+        )
     numbers = seed_range(seeds) if seeds is not None else range(0)
     require_server_extra("logcluster sim")
     if ablate is not None:
@@ -281,16 +318,23 @@ def _failure_json(report: SeedReport, files: dict[tuple[str, int], Path]) -> dic
 )
 def ablate(
     settings: Settings,
-    names: Annotated[list[str] | None, typer.Argument(metavar="[NAME]...", help="Only these; all by default.")] = None,
-    seeds: Annotated[int, typer.Option("--seeds", min=1, help="Seeds to try for each, from 1 on.")] = 1000,
+    names: Annotated[
+        list[str] | None, typer.Argument(metavar="NAME...", help="Ablations to run. [default: all]")
+    ] = None,
+    seeds: Annotated[
+        int,
+        typer.Option("--seeds", min=1, help="Maximum number of seeds to try for each ablation, starting at seed 1."),
+    ] = 1000,
     jobs: JobsOption = None,
     markdown: Annotated[
-        Path | None, typer.Option("--markdown", metavar="FILE", help="Write the table as Markdown, too.")
+        Path | None,
+        typer.Option("--markdown", metavar="FILE", help="Also write the results to this file as a Markdown table."),
     ] = None,
 ) -> None:
-    """Take each safeguard away and count the seeds until the simulator notices as expected.
+    """Verify that disabling each safeguard is detected.
 
-    Exit code 1 when one is not caught.
+    Reports how many seeds were needed to produce the expected finding. Exits with code 1 if any ablation is not
+    detected.
     """
     require_server_extra("logcluster sim")
     from logcluster.cli.sim import campaigns
@@ -322,9 +366,9 @@ def ablate(
 @command(app, "list", example="logcluster sim list ablations\nlogcluster sim list failpoints -o json")
 def catalogue(
     settings: Settings,
-    what: Annotated[Catalogue, typer.Argument(help="Which catalogue.")],
+    what: Annotated[Catalogue, typer.Argument(help="Catalogue to list.")],
 ) -> None:
-    """List what the simulator can do and check."""
+    """List the simulator's faults, checks and scenarios."""
     require_server_extra("logcluster sim")
     from logcluster.cli.sim.campaigns import catalogue_rows, table_columns
 
@@ -334,12 +378,14 @@ def catalogue(
 @command(app, "scenario", example="logcluster sim scenario\nlogcluster sim scenario kip-101 -o json")
 def scenario(
     settings: Settings,
-    names: Annotated[list[str] | None, typer.Argument(metavar="[NAME]...", help="Only these; all by default.")] = None,
+    names: Annotated[
+        list[str] | None, typer.Argument(metavar="NAME...", help="Scenarios to run. [default: all]")
+    ] = None,
     jobs: JobsOption = None,
 ) -> None:
-    """Play scripted histories of real bugs: each must pass with its safeguard and fail without.
+    """Run scripted reproductions of other systems' bugs.
 
-    Exit code 1 when one does not.
+    Each scenario must pass with its safeguard and fail without it. Otherwise, the exit code is 1.
     """
     require_server_extra("logcluster sim")
     from logcluster.cli.sim import campaigns
@@ -367,19 +413,23 @@ def scenario(
 @command(app, "cores", example="logcluster sim cores --seeds 1..2000 --kind raft")
 def cores(
     settings: Settings,
-    seeds: Annotated[str, typer.Option("--seeds", metavar="A..B", help="Run all of these.")],
-    kind: Annotated[Core, typer.Option("--kind", help="Which core.")] = Core.BOTH,
+    seeds: Annotated[str, typer.Option("--seeds", metavar="A..B", help="Run this inclusive range of seeds.")],
+    kind: Annotated[Core, typer.Option("--kind", help="Core to simulate.")] = Core.BOTH,
     ablate: Annotated[
-        str | None, typer.Option("--ablate", metavar="NAME", help="Take this safeguard of the core (--kind) away.")
+        str | None,
+        typer.Option("--ablate", metavar="NAME", help="Disable this safeguard of the core that --kind selects."),
     ] = None,
     jobs: JobsOption = None,
     keep_going: KeepGoingOption = False,
     save: SaveOption = SAVE_DEFAULT,
 ) -> None:
-    """Run seeds of the pure cores, Raft and replication, without nodes, disks and sockets around them."""
+    """Simulate only the Raft and replication cores.
+
+    Runs without nodes, disks or sockets, and is many times faster than `sim run`. Exits with code 1 if any run fails.
+    """
     numbers = seed_range(seeds)
     if ablate is not None and kind is Core.BOTH:
-        raise typer.BadParameter("--ablate takes away a safeguard of one core: say which with --kind")
+        raise typer.BadParameter("--ablate requires --kind raft or --kind replication")
     require_server_extra("logcluster sim")
     if ablate is not None:
         _check_names(f"{kind.value}-ablations", [ablate])

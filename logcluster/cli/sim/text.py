@@ -38,7 +38,7 @@ def print_report(report: SeedReport, *, with_trace: bool, replay_file: Path | No
     _fact("seed", f"{report.seed}" if is_cluster else f"{report.seed} ({report.kind})")
     _fact("options", cell({name: value for name, value in report.options.items() if value is not None}))
     for line in report.derived:
-        _fact("drawn", line)
+        _fact("derived", line)
     for number, line in enumerate(report.plan_lines):
         _fact("plan" if number == 0 else "", line)
     if report.wall_ms:
@@ -55,7 +55,7 @@ def print_report(report: SeedReport, *, with_trace: bool, replay_file: Path | No
     if report.history_file is not None:
         _fact("history", report.history_file)
     if not report.passed:
-        _fact("again", shlex.join(again(report)))
+        _fact("rerun", shlex.join(again(report)))
         if replay_file is not None:
             _fact("replay", shlex.join(["logcluster", "sim", "run", "--replay", str(replay_file)]))
 

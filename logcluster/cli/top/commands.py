@@ -34,19 +34,32 @@ def register(app: typer.Typer) -> None:
 
 async def top_command(
     settings: Settings,
-    interval_text: Annotated[str, typer.Option("--interval", metavar="TIME", help="Between two snapshots.")] = "2s",
-    once: Annotated[bool, typer.Option("--once", help="Two snapshots, one second apart, printed once.")] = False,
-    rows_max: Annotated[int, typer.Option("-n", "--max", min=1, help="So many topics, and so many groups.")] = 10,
+    interval_text: Annotated[
+        str, typer.Option("--interval", metavar="DURATION", help="Time between snapshots.")
+    ] = "2s",
+    once: Annotated[
+        bool, typer.Option("--once", help="Take two snapshots one second apart, print the result and exit.")
+    ] = False,
+    rows_max: Annotated[
+        int, typer.Option("-n", "--max", min=1, help="Maximum number of topics and of groups to show.")
+    ] = 10,
 ) -> None:
-    """Show the cluster live, until Ctrl-C: is all well, brokers, partitions, hottest topics, groups and their lag.
+    """Show a live view of brokers, topics and groups.
 
-    Rates are of the time between two snapshots. LOOP-LAG is how late the event loop ran its timers on average, LOOP-MAX
-    a bound for the worst case. What is not known is `-`. The exit code does not tell whether all is well:
-    `logcluster cluster health` does.
+    The first line shows whether the cluster is healthy and lists any problems. Rates are computed between two
+    snapshots. LOOP-LAG is the mean delay of a broker's event loop, and LOOP-MAX an upper bound for the longest delay.
+    Unknown values are shown as `-`. If the output is not a terminal, each snapshot is printed as a block of text.
+
+    Each broker's `/metrics` is fetched in parallel from its advertised host and HTTP port, with a limit of two seconds.
+    A broker that returns neither metrics nor its status over gRPC is `unreachable`. With `metrics.enabled = false`,
+    request rates, byte rates and event-loop lag are unknown.
+
+    The exit code does not reflect health; use `logcluster cluster health` for that. It is 5 if no broker responds at
+    the start or with --once. If a later snapshot fails, the error is shown and the command continues.
     """
     interval_ms = duration_ms(interval_text)
     if interval_ms < INTERVAL_MS_MIN:
-        raise typer.BadParameter(f"--interval: at least {INTERVAL_MS_MIN} ms")
+        raise typer.BadParameter(f"--interval must be at least {INTERVAL_MS_MIN} ms")
     from logcluster.cli.top.login import pages_for
     from logcluster.overview.sampling import Sampler
     from logcluster.runtime.clock import SystemClock
@@ -94,7 +107,7 @@ async def watch(settings: Settings, sampler: Sampler, clock: Clock, *, interval_
         try:
             after = await sampler.sample()
         except LogClusterError as error:
-            now_ms, reason = clock.now_ms(), f"the cluster does not answer: {error.message}"
+            now_ms, reason = clock.now_ms(), f"the cluster is not responding: {error.message}"
             document, write = failed_json(now_ms, reason), functools.partial(print_verdict, now_ms, [reason])
         else:
             view, before = compare_snapshots(before, after), after

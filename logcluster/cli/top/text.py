@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 BROKER_COLUMNS: Final = ["id", "state", "controller", "leaders", "replicas", "in", "out", "produce/s", "fetch/s",
                          "loop_lag", "loop_max", "cpu", "memory", "disk_free"]  # fmt: skip
 TOPIC_COLUMNS: Final = ["topic", "partitions", "records/s", "bytes"]
-GROUP_COLUMNS: Final = ["group", "state", "members", "lag", "behind", "in/s", "out/s", "trend", "clear_in"]
+GROUP_COLUMNS: Final = ["group", "state", "members", "lag", "lag_time", "in/s", "out/s", "trend", "catch_up"]
 DISK_FREE_SHARE_MIN: Final = 0.1
 LOOP_LAG_MS_MAX: Final = 500.0
 """Both as in the alerts of deploy/prometheus/rules.yaml."""
@@ -42,7 +42,7 @@ def _broker_problems(broker: BrokerRow) -> list[str]:
     name = f"broker {broker.broker_id}"
     found = []
     states = [] if broker.state == "active" else [f"is {broker.state}"]
-    states += [] if broker.reachable else ["does not answer"]
+    states += [] if broker.reachable else ["is not responding"]
     if states:
         found.append(f"{name} {' and '.join(states)}")
     if broker.log_directory_failed:
@@ -53,9 +53,9 @@ def _broker_problems(broker: BrokerRow) -> list[str]:
     if broker.log_directory_full:
         found.append(f"{name}: its disk is full")
     elif free is not None and size and free / size < DISK_FREE_SHARE_MIN:
-        found.append(f"{name}: {bytes_text(free)} left on its disk")
+        found.append(f"{name}: only {bytes_text(free)} free on its disk")
     if broker.event_loop_lag_max_ms is not None and broker.event_loop_lag_max_ms > LOOP_LAG_MS_MAX:
-        found.append(f"{name}: its event loop stood still for over {LOOP_LAG_MS_MAX:.0f} ms")
+        found.append(f"{name}: its event loop stalled for over {LOOP_LAG_MS_MAX:.0f} ms")
     return found
 
 
@@ -109,7 +109,7 @@ def print_verdict(time_ms: int, problems: Sequence[str]) -> None:
     if problems:
         echo("; ".join(problems), fg="red", bold=True)
     else:
-        echo("all is well", fg="green", bold=True)
+        echo("healthy", fg="green", bold=True)
 
 
 def _print_block(columns: Sequence[str], rows: Sequence[dict[str, object]], rows_max: int, word: str) -> None:
@@ -162,11 +162,11 @@ def group_row(group: GroupRow) -> dict[str, object]:
         "state": group.state,
         "members": group.members,
         "lag": group.total.records,
-        "behind": seconds_text(group.total.seconds),
+        "lag_time": seconds_text(group.total.seconds),
         "in/s": group.trend.produced_per_second,
         "out/s": group.trend.consumed_per_second,
         "trend": group.trend.direction,
-        "clear_in": clear_text(group.trend),
+        "catch_up": clear_text(group.trend),
     }
 
 
