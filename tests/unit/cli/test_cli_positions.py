@@ -10,7 +10,7 @@ import pytest
 import typer
 
 from logcluster.cli.command import OutputFormat, Settings
-from logcluster.cli.positions import Position, PositionKind, place, say_local_day
+from logcluster.cli.positions import Position, PositionKind, position, say_local_day
 
 NOW_MS = 1_700_000_000_000
 
@@ -51,7 +51,7 @@ def at(moment_ms: int) -> Position:
     ],
 )
 def test_place_in_a_log(text: str, expected: Position) -> None:
-    assert place(text, now_ms=NOW_MS) == expected
+    assert position(text, now_ms=NOW_MS) == expected
 
 
 @pytest.mark.parametrize(
@@ -65,17 +65,17 @@ def test_place_in_a_log(text: str, expected: Position) -> None:
     ],
 )
 def test_seconds_milli_micro_and_nanoseconds_are_told_apart(text: str) -> None:
-    assert place(text, now_ms=0) == at(NOW_MS)
+    assert position(text, now_ms=0) == at(NOW_MS)
 
 
 def test_fraction_of_seconds_counts() -> None:
-    assert place("@1700000000.25", now_ms=0) == at(NOW_MS + 250)
+    assert position("@1700000000.25", now_ms=0) == at(NOW_MS + 250)
 
 
 def test_time_without_zone_is_local_time() -> None:
     local = datetime.fromtimestamp(NOW_MS / 1000, UTC).astimezone().replace(tzinfo=None)
 
-    assert place(local.isoformat(), now_ms=0) == at(NOW_MS)
+    assert position(local.isoformat(), now_ms=0) == at(NOW_MS)
 
 
 @pytest.mark.usefixtures("new_york")
@@ -91,7 +91,7 @@ def test_time_without_zone_is_local_time() -> None:
 def test_days_begin_at_midnight_of_the_local_time_zone(now: str, text: str, expected: str) -> None:
     now_ms = round(datetime.fromisoformat(now).timestamp() * 1000)
 
-    assert place(text, now_ms=now_ms) == at(round(datetime.fromisoformat(expected).timestamp() * 1000))
+    assert position(text, now_ms=now_ms) == at(round(datetime.fromisoformat(expected).timestamp() * 1000))
 
 
 @pytest.mark.usefixtures("new_york")
@@ -110,19 +110,19 @@ def test_local_time_zone_is_said_where_it_matters(capsys: pytest.CaptureFixture[
 )
 def test_place_that_cannot_be_read_names_what_is_possible(text: str) -> None:
     with pytest.raises(typer.BadParameter, match="beginning, end, an offset"):
-        place(text, now_ms=NOW_MS)
+        position(text, now_ms=NOW_MS)
 
 
 @pytest.mark.parametrize("text", ["9223372036854775808", "99999999999999999999999", "end-99999999999999999999"])
 def test_number_that_no_offset_can_be_is_shown_as_typed(text: str) -> None:
     with pytest.raises(typer.BadParameter, match=f"{text} is larger than any offset"):
-        place(text, now_ms=NOW_MS)
+        position(text, now_ms=NOW_MS)
 
 
 @pytest.mark.parametrize("text", ["@999999999999999999999", "@99999999999999999999999999"])
 def test_time_after_the_year_9999_is_shown_as_typed(text: str) -> None:
     with pytest.raises(typer.BadParameter, match=f"{text} lies beyond the year 9999"):
-        place(text, now_ms=NOW_MS)
+        position(text, now_ms=NOW_MS)
 
 
 @pytest.mark.parametrize(
@@ -138,11 +138,11 @@ def test_time_after_the_year_9999_is_shown_as_typed(text: str) -> None:
     ],
 )
 def test_offset_that_was_probably_meant_as_a_time(text: str, is_time: bool) -> None:
-    found = place(text, now_ms=NOW_MS)
+    found = position(text, now_ms=NOW_MS)
 
     assert found.looks_like_a_time is is_time
     assert ("did you mean `@" in found.hint) is is_time
 
 
 def test_hint_names_the_time_that_was_probably_meant() -> None:
-    assert "`@1700000000` (2023-11-14T22:13:20Z)" in place("1700000000", now_ms=NOW_MS).hint
+    assert "`@1700000000` (2023-11-14T22:13:20Z)" in position("1700000000", now_ms=NOW_MS).hint
