@@ -137,7 +137,7 @@ def test_second_up_and_ports_in_use_are_clear_errors(dev: Dev, tmp_path: Path) -
 
     again = dev.dev("up", "-n", "1", "--port", str(dev.port), "--detach")
     assert again.returncode == 1
-    assert "already runs" in again.stderr
+    assert "is already running" in again.stderr
     assert "dev down" in again.stderr
 
     other = run_cli("dev", "up", "-n", "1", "--port", str(dev.port), "--detach", "--data", str(tmp_path / "other"))

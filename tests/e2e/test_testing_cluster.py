@@ -84,7 +84,7 @@ async def test_kill_stop_pause_resume_and_start_of_one_broker() -> None:
 
         await cluster.stop(first)
         assert cluster.state(first) is ProcessState.STOPPED
-        with pytest.raises(InvalidRequest, match="does not run"):
+        with pytest.raises(InvalidRequest, match="is not running"):
             await cluster.kill(first)
         with pytest.raises(NotFound):
             await cluster.kill(9)

@@ -82,7 +82,7 @@ async def test_top_shows_rates_under_load_and_a_broker_that_was_killed() -> None
         assert sorted(rows) == cluster.broker_ids
         assert [broker_id for broker_id, row in rows.items() if not row["reachable"]] == [victim]
         assert not found["healthy"]
-        assert any(f"broker {victim}" in problem and "does not answer" in problem for problem in found["problems"])
+        assert any(f"broker {victim}" in problem and "is not responding" in problem for problem in found["problems"])
         assert found["partitions"]["under_replicated"] > 0
         text = await top(cluster)
         assert "unreachable" in text

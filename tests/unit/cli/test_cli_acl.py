@@ -51,24 +51,27 @@ def test_operations_go_with_the_things_that_know_them(rights: FakeRights) -> Non
 def test_a_name_that_no_user_has_is_mentioned(rights: FakeRights) -> None:
     shown = run("add", "alise", "User:*", "--operation", "DescribeConfigs", "--cluster", "--host", "10.0.0.7")
     assert shown.exit_code == 0
-    assert "no user is called alise:" in shown.stderr
+    assert "no user is named alise;" in shown.stderr
     assert {(rule.operation, rule.host) for rule in rights.rules} == {(AclOperation.DESCRIBE_CONFIGS, "10.0.0.7")}
 
 
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (["add", "alice", "--topic", "orders"], "what may they do"),
-        (["add", "alice", "--operation", "read"], "with what"),
-        (["add", "alice", "--operation", "raed", "--topic", "x"], "no operation 'raed'"),
+        (["add", "alice", "--topic", "orders"], "an operation is required"),
+        (["add", "alice", "--operation", "read"], "a resource is required"),
+        (["add", "alice", "--operation", "raed", "--topic", "x"], "unknown operation 'raed'"),
         (["add", "alice", "--operation", "read", "--topic", "billing.*"], "--topic billing. --prefix"),
-        (["add", "alice", "--operation", "read", "--topic", "*", "--prefix"], "every name already"),
+        (["add", "alice", "--operation", "read", "--topic", "*", "--prefix"], "already matches all names"),
         (["add", "alice", "--operation", "read", "--topic", ""], "empty"),
-        (["add", "alice", "--operation", "read", "--topic", "x", "--transactional-id", "y"], "of a transactional id"),
-        (["add", "alice", "--operation", "idempotent-write", "--topic", "x"], "with a topic"),
-        (["add", "User:", "--operation", "read", "--topic", "x"], "names nobody"),
-        (["rm"], "which rules"),
-        (["check", "alice", "--operation", "read"], "whether what"),
+        (
+            ["add", "alice", "--operation", "read", "--topic", "x", "--transactional-id", "y"],
+            "applies to a transactional id",
+        ),
+        (["add", "alice", "--operation", "idempotent-write", "--topic", "x"], "does not apply to a topic"),
+        (["add", "User:", "--operation", "read", "--topic", "x"], "is not a principal"),
+        (["rm"], "at least one filter"),
+        (["check", "alice", "--operation", "read"], "an operation and a resource"),
     ],
 )
 def test_what_means_nothing_is_refused_with_what_to_write(rights: FakeRights, words: list[str], said: str) -> None:
@@ -96,7 +99,7 @@ def test_check_says_which_rule_decides(rights: FakeRights) -> None:
     run("add", "Role:billing", "--operation", "read,write", "--topic", "bill", "--prefix")
     allowed = run("check", "alice", "--operation", "read", "--topic", "bills")
     assert allowed.exit_code == 0
-    assert "allow Role:billing read of topics bill*" in allowed.stdout
+    assert "allow Role:billing read on topics bill*" in allowed.stdout
     refused = run("check", "alice", "--operation", "read,delete", "--topic", "bills")
     assert refused.exit_code == 1
     assert "acl add User:alice --operation delete --topic bills" in refused.stderr

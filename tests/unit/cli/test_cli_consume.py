@@ -112,7 +112,7 @@ def test_end_that_is_not_reached_in_time_gives_code_7(cluster: FakeCluster, argu
     assert shown.exit_code == 7
     assert len(shown.stdout.splitlines()) == 14
     error = json.loads(shown.stderr)["error"]
-    assert error["message"] == "nothing came for 0.3 s, and the end is not reached; printed before: 14"
+    assert error["message"] == "no record arrived for 0.3 s before the end was reached; records printed: 14"
     assert error["facts"] == {"printed": "14"}
 
 

@@ -155,7 +155,7 @@ def test_a_part_that_nobody_answers_is_said(admin: FakeAdmin) -> None:
     admin.describe_quorum = _answers(BrokerNotAvailable("no controller"))
     finished = run("--out", "b.tar.gz")
     assert finished.exit_code == 0
-    assert "not in it: quorum.json: no controller" in finished.stderr
+    assert "missing from the bundle: quorum.json: no controller" in finished.stderr
     assert json.loads(contents("b.tar.gz")["quorum.json"])["error"]["message"] == "no controller"
 
 
@@ -212,14 +212,14 @@ def test_groups_are_given_up_when_several_do_not_answer(admin: FakeAdmin) -> Non
     assert run("--out", "b.tar.gz", "--groups").exit_code == 0
     found = json.loads(contents("b.tar.gz")["groups.json"])
     assert [group["group"] for group in found] == names
-    assert sum("not asked" in str(group["error"]) for group in found) == 2
+    assert sum("skipped" in str(group["error"]) for group in found) == 2
 
 
 def test_an_existing_file_is_not_overwritten(admin: FakeAdmin) -> None:
     Path("b.tar.gz").write_text("precious")
     finished = run("--out", "b.tar.gz")
     assert finished.exit_code == 1
-    assert "exists already" in finished.stderr
+    assert "already exists" in finished.stderr
     assert Path("b.tar.gz").read_text() == "precious"
     assert run("--out", "no/such/directory/b.tar.gz").exit_code == 1
 

@@ -114,8 +114,8 @@ def test_sending_back_gives_a_receipt(letters: FakeLetters) -> None:
     result = run("redrive", "workers", "--where", "error=Timeout", "--rate", "2.5")
     options = {"where": {"error": "Timeout"}, "topic": None, "only_group": False, "to": None, "rate": 2.5}
     assert letters.calls == [("redrive", "workers", {**options, "dry_run": dry_run}) for dry_run in (True, False)]
-    assert "sent back 5 letters of workers: 4 to jobs, 1 to mails" in result.output
-    assert "2 letters left: old-0 does not exist" in result.output
+    assert "redrove 5 dead letters of workers: 4 to jobs, 1 to mails" in result.output
+    assert "2 dead letters skipped: old-0 does not exist" in result.output
     assert json.loads(run("redrive", "workers", "--dry-run", "-o", "json").stdout) == {
         "group": "workers",
         "topic": "dlq.workers",
@@ -134,7 +134,9 @@ def test_other_groups_are_named_before_anything_is_sent(letters, monkeypatch):
         raise typer.Abort
 
     output = run("redrive", "workers").output
-    assert output.index("other groups read jobs and receive the records, too: audit, billing") < output.index("sent")
+    assert output.index("other groups read jobs and will also receive the records: audit, billing") < output.index(
+        "redrove"
+    )
     letters.calls.clear()
     monkeypatch.setattr(dlq, "require_yes", decline)
     assert run("redrive", "workers").exit_code != 0
@@ -151,12 +153,12 @@ def test_what_was_done_is_said_when_the_command_fails(letters: FakeLetters) -> N
     letters.failure = ProducerFenced("somebody else")
     result = run("redrive", "workers")
     assert result.exit_code != 0
-    assert "sent back 5 letters before; run it again to go on" in result.output
+    assert "redrove 5 dead letters before stopping; run the command again to continue" in result.output
 
 
 def test_purging(letters: FakeLetters) -> None:
-    assert "would purge 5 letters of workers: 4 from jobs" in run("purge", "workers", "--dry-run").output
-    assert "purged 5 letters" in run("purge", "workers", "--yes").output
+    assert "would purge 5 dead letters of workers: 4 from jobs" in run("purge", "workers", "--dry-run").output
+    assert "purged 5 dead letters" in run("purge", "workers", "--yes").output
     assert [options["dry_run"] for _, _, options in letters.calls] == [True, False]
 
 

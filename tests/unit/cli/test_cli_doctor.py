@@ -226,7 +226,7 @@ class FakeNetwork:
 def network(monkeypatch: pytest.MonkeyPatch) -> FakeNetwork:
     fake = FakeNetwork()
     monkeypatch.setattr(commands, "open_network", lambda timeout_ms, settings: fake)
-    monkeypatch.setattr(examination, "SECOND_LOOK_MS", 1)
+    monkeypatch.setattr(examination, "RECHECK_MS", 1)
     return fake
 
 
@@ -331,20 +331,20 @@ SILENT = quorum_of(voter(0), voter(1, last_contact_ms=40), voter(2, last_contact
         (lambda world: world.dead_calls.add("b0.example"), "bootstrap-grpc b0.example:7070", "", "nobody there"),
         (lambda world: world.hanging.add("b1.example"),
          "bootstrap-tcp b1.example:7070, bootstrap-grpc b1.example:7070, advertised-grpc broker 1, "
-         "advertised-lane broker 1", "quorum-voter node 1", "no answer within 0.2 s"),
+         "advertised-lane broker 1", "quorum-voter node 1", "no response within 0.2 s"),
         (lambda world: world.nodes.update({"b1.example": (0, "shop")}),
-         "advertised-grpc broker 1, advertised-lane broker 1", "", "b1.example:7070 is node 0, another one"),
+         "advertised-grpc broker 1, advertised-lane broker 1", "", "b1.example:7070 belongs to a different node, 0"),
         (lambda world: world.dead_calls.add("lane"),
          "advertised-lane broker 0, advertised-lane broker 1, advertised-lane broker 2",
-         "quorum-voter node 1, quorum-voter node 2", "takes connections, but no call"),
+         "quorum-voter node 1, quorum-voter node 2", "accepts connections, but the request failed"),
         (lambda world: world.nodes.update({"b2.example": (2, "other")}),
          "cluster-id", "", "other: b2.example:7070, broker 2"),
         (lambda world: world.nodes.update({"b2.example": (2, "")}), "", "cluster-id", "none yet: b2.example:7070"),
-        (lambda world: setattr(world, "quorums", [STILL]), "quorum-voter node 2", "", "stands still 40 entries behind"),
-        (lambda world: setattr(world, "quorums", [SILENT]), "quorum-voter node 2", "", "not heard from for 4.1 s"),
-        (lambda world: setattr(world, "quorums", [LOST]), "quorum-voter node 2", "", "came back with another disk"),
+        (lambda world: setattr(world, "quorums", [STILL]), "quorum-voter node 2", "", "stuck 40 entries behind"),
+        (lambda world: setattr(world, "quorums", [SILENT]), "quorum-voter node 2", "", "no contact for 4.1 s"),
+        (lambda world: setattr(world, "quorums", [LOST]), "quorum-voter node 2", "", "restarted with a different disk"),
         (lambda world: setattr(world, "quorums", [INNER]) or world.closed_ports.update({INNER_LANE: REFUSED}),
-         "", "quorum-voter node 2", "has all entries, but does not answer from here at inner:7071"),
+         "", "quorum-voter node 2", "is up to date, but is not reachable from here at inner:7071"),
         (lambda world: setattr(world, "answer", replace(world.answer, brokers=STATES)),
          "broker-state broker 1", "broker-state broker 2", "fenced"),
         (lambda world: setattr(world, "answer", replace(world.answer, topics=(topic((0, 1)),))),
@@ -383,7 +383,7 @@ def test_who_is_refused_hears_what_to_do(network: FakeNetwork, tmp_path: Path) -
         assert said in found["bootstrap-grpc", "b0.example:7070"]["next"], options
     network.refusal = AuthenticationFailed("this certificate is shut out")
     found = checks("--tls-cert", "a.crt", "--tls-key", "a.key", "--user", "bob", "--password-file", "x")
-    assert "another certificate than a.crt" in found["bootstrap-grpc", "b0.example:7070"]["next"]
+    assert "replace the certificate a.crt" in found["bootstrap-grpc", "b0.example:7070"]["next"]
     network.refusal = ClusterAuthorizationFailed("nothing says who is calling")
     assert "--user NAME" in checks()["bootstrap-grpc", "b0.example:7070"]["next"]
     found = checks("--user", "bob", "--password-file", "x")
@@ -395,7 +395,7 @@ def test_who_this_is_to_the_cluster(network: FakeNetwork) -> None:
     network.work.caller.principal = "anonymous"
     assert checks(exit_code=0)["login", ""]["status"] == "warning"
     network.work.caller.rights_apply = False
-    assert "whoever reaches the cluster" in checks(exit_code=0)["login", ""]["found"]
+    assert "anyone who can reach the cluster" in checks(exit_code=0)["login", ""]["found"]
     network.addresses = {host: ["127.0.0.1"] for host in network.addresses}
     assert checks()["login", ""]["status"] == "ok", "nobody else reaches it"
     network.work.error = UnsupportedVersion("no such service")
@@ -424,7 +424,7 @@ def test_whether_a_topic_and_a_group_may_be_used(network: FakeNetwork) -> None:
     network.work.rules[AclOperation.READ] = rule
     found = checks(*wanted, exit_code=0)
     assert found["rights", "topic orders"]["found"] == (
-        "read: yes, allow User:* read of every topic; write: no, no rule allows it"
+        "read: yes, allow User:* read on every topic; write: no, no rule allows it"
     )
     network.work.rules[AclOperation.READ] = rule._replace(permission=Permission.DENY)
     assert "acl rm" in checks(*wanted, exit_code=1)["rights", "topic orders"]["next"]
@@ -434,7 +434,7 @@ def test_what_happened_is_said_in_few_words() -> None:
     wrapped = BrokerNotAvailable("failed to connect to all addresses; last error: UNKNOWN: ipv4:1.2.3.4:5: refused")
     assert reason_of(wrapped, 1_000) == "ipv4:1.2.3.4:5: refused (BrokerNotAvailable)"
     assert reason_of(OSError(113, "No route to host"), 1_000) == "No route to host"
-    assert reason_of(TimeoutError(), 1_500) == "no answer within 1.5 s"
+    assert reason_of(TimeoutError(), 1_500) == "no response within 1.5 s"
     assert "not a host name" in reason_of(UnicodeError("label too long"), 1_000)
 
 
@@ -446,12 +446,12 @@ def test_without_any_answer_the_rest_is_not_checked_and_says_so(network: FakeNet
         "advertised", "cluster-id", "quorum-leader", "broker-state", "partitions", "transactions",
         "transactions-undecided", "queues", "dead-letters",
     }  # fmt: skip
-    assert found["cluster-id", ""]["found"] == "not checked: no broker answered"
+    assert found["cluster-id", ""]["found"] == "not checked: no broker responded"
 
 
 @pytest.mark.parametrize(
     ("host", "addresses", "words"),
-    [("localhost", ["::1", "127.0.0.1"], "connect to itself"), ("0.0.0.0", ["0.0.0.0"], "an address to listen on")],
+    [("localhost", ["::1", "127.0.0.1"], "a loopback address"), ("0.0.0.0", ["0.0.0.0"], "a wildcard address")],
 )
 def test_an_advertised_address_that_is_every_client_itself_is_found(
     network: FakeNetwork, host: str, addresses: list[str], words: str
@@ -500,7 +500,7 @@ def test_transactions_that_hang_are_named_with_what_they_wait_for(network: FakeN
     network.transactions["b1.example"] = UnsupportedVersion("an older broker")
     check = checks(exit_code=1)["transactions", ""]
     assert check["found"] == (
-        "2 open for longer than their timeout: stuck (500 s, committing, waits for orders-3, group billing), "
+        "2 open for longer than their timeout: stuck (500 s, committing, waiting for orders-3, group billing), "
         "left (71 s, not aborted)"
     )
     network.transactions = {"b1.example": BrokerNotAvailable("nobody there")}
@@ -517,7 +517,7 @@ def test_partitions_are_told_apart_by_what_they_lack(network: FakeNetwork) -> No
     assert bad(found, "warning") == {("partitions-under-replicated", "")}
     assert "1 of 5 have no leader: lost-0 (replicas 0, 1, 2)" in found["partitions-offline", ""]["found"]
     assert found["partitions-under-min-isr", ""]["found"].endswith(
-        "2 of 5 refuse writes with acks=all: orders-2, lost-0"
+        "2 of 5 reject writes with acks=all: orders-2, lost-0"
     )
     assert found["partitions-under-replicated", ""]["found"].endswith("orders-1 (without 2)")
     assert network.asked_for == ["orders", "lost"]
@@ -666,8 +666,8 @@ def test_work_that_waits_for_somebody_is_a_warning(network: FakeNetwork) -> None
     }
     assert "2 prepared transactions without a decision: old#2" in found["transactions-undecided", ""]["found"]
     assert found["queues-blocked", ""]["found"].endswith("jobs-0 of strict at 17")
-    assert found["queues-without-workers", ""]["found"] == "work and no workers: left (3 records)"
-    assert found["dead-letters", ""]["found"].endswith("process: g (4)")
+    assert found["queues-without-workers", ""]["found"] == "unfinished records but no workers: left (3 records)"
+    assert found["dead-letters", ""]["found"].endswith("undecided dead letters: g (4)")
 
 
 def test_a_stalled_queue_is_a_warning(network: FakeNetwork) -> None:
@@ -682,7 +682,7 @@ def test_a_stalled_queue_is_a_warning(network: FakeNetwork) -> None:
 def test_work_that_cannot_be_counted_in_time_is_said(network: FakeNetwork) -> None:
     network.work.error = BrokerNotAvailable("nobody there")
     found = checks(exit_code=0)
-    assert found["dead-letters", ""]["next"] == "`logcluster dlq ls` asks for longer"
+    assert found["dead-letters", ""]["next"] == "run `logcluster dlq ls`, which has a longer timeout"
     network.work.error = UnsupportedVersion("an older broker")
     assert not bad(checks(exit_code=0), "warning")
 
@@ -694,7 +694,7 @@ def test_checks_say_when_they_cover_only_what_the_caller_may_see(
     network.work.caller.is_super, network.work.caller.rights_apply = is_super, rights_apply
     found = checks(exit_code=0)
     for name in ("partitions-offline", "transactions", "transactions-undecided", "queues-blocked", "dead-letters"):
-        assert ("only what you may see" in found[name, ""]["found"]) == (rights_apply and not is_super)
+        assert ("only what you may describe" in found[name, ""]["found"]) == (rights_apply and not is_super)
 
 
 def test_hidden_dead_letters_are_not_taken_for_a_timeout(network: FakeNetwork) -> None:
@@ -702,10 +702,10 @@ def test_hidden_dead_letters_are_not_taken_for_a_timeout(network: FakeNetwork) -
         raise TopicAuthorizationFailed("alice may not describe dlq.g")
 
     network.work.dead_letters.groups = refuse
-    assert checks(exit_code=0)["dead-letters", ""]["next"].startswith("ask as a super user")
+    assert checks(exit_code=0)["dead-letters", ""]["next"].startswith("run the check as a super user")
 
 
 @pytest.mark.parametrize("refusal", [AuthenticationFailed("no"), ClusterAuthorizationFailed("no")])
 def test_a_refusal_is_not_reported_as_silence(network: FakeNetwork, refusal: LogClusterError) -> None:
     network.refusal = refusal
-    assert checks(exit_code=1)["cluster-id", ""]["found"] == "not checked: access was refused"
+    assert checks(exit_code=1)["cluster-id", ""]["found"] == "not checked: access was denied"

@@ -52,7 +52,7 @@ def test_full_disk_under_standard_output_is_a_sentence_that_names_it(work: str) 
 
     assert ended.returncode == 1
     assert ended.stderr.splitlines()[0] == "error: cannot write to standard output (/dev/full): the disk is full"
-    assert ended.stderr.splitlines()[1].startswith("next:  free some space")
+    assert ended.stderr.splitlines()[1].startswith("next:  free disk space")
     assert "Traceback" not in ended.stderr
     assert "Exception ignored" not in ended.stderr
 

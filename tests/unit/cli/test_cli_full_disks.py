@@ -30,7 +30,7 @@ async def test_the_cluster_is_not_healthy_and_says_whose_disk_it_is() -> None:
     health = await _health(client)
     assert health["healthy"] is False
     assert health["full_brokers"] == [2]
-    assert _what_is_wrong(health) == "brokers whose disk is full: 2 (1 of 2)"
+    assert _what_is_wrong(health) == "brokers with a full disk: 2 (1 of 2)"
 
 
 def test_a_list_of_brokers_shows_it() -> None:

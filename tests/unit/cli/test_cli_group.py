@@ -211,14 +211,14 @@ def test_description_says_what_members_have_do_and_wait_for(groups: FakeGroups) 
     shown = run("describe", "billing")
 
     assert shown.exit_code == 0
-    assert "reconciling   1 member   epoch 5 (assignment of 4)   uniform   coordinator 2" in shown.stdout
+    assert "reconciling   1 member   epoch 5 (assignment epoch 4)   uniform   coordinator 2" in shown.stdout
     lines = shown.stdout.splitlines()
     member = next(line for line in lines if line.startswith("worker/6f1c2a7e"))
-    for part in ("10.0.0.7", "waiting", "orders:0-1,3", "orders:2", "1.5 s", "since 3m 20s"):
+    for part in ("10.0.0.7", "waiting", "orders:0-1,3", "orders:2", "1.5 s", "for 3m 20s"):
         assert part in member
     assert ["orders", "0", "40", "100", "60", "1m", "15s", "6f1c2a7e"] in rows(shown.stdout)
     assert ["orders", "1", "-", "5", "-", "-", "6f1c2a7e"] in rows(shown.stdout)
-    assert "60 records behind; oldest unread 1m 15s old; 1 partition not known" in shown.stdout
+    assert "60 records behind; oldest unread 1m 15s old; 1 partition unknown" in shown.stdout
 
 
 def test_description_as_json_has_all_members_and_offsets(groups: FakeGroups) -> None:
@@ -259,7 +259,7 @@ def test_what_members_of_other_protocols_have_is_shown_by_its_size(groups: FakeG
 
     shown = run("describe", "billing")
     assert "classic (connect)" in shown.stdout
-    assert "1,234 bytes of its own" in shown.stdout
+    assert "custom assignment (1,234 bytes)" in shown.stdout
 
     document = json.loads(run("describe", "billing", "-o", "json").stdout)
     assert (document["kind"], document["protocol_type"]) == ("classic", "connect")
@@ -285,7 +285,8 @@ def test_lag_takes_two_looks_and_says_when_it_is_cleared(groups: FakeGroups) -> 
 
     assert shown.exit_code == 0
     assert (
-        "1,000 records behind; oldest unread 4 s old; 100.0/s in, 300.0/s out; shrinking, clear in 5 s" in shown.stdout
+        "1,000 records behind; oldest unread 4 s old; 100.0/s in, 300.0/s out; shrinking, catches up in 5 s"
+        in shown.stdout
     )
     assert ["orders", "0", "600", "1600", "1000", "4", "s", "100.00", "300.00", "shrinking", "5", "s"] in rows(
         shown.stdout
@@ -322,7 +323,7 @@ def test_watched_lag_is_a_line_per_interval_when_piped(groups: FakeGroups) -> No
     lines = shown.stdout.splitlines()
     assert len(lines) == 2
     assert "50 records behind" in lines[0]
-    assert "0.0/s in, 50.0/s out; shrinking, clear in 1 s" in lines[0]
+    assert "0.0/s in, 50.0/s out; shrinking, catches up in 1 s" in lines[0]
     assert "0 records behind" in lines[1]
 
 
@@ -354,7 +355,7 @@ def test_dry_run_of_a_reset_shows_before_and_after(groups: FakeGroups) -> None:
     assert groups.calls == [("reset", ("billing",), {"to": "beginning", "topics": None, "dry_run": True})]
     assert rows(shown.stdout)[1:] == [
         ["orders", "0", "40", "0", "-40"],
-        ["orders", "1", "-", "7", "-", "nearest", "in", "the", "log"],
+        ["orders", "1", "-", "7", "-", "nearest", "valid", "offset"],
     ]
     assert "would set 2 offsets" in shown.stderr
 
@@ -481,7 +482,10 @@ def test_offset_beyond_the_end_that_looks_like_a_time_is_refused(groups: FakeGro
 
     assert shown.exit_code == 1
     assert [options["dry_run"] for _, _, options in groups.calls] == [True], "nothing was changed"
-    assert "offset 1700000000 is beyond the end of every partition (the furthest is orders-0 with 100)" in shown.stderr
+    assert (
+        "offset 1700000000 is beyond the end of every partition (the highest end offset is 100, in orders-0)"
+        in shown.stderr
+    )
     assert "did you mean `@1700000000` (2023-11-14T22:13:20Z)?" in shown.stderr
 
 
@@ -556,7 +560,7 @@ def test_events_tell_who_what_and_why(groups: FakeGroups) -> None:
     assert first.split()[0] == "7"
     assert "joined" in first
     assert "6f1c2a7e at 10.0.0.7  a new member" in first
-    assert "a member came  [6f1c2a7e 2, b 1; 1 move]" in second
+    assert "a member came  [6f1c2a7e 2, b 1; 1 moved]" in second
 
 
 def test_events_as_json_are_one_list(groups: FakeGroups) -> None:

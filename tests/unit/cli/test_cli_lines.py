@@ -67,7 +67,7 @@ async def test_line_that_is_too_long_is_refused_by_its_number(
     path.write_bytes(b"a\n" + b"x" * 100 + b"\n" + b"y" * 101 + b"\nb\n")
     found: list[bytes] = []
 
-    with pytest.raises(InputRefused, match="line 3 is too long for a record: it has more than 100 bytes"):
+    with pytest.raises(InputRefused, match="line 3 is too long for a record: it exceeds 100 bytes"):
         async for chunk in read_lines(path, size_bytes_max=100):
             found += chunk
 

@@ -66,7 +66,7 @@ def test_the_password_of_another_user_is_not_sent(monkeypatch: pytest.MonkeyPatc
 def test_contradictions_are_told(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(typer.BadParameter, match="--token-file"):
         login({"user": "alice", "token_file": "t"})
-    with pytest.raises(CommandFailed, match="no user") as caught:
+    with pytest.raises(CommandFailed, match="without a user") as caught:
         login({"password_file": "a.pw"})
     assert "--new-password-file" in caught.value.hint
     monkeypatch.setenv(VARIABLES["user"], "alice")
@@ -86,7 +86,7 @@ def test_a_password_is_asked_for_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(passwords, "ask", ask)
     for _ in range(2):
         assert login({"user": "alice"}) == {"user": "alice", "password": "secret"}
-    assert asked == [("Password of alice", {"hide_input": True})]
+    assert asked == [("Password for alice", {"hide_input": True})]
 
 
 async def test_typing_a_password_takes_nothing_of_the_commands_time(monkeypatch: pytest.MonkeyPatch) -> None:

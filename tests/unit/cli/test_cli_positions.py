@@ -115,13 +115,13 @@ def test_place_that_cannot_be_read_names_what_is_possible(text: str) -> None:
 
 @pytest.mark.parametrize("text", ["9223372036854775808", "99999999999999999999999", "end-99999999999999999999"])
 def test_number_that_no_offset_can_be_is_shown_as_typed(text: str) -> None:
-    with pytest.raises(typer.BadParameter, match=f"{text} is larger than any offset"):
+    with pytest.raises(typer.BadParameter, match=f"{text} exceeds the maximum offset"):
         position(text, now_ms=NOW_MS)
 
 
 @pytest.mark.parametrize("text", ["@999999999999999999999", "@99999999999999999999999999"])
 def test_time_after_the_year_9999_is_shown_as_typed(text: str) -> None:
-    with pytest.raises(typer.BadParameter, match=f"{text} lies beyond the year 9999"):
+    with pytest.raises(typer.BadParameter, match=f"{text} is after the year 9999"):
         position(text, now_ms=NOW_MS)
 
 

@@ -61,9 +61,9 @@ EXPECTED: list[Record] = [(b"1001", "Müller".encode(), []), (b"1002", "Søren".
     [
         (TEXT.encode(), [], ""),
         (TEXT.rstrip().encode(), [], ""),
-        (TEXT.encode("utf-8-sig"), [], "begins with a byte order mark, which is left out; --raw keeps it"),
-        (TEXT.encode("utf-16"), [], "the input is UTF-16: it is sent as UTF-8"),
-        (b"\xfe\xff" + TEXT.encode("utf-16-be"), [], "the input is UTF-16: it is sent as UTF-8"),
+        (TEXT.encode("utf-8-sig"), [], "removed the byte order mark at the start of the input; use --raw"),
+        (TEXT.encode("utf-16"), [], "the input is UTF-16 and is converted to UTF-8"),
+        (b"\xfe\xff" + TEXT.encode("utf-16-be"), [], "the input is UTF-16 and is converted to UTF-8"),
         (TEXT.replace("\n", "\r\n").encode(), ["--crlf"], ""),
         (TEXT.replace("\n", "\r\n").encode("utf-16"), ["--crlf"], "the input is UTF-16"),
     ],
@@ -86,7 +86,7 @@ def test_carriage_returns_stay_and_are_spoken_of_once(cluster: FakeCluster, tmp_
     assert values(cluster) == [b"a", b"b\r", b"c\r"]
     assert shown.stderr.count("note:") == 1
     assert "line 2 ends with a carriage return" in shown.stderr
-    assert "--crlf removes it" in shown.stderr
+    assert "use --crlf to remove it" in shown.stderr
 
 
 def test_text_in_a_legacy_code_page_passes_as_bytes(cluster: FakeCluster, tmp_path: Path) -> None:
@@ -135,7 +135,7 @@ def test_bytes_that_only_begin_like_utf_16_are_sent_with_a_warning(
 
     assert shown.exit_code == 0
     assert values(cluster) == data.removesuffix(b"\n").split(b"\n")
-    assert "is not UTF-16 text: its bytes are sent unchanged" in shown.stderr
+    assert "is not UTF-16 text; its bytes are sent unchanged" in shown.stderr
 
 
 @pytest.mark.parametrize("text", ["one line", "\u4e0a\u6d77", "\u4e0a\ufffd\U0001f600\n"])
@@ -148,16 +148,17 @@ def test_utf_16_that_another_program_has_appended_to_is_refused(cluster: FakeClu
     shown = run(data=TEXT.encode("utf-16") + b"odd", folder=tmp_path)
 
     assert shown.exit_code == 1
-    assert "begins as UTF-16 and is none" in shown.stderr
+    assert "starts as UTF-16 but is invalid" in shown.stderr
 
 
 def test_notices_are_in_the_summary_when_it_is_json(cluster: FakeCluster, tmp_path: Path) -> None:
     shown = run("-o", "json", data=b"\xef\xbb\xbfa\r\n", folder=tmp_path)
 
     summary = json.loads(shown.stdout)
-    assert [notice.split(",")[0] for notice in summary["notices"]] == [
-        "the input begins with a byte order mark",
-        "line 1 ends with a carriage return",
+    assert summary["notices"] == [
+        "removed the byte order mark at the start of the input; use --raw to keep it in the first record",
+        "line 1 ends with a carriage return (Windows line ending), which is kept in the record; "
+        "use --crlf to remove it",
     ]
     assert (summary["sent"], summary["acked"], summary["failed"], summary["unknown"]) == (1, 1, 0, 0)
     assert shown.stderr == ""
@@ -258,31 +259,31 @@ def test_fields_that_no_record_has_are_left_out_aloud(cluster: FakeCluster, tmp_
     shown = run("--format", "json", data=b'{"value": "a", "Key": "k"}\n' * 3, folder=tmp_path)
 
     assert records(cluster) == [(None, b"a", [])] * 3
-    assert shown.stderr.count("left out, as no record has such a field: 'Key'") == 1
+    assert shown.stderr.count("ignoring unknown fields: 'Key'") == 1
 
 
 @pytest.mark.parametrize(
     ("line", "cause"),
     [
-        (b"plain text", "this is no JSON: Expecting value at character 1: plain text"),
-        (b'{"value": "a"', "this is no JSON: Expecting ',' delimiter at character 14"),
-        (b'["a"]', 'this is no JSON object: ["a"]'),
+        (b"plain text", "invalid JSON: Expecting value at character 1: plain text"),
+        (b'{"value": "a"', "invalid JSON: Expecting ',' delimiter at character 14"),
+        (b'["a"]', 'expected a JSON object: ["a"]'),
         (b'{"value": "\xff"}', "byte 12 is not UTF-8"),
-        (b'{"key": "a"}', "there is no value"),
-        (b'{"value": {"id": 1}}', 'value is no text: {"id": 1}'),
-        (b'{"value": "a", "value_base64": "YQ=="}', "value and value_base64 are both there"),
-        (b'{"value_base64": "Y"}', 'value_base64 is no base64: "Y"'),
-        (b'{"value_base64": 5}', "value_base64 is no base64: 5"),
-        (b'{"value": "a", "key": 7}', "key is no text: 7"),
-        (b'{"value": "\\ud800"}', "value has half of a surrogate pair"),
+        (b'{"key": "a"}', "the value field is missing"),
+        (b'{"value": {"id": 1}}', 'value must be a string: {"id": 1}'),
+        (b'{"value": "a", "value_base64": "YQ=="}', "value and value_base64 are both set"),
+        (b'{"value_base64": "Y"}', 'value_base64 is not valid base64: "Y"'),
+        (b'{"value_base64": 5}', "value_base64 is not valid base64: 5"),
+        (b'{"value": "a", "key": 7}', "key must be a string: 7"),
+        (b'{"value": "\\ud800"}', "value contains an unpaired surrogate"),
         (
             b'{"value": "a", "timestamp_ms": "now"}',
-            'timestamp_ms is no whole number from 0 to 9223372036854775807: "now"',
+            'timestamp_ms must be an integer from 0 to 9223372036854775807: "now"',
         ),
         (b'{"value": "a", "timestamp_ms": 99999999999999999999}', ": 99999999999999999999"),
-        (b'{"value": "a", "headers": "x"}', 'headers are no list of objects: "x"'),
+        (b'{"value": "a", "headers": "x"}', 'headers must be an array of objects: "x"'),
         (b'{"value": "a", "headers": [{"value": "x"}]}', 'a header has no key: {"value": "x"}'),
-        (b"[" * 100_000, "this is no JSON: nested too deep"),
+        (b"[" * 100_000, "invalid JSON: nested too deep"),
         (b"\x1b[31mred", r"Expecting value at character 1: \x1b[31mred"),
     ],
 )
@@ -294,7 +295,7 @@ def test_line_that_is_no_record_is_named_with_its_cause(
     assert shown.exit_code == 1
     assert "error: line 3: " in shown.stderr
     assert cause in shown.stderr
-    assert "sent before it: 1" in shown.stderr
+    assert "sent before the error: 1" in shown.stderr
     assert "1 of 1 records acknowledged" in shown.stderr
     assert values(cluster) == [b"1"]
 
@@ -303,7 +304,7 @@ def test_record_without_a_partition_to_keep_is_refused(cluster: FakeCluster, tmp
     shown = run("--format", "json", "--keep-partitions", data=b'{"value": "a"}\n', folder=tmp_path)
 
     assert shown.exit_code == 1
-    assert "line 1: there is no partition to keep" in shown.stderr
+    assert "line 1: the partition field is missing" in shown.stderr
 
 
 # Failures.
@@ -314,7 +315,7 @@ def test_record_that_no_topic_takes_is_named_by_its_line(cluster: FakeCluster, t
 
     assert shown.exit_code == 1
     assert json.loads(shown.stdout)["acked"] == 1
-    assert "the first, line 2: a record of 8388" in json.loads(shown.stderr)["error"]["message"]
+    assert "first failure at line 2: a record of 8388" in json.loads(shown.stderr)["error"]["message"]
 
 
 def test_partition_that_does_not_exist_is_a_sentence_with_what_was_sent(cluster: FakeCluster, tmp_path: Path) -> None:
@@ -323,7 +324,7 @@ def test_partition_that_does_not_exist_is_a_sentence_with_what_was_sent(cluster:
     shown = run("--format", "json", "--keep-partitions", data=data, folder=tmp_path)
 
     assert shown.exit_code == 3
-    assert "1 of 2 records failed; the first, line 2: topic 't' has partitions 0 to 0, not 7" in shown.stderr
+    assert "1 of 2 records failed; first failure at line 2: topic 't' has partitions 0 to 0, not 7" in shown.stderr
 
 
 def test_silent_broker_ends_the_work_after_the_timeout_with_code_7(cluster: FakeCluster, tmp_path: Path) -> None:
@@ -341,7 +342,7 @@ def test_silent_broker_ends_the_work_after_the_timeout_with_code_7(cluster: Fake
     summary = json.loads(shown.stdout)
     assert (summary["sent"], summary["acked"], summary["failed"], summary["unknown"]) == (2, 1, 1, 1)
     message = json.loads(shown.stderr)["error"]["message"]
-    assert "1 of 2 records failed, 1 of them with an unknown outcome; the first, line 2: no acknowledg" in message
+    assert "1 of 2 records failed, 1 of them with an unknown outcome; first failure at line 2: timed out" in message
 
 
 @pytest.mark.parametrize("is_named", [False, True], ids=["standard-input", "named-pipe"])

@@ -190,12 +190,12 @@ def test_queues_are_listed(admin: FakeAdmin) -> None:
 
 def test_a_description_names_what_is_blocked_and_what_is_not_known(admin: FakeAdmin) -> None:
     shown = run("describe", "workers")
-    assert "1,200 records to do; 30 in flight; 2 delayed; 1 on the way to the dead letters" in shown.stdout
-    assert "jobs-0 blocked at 17; 1 partition stalled (read-failed); 1 partition not known" in shown.stdout
+    assert "1,200 records unfinished; 30 in flight; 2 delayed; 1 being dead-lettered" in shown.stdout
+    assert "jobs-0 blocked at 17; 1 partition stalled (read-failed); 1 partition unknown" in shown.stdout
     assert "jobs-0 is stalled: records cannot be read: \\x1b[2J\n  hint: see the log" in shown.stdout
     assert "policy: queue.paused=true" in shown.stdout
     assert "a\\nb/0f9a2c1e" in shown.stdout, "the client's name stays on its line"
-    assert "jobs-1 is not known: jobs-1 has no leader that answers" in shown.stderr
+    assert "the state of jobs-1 is unknown: jobs-1 has no leader that answers" in shown.stderr
     document = json.loads(run("describe", "workers", "-o", "json").stdout)
     assert (document["depth"], document["blocked_partitions"], document["unknown_partitions"]) == (1_200, 1, 1)
     assert document["policy"] == {"queue.paused": "true"}
@@ -206,7 +206,7 @@ def test_a_description_names_what_is_blocked_and_what_is_not_known(admin: FakeAd
 
 def test_lag_is_one_line(admin: FakeAdmin) -> None:
     (line,) = run("lag", "workers").stdout.splitlines()
-    assert line.startswith("workers  1,200 records to do; 30 in flight")
+    assert line.startswith("workers  1,200 records unfinished; 30 in flight")
     assert json.loads(run("lag", "workers", "-o", "json").stdout)["depth"] == 1_200
     assert run("lag", "workers", "--watch", "--interval", "1ms").exit_code == 2
 

@@ -124,10 +124,10 @@ def test_describe_shows_whose_disk_is_lost_and_who_joins(monkeypatch: pytest.Mon
 def test_a_change_is_told_in_a_sentence_or_as_json(monkeypatch: pytest.MonkeyPatch) -> None:
     client = FakeClient()
     shown = run(monkeypatch, client, "quorum", "replace", "3", "--wait")
-    assert (shown.exit_code, shown.stdout) == (0, "node 3 votes with the disk it runs on\n")
+    assert (shown.exit_code, shown.stdout) == (0, "node 3 is now a voter with its new disk\n")
     shown = run(monkeypatch, client, "quorum", "add", "4", "--address", "b4.example:7071", "-o", "json")
     assert json.loads(shown.stdout) == {"change": "add", "node_id": 4, "done": True}
-    assert run(monkeypatch, client, "quorum", "remove", "2").stdout == "node 2 votes no more\n"
+    assert run(monkeypatch, client, "quorum", "remove", "2").stdout == "node 2 is no longer a voter\n"
     assert client.asked == [
         ("replace_voter", 3, {"address": None, "wait": True}),
         ("add_voter", 4, {"address": "b4.example:7071", "wait": False}),
@@ -156,7 +156,7 @@ def test_health_names_the_missing_voters_and_the_command(monkeypatch: pytest.Mon
     assert run(monkeypatch, FakeClient(), "health").exit_code == 0
     shown = run(monkeypatch, FakeClient(described=DISK_LOST), "health")
     assert shown.exit_code == 5
-    assert "voters of the metadata quorum missing: 2 (silent), 3 (disk lost)" in shown.stderr
+    assert "missing quorum voters: 2 (silent), 3 (disk lost)" in shown.stderr
     assert "logcluster cluster quorum replace NODE_ID" in shown.stderr
 
 
@@ -182,7 +182,7 @@ def test_health_names_the_queues_that_a_fault_stalls(monkeypatch: pytest.MonkeyP
     client.stalls = [QueueStall("g", "jobs", 0, "blocked", "", ""), QueueStall("g", "jobs", 1, "retry-limit", "", "")]
     shown = run(monkeypatch, client, "health")
     assert shown.exit_code == 5
-    assert "queues that make no progress: jobs-1 of g (retry-limit)\n" in shown.stderr
+    assert "stalled queues: jobs-1 of g (retry-limit)\n" in shown.stderr
     waited = run(monkeypatch, client, "wait", "--timeout", "50ms")
     assert "no progress" not in waited.stderr and "0 of 1 brokers are active" in waited.stderr
     client.stalls = Disconnected("gone")

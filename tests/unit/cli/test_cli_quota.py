@@ -48,12 +48,12 @@ def test_quotas_are_set_shown_and_removed(rights: FakeRights) -> None:
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (["producer_byte_rate=1"], "for whom"),
+        (["producer_byte_rate=1"], "one of --for-user"),
         (["--for-user", "", "producer_byte_rate=1"], "empty"),
-        (["--for-user", "a", "speed=1"], "no quota 'speed'"),
-        (["--for-user", "a", "request_percentage=much"], "not a number"),
-        (["--for-user", "a", "request_percentage=nan"], "not a number"),
-        (["--for-user", "a", "request_percentage=-1"], "not a number"),
+        (["--for-user", "a", "speed=1"], "unknown quota 'speed'"),
+        (["--for-user", "a", "request_percentage=much"], "must be a non-negative number"),
+        (["--for-user", "a", "request_percentage=nan"], "must be a non-negative number"),
+        (["--for-user", "a", "request_percentage=-1"], "must be a non-negative number"),
         (["--for-user", "a", "producer_byte_rate=10 apples"], "not a size"),
         (["--for-user", "a", "producer_byte_rate"], "not key=value"),
     ],

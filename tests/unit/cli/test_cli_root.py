@@ -43,7 +43,7 @@ finally:
     finished = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert "List the topics." in finished.stdout
     assert "logcluster.cli.admin.topics" in finished.stderr
-    assert not any(f"logcluster.cli.{name}'" in finished.stderr for name in ("sim", "bench", "debug", "users"))
+    assert not any(f"logcluster.cli.{name}'" in finished.stderr for name in ("sim", "bench", "debug", "admin.users"))
 
 
 def test_console_scripts_of_the_first_release_still_work() -> None:

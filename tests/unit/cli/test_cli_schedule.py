@@ -71,7 +71,7 @@ def test_what_waits_is_listed(schedules: FakeSchedules) -> None:
     result = run("ls", "jobs")
     assert result.exit_code == 0
     assert "alice" in result.output and WAITING[1].schedule_id in result.output
-    assert "7 records in all" in result.output
+    assert "7 records in total" in result.output
     found = json.loads(run("ls", "jobs", "-n", "1", "-o", "json").stdout)
     assert found == [
         {

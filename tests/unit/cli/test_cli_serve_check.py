@@ -110,7 +110,7 @@ def test_voter_entry_that_does_not_fit_the_lane_port_is_a_warning(node: NodePlan
     exit_code, told = check(node, '--set=quorum.voters=["0@127.0.0.1:1"]')
 
     assert (exit_code, told["warnings"] >= 1) == (0, True)  # type: ignore[operator]
-    assert any("quorum.voters says 127.0.0.1:1 of this node" in row["found"] for row in told["checks"])  # type: ignore[attr-defined]
+    assert any("quorum.voters lists this node as 127.0.0.1:1" in row["found"] for row in told["checks"])  # type: ignore[attr-defined]
 
 
 def test_text_says_what_to_do(node: NodePlan) -> None:
@@ -119,8 +119,8 @@ def test_text_says_what_to_do(node: NodePlan) -> None:
     )
 
     assert shown.exit_code == 2
-    assert shown.stdout.splitlines()[:2] == ["mistake: node.rollen is unknown", "  next: did you mean node.roles?"]
-    assert shown.stdout.splitlines()[-1].startswith(f"{node.config_path}: 1 mistake")
+    assert shown.stdout.splitlines()[:2] == ["error: node.rollen is unknown", "  next: did you mean node.roles?"]
+    assert shown.stdout.splitlines()[-1].startswith(f"{node.config_path}: 1 error")
 
 
 def test_too_few_open_files_are_a_warning(node: NodePlan, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -123,7 +123,7 @@ def test_seed_range_includes_both_ends() -> None:
         ("500..1", "write 1..500"),
         ("a..b", "not a range"),
         ("-1..5", "not a range"),
-        ("0..1000000", "in parts"),
+        ("0..1000000", "split it"),
         (f"{2**63}..{2**63}", "at most"),
     ],
 )
@@ -169,7 +169,7 @@ def test_single_seed_that_passes_shows_plan_speed_and_trace(sim: Invoke) -> None
     assert "crash node:1" in shown.stdout
     assert "16.0 x real time" in shown.stdout
     assert "hash-1-3" in shown.stdout
-    assert "drawn      link delay 1 ms" in shown.stdout
+    assert "derived    link delay 1 ms" in shown.stdout
     assert "passed" in shown.stdout
     assert "timeline" not in shown.stdout
     assert not Path("sim-failures").exists()
@@ -282,7 +282,7 @@ def test_shrink_saves_and_shows_the_small_plan(sim: Invoke) -> None:
     shown = sim("run", "--seed", "5", "--shrink")
 
     assert shown.exit_code == 1
-    assert "3 faults made 1 in" in shown.stderr
+    assert "reduced 3 faults to 1 in" in shown.stderr
     assert "1 faults in 8000 ms" in shown.stdout
     assert "hash-5-1" in shown.stdout
     document = json.loads(Path("sim-failures/seed-5.json").read_text())
@@ -296,7 +296,7 @@ def test_shrink_of_a_campaign_takes_the_first_failure_of_each_name(sim: Invoke) 
 
     plans = {seed: json.loads(Path(f"sim-failures/seed-{seed}.json").read_text())["plan"] for seed in (5, 10, 13)}
     assert [len(plans[5]["faults"]), len(plans[10]["faults"]), plans[13]] == [1, 3, None]
-    assert "seed 13: the run gave no plan" in shown.stderr
+    assert "seed 13: the run produced no fault plan" in shown.stderr
 
 
 def test_interrupt_sums_up_what_was_done(sim: Invoke, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -342,7 +342,7 @@ def test_scenarios_pass_with_and_fail_without_their_safeguard(sim: Invoke) -> No
     assert shown.exit_code == 1
     assert {name: row["passed"] for name, row in rows.items()} == {"good": True, "harmless": False, "broken": False}
     assert rows["broken"]["detail"] == "lost-write: gone"
-    assert "nothing is found" in rows["harmless"]["detail"]
+    assert "no failure was detected" in rows["harmless"]["detail"]
     assert sim("scenario", "good").exit_code == 0
 
 

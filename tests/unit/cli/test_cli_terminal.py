@@ -83,7 +83,8 @@ def test_the_console_log_writes_controls_out():
 
 def test_commands_print_only_through_the_terminal_module():
     direct = re.compile(r"typer\.s?echo\(|(?<![\w.])print\(|sys\.std(out|err)\.write\(")
-    paths = Path(logcluster.cli.__file__).parent.glob("*.py")
+    package = Path(logcluster.cli.__file__).parents[1]
+    paths = [path for folder in ("cli", "overview") for path in (package / folder).rglob("*.py")]
 
     printing = [path.name for path in paths if direct.search(path.read_text(encoding="utf-8"))]
 

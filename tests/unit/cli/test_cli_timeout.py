@@ -84,5 +84,5 @@ def test_command_ends_when_its_time_is_over(arguments: str) -> None:
 async def test_drain_ends_when_its_time_is_over() -> None:
     watch = Watch(Settings(timeout_ms=50), SimpleNamespace(admin=SilentAdmin()), 1, until_restart=False)  # type: ignore[arg-type]
 
-    with pytest.raises(RequestTimedOut, match="no broker told"):
+    with pytest.raises(RequestTimedOut, match="timed out waiting for the state"):
         await watch.until_free()

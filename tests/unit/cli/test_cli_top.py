@@ -157,7 +157,7 @@ def test_a_broker_that_does_not_answer_is_a_row_without_figures() -> None:
     assert (gone.broker_id, gone.state, gone.reachable, gone.restarted) == (2, "fenced", False, False)
     assert (gone.replicas, gone.memory_bytes, gone.produce_per_second) == (1, None, None)
     assert view.topics[0].records_per_second == 30
-    assert problems_of(view) == ["broker 2 is fenced and does not answer", "1 partition under-replicated"]
+    assert problems_of(view) == ["broker 2 is fenced and is not responding", "1 partition under-replicated"]
 
 
 def test_a_broker_that_comes_back_and_one_that_left_the_cluster() -> None:
@@ -209,8 +209,8 @@ def test_disk_logs_and_event_loop_are_watched() -> None:
     for text in (
         "log directory has failed",
         "2 replicas is damaged",
-        "5.0 GB left",
-        "stood still",
+        "5.0 GB free",
+        "event loop stalled",
         "1 partition under",
     ):
         assert text in problems
@@ -251,7 +251,7 @@ def test_text_and_json_show_the_same_and_no_more_rows_than_asked_for(capsys: pyt
     print_view(view, rows_max=1)
     shown = capsys.readouterr().out
 
-    assert "broker 2 is fenced and does not answer" in shown.splitlines()[0]
+    assert "broker 2 is fenced and is not responding" in shown.splitlines()[0]
     for text in ("fenced, unreachable", "orders", "and 1 more topic", "no groups", "not up to date: no list"):
         assert text in shown
     assert [bytes_text(size) for size in (None, 0, 999.6, 3e15)] == ["-", "0 B", "1.0 kB", "3000.0 TB"]
@@ -291,7 +291,7 @@ async def served(answer: bytes | None) -> AsyncIterator[int]:
 @pytest.mark.parametrize("answer", [b"HTTP/1.1 404 Not Found\r\n\r\n", b""])
 async def test_an_answer_that_is_not_good_is_refused(answer: bytes) -> None:
     async with served(answer) as port:
-        with pytest.raises(OSError, match="it answered"):
+        with pytest.raises(OSError, match="the response was"):
             await NodePages().fetch("127.0.0.1", port, "/metrics")
 
 
@@ -394,7 +394,7 @@ async def test_a_look_waits_for_a_silent_broker_no_longer_than_its_time_and_take
 
     assert [found.is_reachable for found in seen.brokers.values()] == [True, False, False]
     assert seen.brokers[2].error is not None
-    assert "no answer in time" in seen.brokers[2].error
+    assert "timed out" in seen.brokers[2].error
     assert seen.end_offsets[ORDERS].offset == 77, "asked for, because the metrics leave it out"
     assert [found.group for found in seen.groups] == ["billing"]
     assert again.groups_error == "broker 2 is silent"
@@ -424,7 +424,7 @@ async def test_watching_goes_on_after_a_look_that_failed(capsys: pytest.CaptureF
 
     first, failed, last = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     assert (first["seconds"], first["healthy"]) == (1, True), "the first figures come soon"
-    assert (failed["healthy"], failed["problems"]) == (False, ["the cluster does not answer: nobody is there"])
+    assert (failed["healthy"], failed["problems"]) == (False, ["the cluster is not responding: nobody is there"])
     assert last["seconds"] == 8, "compared with the last look that succeeded"
     assert last["brokers"][0]["produce_per_second"] == pytest.approx(2 / 8)
 
@@ -432,7 +432,7 @@ async def test_watching_goes_on_after_a_look_that_failed(capsys: pytest.CaptureF
     with pytest.raises(KeyboardInterrupt):
         await watch(Settings(), sampler, clock, interval_ms=2000, rows_max=10)
     shown = capsys.readouterr().out
-    assert shown.count("all is well") == 2, "without a terminal every look is a block of text"
+    assert shown.count("  healthy\n") == 2, "without a terminal every look is a block of text"
     assert "\x1b" not in shown
 
 

@@ -154,7 +154,7 @@ def test_list(transactions: FakeTransactions) -> None:
 def test_describe(transactions: FakeTransactions) -> None:
     shown = run("describe", "payments").stdout
     assert "written to        orders:0-1" in shown
-    assert "last one          aborted: it was open for longer than its timeout" in shown
+    assert "last transaction  aborted: it was open for longer than its timeout" in shown
     assert "workers on jobs-2" in shown
     found = json.loads(run("describe", "payments", "-o", "json").stdout)
     assert found["partitions"] == [{"topic": "orders", "partition": 0}, {"topic": "orders", "partition": 1}]
@@ -193,7 +193,7 @@ def test_on_a_terminal_abort_asks_about_the_transaction_that_it_shows(
 
 def test_undecided_ones_are_listed(transactions: FakeTransactions) -> None:
     head, line = run("ls", "--prepared").stdout.splitlines()
-    assert head.split() == ["TOKEN", "RECORDS", "PREPARED", "ASKED", "NEXT-QUESTION"]
+    assert head.split() == ["TOKEN", "RECORDS", "PREPARED", "CHECKS", "NEXT-CHECK"]
     assert line.split()[:2] == [TOKEN, "1"]
     assert line.split()[-2:] == ["30", "never"]
     (found,) = json.loads(run("ls", "--prepared", "-o", "json").stdout)
@@ -210,17 +210,17 @@ def test_undecided_ones_are_listed(transactions: FakeTransactions) -> None:
 
 def test_a_token_is_described_with_what_waits(transactions: FakeTransactions) -> None:
     shown = run("describe", TOKEN)
-    assert "state          undecided" in shown.stdout
+    assert "state       undecided" in shown.stdout
     assert "orders-1  b'k'  b'order 7'" in shown.stderr
     found = json.loads(run("describe", TOKEN, "-o", "json").stdout)
     assert (found["token"], found["state"], found["record_count"]) == (TOKEN, "undecided", 1)
     transactions.has_prepared = False
-    assert "last one" in run("describe", TOKEN).stdout
+    assert "last transaction" in run("describe", TOKEN).stdout
 
 
-@pytest.mark.parametrize(("next_ms", "shown"), [(1, "when a client listens"), (4_110_000_000_000, "2100-")])
+@pytest.mark.parametrize(("next_ms", "shown"), [(1, "when a client is listening"), (4_110_000_000_000, "2100-")])
 def test_a_question_that_is_due_waits_for_a_client(next_ms: int, shown: str) -> None:
-    assert str(txn.prepared_text(replace(PREPARED, next_question_ms=next_ms))["next_question"]).startswith(shown)
+    assert str(txn.prepared_text(replace(PREPARED, next_question_ms=next_ms))["next_check"]).startswith(shown)
 
 
 @pytest.mark.parametrize("outcome", ["commit", "abort"])

@@ -64,7 +64,7 @@ def test_a_raised_level_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_the_newest_level_is_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
     shown, _ = run(monkeypatch, facts(2, 2))
-    assert (shown.exit_code, shown.stdout) == (0, "the cluster is at feature level 2, the newest\n")
+    assert (shown.exit_code, shown.stdout) == (0, "the cluster is already at the newest feature level, 2\n")
 
 
 def test_a_dry_run_shows_what_each_node_knows(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -123,6 +123,6 @@ def test_deleting_tells_of_the_rules_that_stay(rights: FakeRights) -> None:
     run("create", "admin")
     run("create", "alice")
     rights.rules[READ_ORDERS] = None
-    assert "1 rule for User:alice stay" in run("delete", "alice").stderr
+    assert "kept 1 ACL for User:alice" in run("delete", "alice").stderr
     assert run("delete", "admin", "--open-cluster", "-o", "json").exit_code == 0
     assert rights.calls[-1] == "delete_user open_cluster=True"

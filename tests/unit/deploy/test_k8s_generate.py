@@ -132,10 +132,10 @@ def test_a_single_broker_that_grows_keeps_its_one_voter(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("options", "said"),
     [
-        (["--brokers", "2"], "3 brokers cannot become 2"),
-        (["--controllers", "3"], "controllers was 0"),
-        (["--cluster-id", "other"], "cluster id was 'logcluster'"),
-        (["--namespace", "other"], "namespace was 'logcluster'"),
+        (["--brokers", "2"], "cannot reduce the number of brokers from 3 to 2"),
+        (["--controllers", "3"], "controllers cannot be changed from 0"),
+        (["--cluster-id", "other"], "cluster id cannot be changed from 'logcluster'"),
+        (["--namespace", "other"], "namespace cannot be changed from 'logcluster'"),
     ],
 )
 def test_what_a_cluster_cannot_become_is_refused_and_nothing_is_written(
