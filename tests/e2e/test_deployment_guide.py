@@ -1,0 +1,231 @@
+"""Follows docs/deployment.md from top to bottom, on three nodes and a workstation.
+
+Each machine is a directory with a long-running shell, and each node has its own loopback address. The page's commands
+and files are used as written, except for the replacements in `Site.localize` and the commands in `STAND_INS`.
+`systemctl` is one of those: the test runs the installed unit's own `ExecStart` and `ExecStop` in its place.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import time
+import tomllib
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+from e2e_support import ROOT, free_base_port
+from manual_runner import LocalCluster, follow
+
+pytestmark = pytest.mark.cluster
+
+PAGE = (ROOT / "docs" / "deployment.md").read_text(encoding="utf-8")
+BLOCK = re.compile(r"(?:as\s`(\w+\.py)`:\n\n)?```(\w+)\n(.*?)```", re.DOTALL)
+WHERE = re.compile(r"# On (the workstation|each node|broker-(\d)\.example\.net)(; fails)?\n")
+SYSTEM_DIRECTORY = re.compile(r"(?<![\w.:/])/(?:etc|opt|usr|var)/")
+BIN = Path(sys.executable).parent
+SHARED_DATA = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["tool"]["hatch"]["build"]["targets"]["wheel"][
+    "shared-data"
+]
+
+# Commands that need root or a package index. Executables, not shell functions, so that no form of call bypasses them.
+STAND_INS = {
+    "sudo": '[ "$1" != -u ] || shift 2; exec "$@"',
+    "apt-get": "",
+    "useradd": "",
+    "ufw": "",
+    "systemctl": 'echo "$*" >> "$MACHINE/systemctl"',
+    "install": f"exec {shutil.which('install')} $(echo \"$@\" | sed 's/-[og] logcluster//g')",
+    "scp": 'cp "${@:1:$#-1}" "$MACHINE/../${@: -1}/home/"',
+    "python3": 'mkdir -p "$3/bin" && touch "$3/bin/activate" && ln -s "$(command -v pip)" "$3/bin/"',
+    # The server gets what the wheel would install: the command, and the files that pyproject.toml shares.
+    "pip": f'[[ "$2" == *.whl\\[server* ]] || exit 0; cd "${{0%/bin/pip}}"; mkdir -p share/logcluster; '
+    f"ln -s {BIN}/logcluster bin/; "
+    + "; ".join(f"cp -r {ROOT / source} {target}" for source, target in SHARED_DATA.items()),
+}
+
+
+class Machine:
+    """A directory, a shell in its home directory, and the node that its unit file describes."""
+
+    def __init__(self, root: Path, stand_ins: Path) -> None:
+        self.root = root
+        self.service: subprocess.Popen[bytes] | None = None
+        for name in ("home", "etc/systemd/system", "opt", "usr/local/bin", "var/lib"):
+            (root / name).mkdir(parents=True)
+        self._output = root / "output"
+        path = f"{stand_ins}:{root}/usr/local/bin:{BIN}:{os.environ['PATH']}"
+        self._shell = subprocess.Popen(
+            ["bash", "--norc"],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            bufsize=1,
+            cwd=root / "home",
+            env={"PATH": path, "HOME": str(root / "home"), "MACHINE": str(root)},
+            start_new_session=True,
+        )
+
+    @property
+    def output(self) -> str:
+        return self._output.read_text(encoding="utf-8")
+
+    def run(self, script: str) -> bool:
+        """Run a script up to its first failing command; returns whether all succeeded."""
+        (self.root / "script").write_text(f"trap 'trap - ERR; return 1' ERR\n{script}\ntrap - ERR\n", encoding="utf-8")
+        self._shell.stdin.write(f". {self.root}/script < /dev/null >> {self._output} 2>&1; echo $?\n")
+        return self._shell.stdout.readline() == "0\n"
+
+    def wait_for_output(self, text: str) -> None:
+        deadline = time.monotonic() + 120
+        while text not in self.output:
+            assert time.monotonic() < deadline, f"{text!r} is not in:\n{self.output}"
+            time.sleep(0.05)
+
+    def close(self) -> None:
+        for process in filter(None, (self._shell, self.service)):
+            with process, suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+class Site:
+    """The machines of the guide."""
+
+    def __init__(self, directory: Path) -> None:
+        self.port = free_base_port()
+        stand_ins = directory / "stand-ins"
+        stand_ins.mkdir()
+        for name, body in STAND_INS.items():
+            (stand_ins / name).write_text(f"#!/bin/bash\nset -e\n{body}\n", encoding="utf-8")
+            (stand_ins / name).chmod(0o755)
+        self.workstation = Machine(directory / "workstation", stand_ins)
+        (self.workstation.root / "home" / "logcluster-0-py3-none-any.whl").touch()
+        self.nodes = [Machine(directory / f"127.0.0.1{node_id}", stand_ins) for node_id in range(3)]
+        for node in self.nodes:
+            node.root.with_name(f"{node.root.name}:").symlink_to(node.root)  # the target of `scp`
+        self.drains: list[str] = []
+
+    def localize(self, text: str, machine: Machine) -> str:
+        """Replace system directories, host names and ports; and set the ID, as the page tells the reader to."""
+        text = SYSTEM_DIRECTORY.sub(lambda found: f"{machine.root}{found[0]}", text)
+        text = re.sub(r"broker-(\d|\$ID)\.example\.net", r"127.0.0.1\1", text).replace("=DNS:", "=IP:")
+        text = text.replace("0.0.0.0", machine.root.name)
+        ports = {"7070": self.port, "7071": self.port + 1, "7072": self.port + 2, "9092": self.port + 3}
+        text = re.sub(r"(?<=[: ,])(707[012]|9092)\b", lambda found: str(ports[found[0]]), text)
+        defaults = "".join(f"{name}_port = {self.port + step}\n" for step, name in enumerate(("grpc", "lane", "http")))
+        return text.replace("[listeners]\n", f"[listeners]\n{defaults}").replace("ID=0", f"ID={machine.root.name[-1]}")
+
+    def follow(self, page: str) -> None:
+        for file_name, language, text in BLOCK.findall(page):
+            if file_name:
+                path = self.workstation.root / "home" / file_name
+                path.write_text(self.localize(text, self.workstation), encoding="utf-8")
+                continue
+            where = WHERE.match(text)
+            assert language == "sh" and where, f"the block must say where it runs:\n{text}"
+            machines = {"the workstation": [self.workstation], "each node": self.nodes}.get(where[1])
+            for machine in machines or [self.nodes[int(where[2])]]:
+                succeeded = machine.run(self.localize(text, machine))
+                assert succeeded == (not where[3]), f"{text}\n{machine.output}"
+                self._apply_systemctl(machine)
+
+    def unit(self, machine: Machine) -> str:
+        return self.localize((machine.root / "etc/systemd/system/logcluster.service").read_text("utf-8"), machine)
+
+    def unit_command(self, machine: Machine, key: str, **environment: str) -> subprocess.Popen[bytes]:
+        """Start one of the unit's commands with the unit's environment only."""
+        unit = self.unit(machine)
+        environment |= dict(re.findall(r"^Environment=(\w+)=(.*)$", unit, re.MULTILINE))
+        [line] = re.findall(rf"^{key}=-?(.*)$", unit, re.MULTILINE)
+        with (machine.root / key).open("w") as log:
+            command = shlex.split(line.replace("$$", "$"))
+            return subprocess.Popen(command, env=environment, cwd="/", stdout=log, stderr=log, start_new_session=True)
+
+    def _apply_systemctl(self, machine: Machine) -> None:
+        calls = machine.root / "systemctl"
+        for call in calls.read_text().splitlines() if calls.exists() else ():
+            if call in {"enable --now logcluster", "start logcluster"}:
+                machine.service = self.unit_command(machine, "ExecStart")
+            elif call == "stop logcluster":
+                status = self.unit_command(machine, "ExecStop", MAINPID=str(machine.service.pid)).wait()
+                self.drains.append((machine.root / "ExecStop").read_text("utf-8"))
+                assert status == 0, self.drains
+                machine.service.terminate()
+                assert machine.service.wait() == 0
+            else:
+                assert call == "daemon-reload"
+        calls.unlink(missing_ok=True)
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    """The machines after the last step of the guide."""
+    for tool in ("openssl", "curl"):
+        if shutil.which(tool) is None:
+            pytest.skip(f"the guide needs {tool}")
+    site = Site(tmp_path_factory.mktemp("site"))
+    try:
+        site.follow(PAGE)
+        yield site
+    finally:
+        for machine in (site.workstation, *site.nodes):
+            machine.close()
+
+
+def follow_later_guides(site: Site) -> None:
+    """Follow the guides that continue from the deployment, in the workstation's directory and environment."""
+    workstation = site.workstation
+    assert workstation.run("env | grep ^LOGCLUSTER_ > exported")
+    home = workstation.root / "home"
+    environment = dict(line.split("=", 1) for line in (home / "exported").read_text("utf-8").splitlines())
+    for name in ("certificates.md", "monitoring.md", "tokens.md"):
+        page = site.localize((ROOT / "docs" / name).read_text(encoding="utf-8"), workstation)
+        assert follow(page, home, LocalCluster(home / "unused", site.port), environment=environment)
+
+
+def test_the_guide_leads_to_a_working_secured_cluster(site: Site) -> None:
+    """One test, because each process of a parallel run would otherwise deploy its own cluster."""
+    workstation, node = site.workstation, site.nodes[0]
+    printed = re.findall(r"prints\s`([^`]+)`", PAGE)
+    assert len(printed) == 4
+    for text in printed:
+        workstation.wait_for_output(text)
+    assert '"ready": true' in workstation.output
+    assert "job 2" not in workstation.output
+    assert workstation.run("kill %1; wait %1"), "the worker exits cleanly on SIGTERM"
+    assert len(site.drains) == 1 and site.drains[0], "ExecStop reports the drain"
+
+    assert workstation.run("logcluster topic describe jobs -o json > jobs.json")
+    topic = json.loads((workstation.root / "home" / "jobs.json").read_text("utf-8"))
+    assert {len(partition["in_sync_replicas"]) for partition in topic["partitions"]} == {3}
+    assert not workstation.run("LOGCLUSTER_USER= LOGCLUSTER_PASSWORD_FILE= logcluster topic describe jobs")
+    assert not workstation.run("logcluster --no-tls topic describe jobs")
+
+    for name in ("etc/logcluster/cluster.secret", "etc/logcluster/tls/tls.key", "var/lib/logcluster"):
+        assert (node.root / name).stat().st_mode & 0o007 == 0, name
+    assert [path.suffix for path in (node.root / "home").iterdir()] == [".whl"]
+
+    follow_later_guides(site)
+
+    node.service.kill()
+    node.service.wait()
+    assert site.unit_command(node, "ExecStop").wait() == 0, "a node that has exited is not drained"
+
+
+@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
+def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
+    unit = (ROOT / "deploy" / "systemd" / "logcluster.service").read_text(encoding="utf-8")
+    path = tmp_path / "logcluster.service"
+    path.write_text(unit.replace("/opt/logcluster/bin", str(BIN)), encoding="utf-8")
+
+    done = subprocess.run(["systemd-analyze", "verify", path], capture_output=True, text=True, check=False)
+
+    assert (done.returncode, [line for line in done.stderr.splitlines() if "logcluster" in line]) == (0, [])
