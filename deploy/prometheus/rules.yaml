@@ -1,6 +1,6 @@
-# Alerts for a logcluster; docs/reference/runbooks.md has what to do for each. Checked by rules_test.yaml (promtool).
-# The scrape job is called "logcluster" (prometheus.yaml); several clusters are told apart by a target label "cluster" or
-# "namespace". severity: critical wakes somebody, warning waits for the day.
+# Alert rules for logcluster. Runbooks: docs/reference/runbooks.md. Tests: rules_test.yaml (promtool).
+# The rules expect the scrape job "logcluster" (prometheus.yaml). To monitor several clusters, give their targets a
+# "cluster" or "namespace" label. Severity "critical" should page; "warning" can wait for working hours.
 groups:
   - name: logcluster-availability
     rules:
@@ -9,55 +9,55 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} cannot be scraped"
           runbook: docs/reference/runbooks.md#logclusterbrokerdown
       - alert: LogClusterNodeNotReady
         expr: logcluster_node_ready == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} runs but is not ready"
+          summary: "{{ $labels.instance }} is running but not ready"
           runbook: docs/reference/runbooks.md#logclusternodenotready
       - alert: LogClusterPartitionsOffline
         expr: max by (cluster, namespace) (logcluster_controller_partitions_offline) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions have no leader: nobody can write to them or read from them"
+          summary: "{{ $value }} partitions have no leader and cannot be read or written"
           runbook: docs/reference/runbooks.md#logclusterpartitionsoffline
       - alert: LogClusterPartitionsUnderMinInSync
         expr: sum by (cluster, namespace) (logcluster_partitions_under_min_in_sync) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions refuse writes with acks=all: too few replicas are in sync"
+          summary: "{{ $value }} partitions have too few in-sync replicas and reject writes with acks=all"
           runbook: docs/reference/runbooks.md#logclusterpartitionsundermininsync
       - alert: LogClusterPartitionsUnderReplicated
         expr: sum by (cluster, namespace) (logcluster_partitions_under_replicated) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} partitions have fewer in-sync replicas than replicas"
+          summary: "{{ $value }} partitions are under-replicated"
           runbook: docs/reference/runbooks.md#logclusterpartitionsunderreplicated
       - alert: LogClusterBrokerFenced
         expr: max by (cluster, namespace) (logcluster_controller_brokers{state="fenced"}) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} registered brokers are fenced: they lead nothing"
+          summary: "{{ $value }} brokers are fenced and cannot lead partitions"
           runbook: docs/reference/runbooks.md#logclusterbrokerfenced
       - alert: LogClusterUncleanElection
         expr: sum by (cluster, namespace) (increase(logcluster_controller_elections_total{kind="unclean"}[1h])) > 0
         labels: {severity: critical}
         annotations:
-          summary: "A replica that may lack acknowledged records became leader within the last hour"
+          summary: "An unclean leader election in the last hour may have lost acknowledged records"
           runbook: docs/reference/runbooks.md#logclusteruncleanelection
       - alert: LogClusterLeadersMisplaced
         expr: max by (cluster, namespace) (logcluster_controller_partitions_misplaced) > 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} partitions are not led by their first replica"
+          summary: "{{ $value }} partitions are not led by their preferred replica"
           runbook: docs/reference/runbooks.md#logclusterleadersmisplaced
 
   - name: logcluster-quorum
@@ -67,34 +67,34 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "No node is the active controller: leaders are not replaced, topics not changed"
+          summary: "There is no active controller: leader elections and topic changes are blocked"
           runbook: docs/reference/runbooks.md#logclusternoactivecontroller
       - alert: LogClusterSeveralActiveControllers
         expr: sum by (cluster, namespace) (logcluster_controller_active) > 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} nodes believe that they are the active controller"
+          summary: "{{ $value }} nodes report being the active controller"
           runbook: docs/reference/runbooks.md#logclusterseveralactivecontrollers
       - alert: LogClusterRaftWithoutLeader
         expr: logcluster_raft_has_leader == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} knows no leader of the metadata quorum"
+          summary: "{{ $labels.instance }} sees no leader in the metadata quorum"
           runbook: docs/reference/runbooks.md#logclusterraftwithoutleader
       - alert: LogClusterRaftLeaderFlapping
         expr: max by (cluster, namespace) (changes(logcluster_raft_term[10m])) > 3
         labels: {severity: warning}
         annotations:
-          summary: "The metadata quorum had {{ $value }} elections within ten minutes"
+          summary: "The metadata quorum held {{ $value }} elections in ten minutes"
           runbook: docs/reference/runbooks.md#logclusterraftleaderflapping
       - alert: LogClusterRaftVoterBehind
         expr: logcluster_raft_peer_lag_entries > 1000
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Voter {{ $labels.peer }} lacks {{ $value }} entries of the metadata log"
+          summary: "Voter {{ $labels.peer }} is {{ $value }} entries behind in the metadata log"
           runbook: docs/reference/runbooks.md#logclusterraftvoterbehind
 
   - name: logcluster-disk
@@ -113,26 +113,26 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is left"
+          summary: "The disk of {{ $labels.instance }} has only {{ $value | humanizePercentage }} free space"
           runbook: docs/reference/runbooks.md#logclusterdiskalmostfull
       - alert: LogClusterDiskFull
         expr: logcluster_log_directory_full == 1
         labels: {severity: critical}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full: it takes no more records"
+          summary: "The disk of {{ $labels.instance }} is full, and the broker rejects new records"
           runbook: docs/reference/runbooks.md#logclusterdiskfull
       - alert: LogClusterLogDirectoryFailed
         expr: logcluster_log_directory_failed == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot use its log directory any more"
+          summary: "The log directory of {{ $labels.instance }} has failed"
           runbook: docs/reference/runbooks.md#logclusterlogdirectoryfailed
       - alert: LogClusterReplicasDamaged
         expr: logcluster_log_replicas_failed > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} replicas on {{ $labels.instance }} have a damaged log and were not replaced yet"
+          summary: "{{ $value }} replicas on {{ $labels.instance }} are damaged and have not been restored"
           runbook: docs/reference/runbooks.md#logclusterreplicasdamaged
       - alert: LogClusterFlushSlow
         expr: >-
@@ -140,7 +140,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "One in a hundred flushes on {{ $labels.instance }} takes over a second"
+          summary: "The p99 fsync latency on {{ $labels.instance }} is above 1 s"
           runbook: docs/reference/runbooks.md#logclusterflushslow
 
   - name: logcluster-service
@@ -151,7 +151,7 @@ groups:
           - sum by (instance) (increase(logcluster_event_loop_lag_seconds_bucket{le="0.5"}[5m])) > 3
         labels: {severity: warning}
         annotations:
-          summary: "The event loop of {{ $labels.instance }} stood still for over 0.5 s several times"
+          summary: "The event loop of {{ $labels.instance }} was repeatedly blocked for more than 0.5 s"
           runbook: docs/reference/runbooks.md#logclustereventloopblocked
       - alert: LogClusterRequestErrors
         expr: >-
@@ -160,7 +160,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of {{ $labels.api }} on {{ $labels.instance }} fail"
+          summary: "{{ $value | humanizePercentage }} of {{ $labels.api }} requests on {{ $labels.instance }} are failing"
           runbook: docs/reference/runbooks.md#logclusterrequesterrors
       - alert: LogClusterProduceRefused
         expr: >-
@@ -168,13 +168,13 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} batches a second are refused with {{ $labels.error }}"
+          summary: "{{ $value }} batches per second are rejected with {{ $labels.error }}"
           runbook: docs/reference/runbooks.md#logclusterproducerefused
       - alert: LogClusterIncidents
         expr: sum by (instance, transport) (increase(logcluster_broker_incidents_total[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Requests met a bug on {{ $labels.instance }}"
+          summary: "Requests on {{ $labels.instance }} failed with an unexpected exception"
           runbook: docs/reference/runbooks.md#logclusterincidents
       - alert: LogClusterProduceSlow
         expr: >-
@@ -183,14 +183,14 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "One in a hundred Produce requests on {{ $labels.instance }} takes over a second"
+          summary: "The p99 Produce latency on {{ $labels.instance }} is above 1 s"
           runbook: docs/reference/runbooks.md#logclusterproduceslow
       - alert: LogClusterOpenFilesNearLimit
         expr: process_open_fds{job="logcluster"} / process_max_fds{job="logcluster"} > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the files open that it may"
+          summary: "{{ $labels.instance }} is at {{ $value | humanizePercentage }} of its open file limit"
           runbook: docs/reference/runbooks.md#logclusteropenfilesnearlimit
       - alert: LogClusterClientConnectionsNearLimit
         expr: >-
@@ -199,7 +199,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the clients that it takes"
+          summary: "{{ $labels.instance }} is at {{ $value | humanizePercentage }} of its client connection limit"
           runbook: docs/reference/runbooks.md#logclusterclientconnectionsnearlimit
       - alert: LogClusterCertificateExpiresSoon
         expr: logcluster_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
@@ -213,14 +213,14 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} has expired, or does so in less than two days"
+          summary: "The certificate of {{ $labels.instance }} has expired or expires within two days"
           runbook: docs/reference/runbooks.md#logclustercertificateexpired
       - alert: LogClusterCertificateReloadFails
         expr: increase(logcluster_tls_reload_failures_total[15m]) > 3
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot use its renewed certificate and goes on with the old one"
+          summary: "{{ $labels.instance }} cannot load its renewed certificate and is still using the old one"
           runbook: docs/reference/runbooks.md#logclustercertificatereloadfails
 
   - name: logcluster-groups
@@ -232,14 +232,14 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Group {{ $labels.group }} falls behind in {{ $labels.topic }}, and its lag only grows"
+          summary: "The lag of group {{ $labels.group }} on topic {{ $labels.topic }} keeps growing"
           runbook: docs/reference/runbooks.md#logclusterconsumerlaggrowing
       - alert: LogClusterConsumerLagHigh
         expr: logcluster_group_lag_seconds > 3600
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"
+          summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind on topic {{ $labels.topic }}"
           runbook: docs/reference/runbooks.md#logclusterconsumerlaghigh
       - alert: LogClusterCoordinatorLoading
         expr: logcluster_coordinator_loading_seconds > 30
@@ -256,14 +256,14 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "A transaction has been open for {{ $value | humanizeDuration }} beyond its timeout: readers wait for it"
+          summary: "A transaction is {{ $value | humanizeDuration }} past its timeout and blocks read_committed consumers"
           runbook: docs/reference/runbooks.md#logclustertransactionhangs
       - alert: LogClusterTransactionUndecided
         expr: logcluster_transaction_undecided_oldest_seconds > 3600
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A prepared transaction has waited for {{ $value | humanizeDuration }}: nobody says whether its records exist"
+          summary: "A prepared transaction has been neither committed nor aborted for {{ $value | humanizeDuration }}"
           runbook: docs/reference/runbooks.md#logclustertransactionundecided
 
   - name: logcluster-queues
@@ -275,7 +275,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Nobody has finished a record of {{ $labels.topic }} for group {{ $labels.group }} in 15 minutes, and the oldest is {{ $value | humanizeDuration }} old"
+          summary: "Group {{ $labels.group }} has acknowledged no record of topic {{ $labels.topic }} for 15 minutes; the oldest is {{ $value | humanizeDuration }} old"
           runbook: docs/reference/runbooks.md#logclusterqueuestandsstill
       - alert: LogClusterQueueGrowing
         expr: >-
@@ -284,7 +284,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The workers of group {{ $labels.group }} do not keep up with {{ $labels.topic }}"
+          summary: "The queue of group {{ $labels.group }} on topic {{ $labels.topic }} keeps growing"
           runbook: docs/reference/runbooks.md#logclusterqueuegrowing
       - alert: LogClusterQueueRecordsFail
         expr: >-
@@ -293,27 +293,27 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the deliveries of {{ $labels.topic }} to group {{ $labels.group }} fail"
+          summary: "{{ $value | humanizePercentage }} of the deliveries from topic {{ $labels.topic }} to group {{ $labels.group }} are failing"
           runbook: docs/reference/runbooks.md#logclusterqueuerecordsfail
       - alert: LogClusterQueueBlocked
         expr: sum by (group, topic) (logcluster_queue_partitions_blocked) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.topic }} stand still for group {{ $labels.group }} until somebody decides about a record"
+          summary: "The queue of group {{ $labels.group }} is blocked by a failed record in {{ $value }} partitions of topic {{ $labels.topic }}"
           runbook: docs/reference/runbooks.md#logclusterqueueblocked
       - alert: LogClusterQueueStalled
         expr: sum by (group, topic) (logcluster_queue_partitions_stalled) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The queue of group {{ $labels.group }} is stalled in {{ $value }} partitions of {{ $labels.topic }}"
+          summary: "The queue of group {{ $labels.group }} is stalled in {{ $value }} partitions of topic {{ $labels.topic }}"
           runbook: docs/reference/runbooks.md#logclusterqueuestalled
       - alert: LogClusterQueueDeadLetters
         expr: sum by (group, topic) (increase(logcluster_queue_dead_letters_total[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Records of {{ $labels.topic }} that group {{ $labels.group }} could not process are in its dead letters"
+          summary: "Group {{ $labels.group }} has new dead letters from topic {{ $labels.topic }}"
           runbook: docs/reference/runbooks.md#logclusterqueuedeadletters
 
   - name: logcluster-schedules
@@ -323,5 +323,5 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Records that were to come at a time are {{ $value | humanizeDuration }} late"
+          summary: "Scheduled records are {{ $value | humanizeDuration }} overdue"
           runbook: docs/reference/runbooks.md#logclusterscheduleslate

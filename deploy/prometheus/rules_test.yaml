@@ -16,7 +16,7 @@ tests:
         alertname: LogClusterBrokerDown
         exp_alerts:
           - exp_labels: {severity: critical, job: logcluster, instance: a}
-            exp_annotations: {summary: "a does not answer", runbook: docs/reference/runbooks.md#logclusterbrokerdown}
+            exp_annotations: {summary: "a cannot be scraped", runbook: docs/reference/runbooks.md#logclusterbrokerdown}
 
   - interval: 1m
     input_series:
@@ -29,7 +29,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: "a runs but is not ready"
+              summary: "a is running but not ready"
               runbook: docs/reference/runbooks.md#logclusternodenotready
 
   # A failover of a second is no alert; partitions that stay without a leader are.
@@ -43,7 +43,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: "2 partitions have no leader: nobody can write to them or read from them"
+              summary: "2 partitions have no leader and cannot be read or written"
               runbook: docs/reference/runbooks.md#logclusterpartitionsoffline
 
   - interval: 15s
@@ -57,7 +57,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: "3 partitions refuse writes with acks=all: too few replicas are in sync"
+              summary: "3 partitions have too few in-sync replicas and reject writes with acks=all"
               runbook: docs/reference/runbooks.md#logclusterpartitionsundermininsync
 
   # A rolling restart takes a few minutes.
@@ -72,7 +72,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "5 partitions have fewer in-sync replicas than replicas"
+              summary: "5 partitions are under-replicated"
               runbook: docs/reference/runbooks.md#logclusterpartitionsunderreplicated
 
   - interval: 30s
@@ -86,7 +86,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "1 registered brokers are fenced: they lead nothing"
+              summary: "1 brokers are fenced and cannot lead partitions"
               runbook: docs/reference/runbooks.md#logclusterbrokerfenced
 
   - interval: 1m
@@ -100,7 +100,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: "A replica that may lack acknowledged records became leader within the last hour"
+              summary: "An unclean leader election in the last hour may have lost acknowledged records"
               runbook: docs/reference/runbooks.md#logclusteruncleanelection
       - {eval_time: 80m, alertname: LogClusterUncleanElection, exp_alerts: []}
 
@@ -114,7 +114,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "6 partitions are not led by their first replica"
+              summary: "6 partitions are not led by their preferred replica"
               runbook: docs/reference/runbooks.md#logclusterleadersmisplaced
 
   # An election takes a moment; during it nobody, and perhaps two, are active.
@@ -130,7 +130,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: "No node is the active controller: leaders are not replaced, topics not changed"
+              summary: "There is no active controller: leader elections and topic changes are blocked"
               runbook: docs/reference/runbooks.md#logclusternoactivecontroller
   # Each cluster has its own: a second one with two does not stand in for the first one with none.
   - interval: 15s
@@ -143,7 +143,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, cluster: one}
             exp_annotations:
-              summary: "No node is the active controller: leaders are not replaced, topics not changed"
+              summary: "There is no active controller: leader elections and topic changes are blocked"
               runbook: docs/reference/runbooks.md#logclusternoactivecontroller
       - {eval_time: 2m, alertname: LogClusterSeveralActiveControllers, exp_alerts: []}
   - interval: 15s
@@ -155,7 +155,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: "No node is the active controller: leaders are not replaced, topics not changed"
+              summary: "There is no active controller: leader elections and topic changes are blocked"
               runbook: docs/reference/runbooks.md#logclusternoactivecontroller
 
   - interval: 15s
@@ -169,7 +169,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: "2 nodes believe that they are the active controller"
+              summary: "2 nodes report being the active controller"
               runbook: docs/reference/runbooks.md#logclusterseveralactivecontrollers
 
   - interval: 15s
@@ -183,7 +183,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
-              summary: "a knows no leader of the metadata quorum"
+              summary: "a sees no leader in the metadata quorum"
               runbook: docs/reference/runbooks.md#logclusterraftwithoutleader
 
   - interval: 1m
@@ -197,7 +197,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "The metadata quorum had 5 elections within ten minutes"
+              summary: "The metadata quorum held 5 elections in ten minutes"
               runbook: docs/reference/runbooks.md#logclusterraftleaderflapping
 
   - interval: 1m
@@ -211,7 +211,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, peer: "2"}
             exp_annotations:
-              summary: "Voter 2 lacks 5000 entries of the metadata log"
+              summary: "Voter 2 is 5000 entries behind in the metadata log"
               runbook: docs/reference/runbooks.md#logclusterraftvoterbehind
 
   # Three disks of 1000: one fills by 30 an hour, one as fast but is nearly empty, one is used and does not change.
@@ -247,7 +247,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
-              summary: "8% of the disk of a is left"
+              summary: "The disk of a has only 8% free space"
               runbook: docs/reference/runbooks.md#logclusterdiskalmostfull
 
   - interval: 1m
@@ -265,7 +265,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: b}
             exp_annotations:
-              summary: "The disk of b is full: it takes no more records"
+              summary: "The disk of b is full, and the broker rejects new records"
               runbook: docs/reference/runbooks.md#logclusterdiskfull
       - {eval_time: 12m, alertname: LogClusterDiskFull, exp_alerts: []}
       - {eval_time: 1m, alertname: LogClusterLogDirectoryFailed, exp_alerts: []}
@@ -274,7 +274,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
-              summary: "a cannot use its log directory any more"
+              summary: "The log directory of a has failed"
               runbook: docs/reference/runbooks.md#logclusterlogdirectoryfailed
       - {eval_time: 8m, alertname: LogClusterReplicasDamaged, exp_alerts: []}
       - eval_time: 14m
@@ -282,7 +282,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: "3 replicas on a have a damaged log and were not replaced yet"
+              summary: "3 replicas on a are damaged and have not been restored"
               runbook: docs/reference/runbooks.md#logclusterreplicasdamaged
 
   # Of a's flushes a tenth takes over 2.5 s, of b's none over 0.1 s.
@@ -308,7 +308,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: "One in a hundred flushes on a takes over a second"
+              summary: "The p99 fsync latency on a is above 1 s"
               runbook: docs/reference/runbooks.md#logclusterflushslow
       - {eval_time: 8m, alertname: LogClusterProduceSlow, exp_alerts: []}
       - eval_time: 20m
@@ -316,7 +316,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: "One in a hundred Produce requests on a takes over a second"
+              summary: "The p99 Produce latency on a is above 1 s"
               runbook: docs/reference/runbooks.md#logclusterproduceslow
 
   # a stands still for over half a second twice a minute; b is often a little late, which is load.
@@ -335,7 +335,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: "The event loop of a stood still for over 0.5 s several times"
+              summary: "The event loop of a was repeatedly blocked for more than 0.5 s"
               runbook: docs/reference/runbooks.md#logclustereventloopblocked
 
   # A tenth of Produce fails on a; on b clients ask for what is not there, which is their affair.
@@ -353,7 +353,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, api: Produce}
             exp_annotations:
-              summary: "10% of Produce on a fail"
+              summary: "10% of Produce requests on a are failing"
               runbook: docs/reference/runbooks.md#logclusterrequesterrors
 
   - interval: 1m
@@ -369,7 +369,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, error: NotEnoughReplicas}
             exp_annotations:
-              summary: "2 batches a second are refused with NotEnoughReplicas"
+              summary: "2 batches per second are rejected with NotEnoughReplicas"
               runbook: docs/reference/runbooks.md#logclusterproducerefused
 
   - interval: 1m
@@ -383,7 +383,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, transport: lane}
             exp_annotations:
-              summary: "Requests met a bug on a"
+              summary: "Requests on a failed with an unexpected exception"
               runbook: docs/reference/runbooks.md#logclusterincidents
       - {eval_time: 40m, alertname: LogClusterIncidents, exp_alerts: []}
 
@@ -402,7 +402,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: logcluster, instance: a}
             exp_annotations:
-              summary: "a has 90% of the files open that it may"
+              summary: "a is at 90% of its open file limit"
               runbook: docs/reference/runbooks.md#logclusteropenfilesnearlimit
 
   - interval: 1m
@@ -420,11 +420,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: "a has 95% of the clients that it takes"
+              summary: "a is at 95% of its client connection limit"
               runbook: docs/reference/runbooks.md#logclusterclientconnectionsnearlimit
           - exp_labels: {severity: warning, instance: c}
             exp_annotations:
-              summary: "c has 92% of the clients that it takes"
+              summary: "c is at 92% of its client connection limit"
               runbook: docs/reference/runbooks.md#logclusterclientconnectionsnearlimit
 
   # In promtool time begins at 0. a expires after a day, b after ten days, c after twenty.
@@ -440,7 +440,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
-              summary: "The certificate of a has expired, or does so in less than two days"
+              summary: "The certificate of a has expired or expires within two days"
               runbook: docs/reference/runbooks.md#logclustercertificateexpired
       - {eval_time: 10m, alertname: LogClusterCertificateExpiresSoon, exp_alerts: []}
       - eval_time: 20m
@@ -467,7 +467,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: "a cannot use its renewed certificate and goes on with the old one"
+              summary: "a cannot load its renewed certificate and is still using the old one"
               runbook: docs/reference/runbooks.md#logclustercertificatereloadfails
 
   # growing: behind and worse every minute. steady: as far behind, not worse. sawtooth: a batch job. young: just begun.
@@ -488,7 +488,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, group: growing, topic: t}
             exp_annotations:
-              summary: "Group growing falls behind in t, and its lag only grows"
+              summary: "The lag of group growing on topic t keeps growing"
               runbook: docs/reference/runbooks.md#logclusterconsumerlaggrowing
 
   - interval: 1m
@@ -503,7 +503,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, group: late, topic: t}
             exp_annotations:
-              summary: "Group late is 2h 0m 0s behind in t"
+              summary: "Group late is 2h 0m 0s behind on topic t"
               runbook: docs/reference/runbooks.md#logclusterconsumerlaghigh
 
   - interval: 15s
@@ -532,7 +532,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: "A transaction has been open for 2m 0s beyond its timeout: readers wait for it"
+              summary: "A transaction is 2m 0s past its timeout and blocks read_committed consumers"
               runbook: docs/reference/runbooks.md#logclustertransactionhangs
 
   # Whoever is asked back may be away for a while.
@@ -547,7 +547,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: "A prepared transaction has waited for 1h 20m 0s: nobody says whether its records exist"
+              summary: "A prepared transaction has been neither committed nor aborted for 1h 20m 0s"
               runbook: docs/reference/runbooks.md#logclustertransactionundecided
 
   # left: its workers are gone. slow: one record fails again and again, the others are done. new: just begun.
@@ -564,7 +564,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, group: left, topic: t}
             exp_annotations:
-              summary: "Nobody has finished a record of t for group left in 15 minutes, and the oldest is 30m 0s old"
+              summary: "Group left has acknowledged no record of topic t for 15 minutes; the oldest is 30m 0s old"
               runbook: docs/reference/runbooks.md#logclusterqueuestandsstill
 
   # A partition that moves from one broker to another is no growth.
@@ -582,7 +582,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, group: growing, topic: t}
             exp_annotations:
-              summary: "The workers of group growing do not keep up with t"
+              summary: "The queue of group growing on topic t keeps growing"
               runbook: docs/reference/runbooks.md#logclusterqueuegrowing
 
   - interval: 1m
@@ -600,7 +600,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, group: bad, topic: t}
             exp_annotations:
-              summary: "40% of the deliveries of t to group bad fail"
+              summary: "40% of the deliveries from topic t to group bad are failing"
               runbook: docs/reference/runbooks.md#logclusterqueuerecordsfail
 
   - interval: 1m
@@ -617,7 +617,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, group: strict, topic: t}
             exp_annotations:
-              summary: "2 partitions of t stand still for group strict until somebody decides about a record"
+              summary: "The queue of group strict is blocked by a failed record in 2 partitions of topic t"
               runbook: docs/reference/runbooks.md#logclusterqueueblocked
       - {eval_time: 4m, alertname: LogClusterQueueStalled, exp_alerts: []}
       - eval_time: 10m
@@ -625,14 +625,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, group: g, topic: t}
             exp_annotations:
-              summary: "The queue of group g is stalled in 2 partitions of t"
+              summary: "The queue of group g is stalled in 2 partitions of topic t"
               runbook: docs/reference/runbooks.md#logclusterqueuestalled
       - eval_time: 10m
         alertname: LogClusterQueueDeadLetters
         exp_alerts:
           - exp_labels: {severity: warning, group: g, topic: t}
             exp_annotations:
-              summary: "Records of t that group g could not process are in its dead letters"
+              summary: "Group g has new dead letters from topic t"
               runbook: docs/reference/runbooks.md#logclusterqueuedeadletters
       - {eval_time: 30m, alertname: LogClusterQueueDeadLetters, exp_alerts: []}
 
@@ -648,5 +648,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: "Records that were to come at a time are 2m 0s late"
+              summary: "Scheduled records are 2m 0s overdue"
               runbook: docs/reference/runbooks.md#logclusterscheduleslate
