@@ -44,9 +44,9 @@ def test_every_alert_has_a_runbook_and_every_runbook_an_alert() -> None:
 
 
 @pytest.mark.parametrize("name", [alert.name for alert in alerts()])
-def test_a_runbook_says_what_it_means_how_to_look_and_what_to_do(name: str) -> None:
+def test_a_runbook_has_a_meaning_a_diagnosis_and_a_fix(name: str) -> None:
     text = RUNBOOKS.read_text(encoding="utf-8").split(f"### {name}\n")[1].split("\n### ")[0]
-    assert all(f"**{word}.**" in text for word in ("Means", "Look", "Do")), name
+    assert all(f"**{word}.**" in text for word in ("Meaning", "Diagnosis", "Fix")), name
 
 
 def test_links_between_runbooks_lead_to_headings() -> None:
