@@ -1,8 +1,8 @@
 # syntax=docker/dockerfile:1
-# From the checkout: docker build -f deploy/Dockerfile -t logcluster:0.3.0 .
-# The image of a node, and a toolbox: `docker run --rm logcluster:0.3.0 topic ls --bootstrap ...`.
+# Build from the repository root: docker build -f deploy/Dockerfile -t logcluster:0.3.0 .
+# The image runs a node by default, or any other command: `docker run --rm logcluster:0.3.0 topic ls --bootstrap ...`.
 #
-# The default base is a version's tag; pin it by digest for builds that can be repeated:
+# For reproducible builds, pin the base image by digest:
 #   --build-arg BASE_IMAGE=python:3.13-slim-bookworm@sha256:...
 ARG BASE_IMAGE=python:3.13-slim-bookworm
 
@@ -10,17 +10,19 @@ FROM ${BASE_IMAGE} AS build
 ENV PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1 PYTHONDONTWRITEBYTECODE=1
 WORKDIR /build
 RUN python -m venv /opt/logcluster
-# For the compiled modules (docs/installation.md); nothing of it goes into the image.
+# The compiler for the compiled build (docs/installation.md). It is not part of the final image.
 RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev && rm -rf /var/lib/apt/lists/*
-# What is locked comes first: the layer stays while only our code changes.
+# Install the locked dependencies first, so that this layer stays cached when only the source changes.
 COPY requirements/server.txt requirements/server.txt
 RUN /opt/logcluster/bin/python -m pip install --require-hashes --only-binary :all: -r requirements/server.txt
 COPY pyproject.toml hatch_build.py README.md CHANGELOG.md ./
 COPY logcluster logcluster
 COPY proto proto
+COPY deploy/grafana deploy/grafana
 COPY deploy/k8s deploy/k8s
-# The busiest modules are compiled, unless --build-arg LOGCLUSTER_COMPILE=0 says otherwise. pip gives the build an
-# environment of its own.
+COPY deploy/prometheus deploy/prometheus
+COPY deploy/systemd deploy/systemd
+# Pass --build-arg LOGCLUSTER_COMPILE=0 to skip compilation. pip builds the wheel in an isolated environment.
 ARG LOGCLUSTER_COMPILE=1
 RUN LOGCLUSTER_COMPILE=$LOGCLUSTER_COMPILE /opt/logcluster/bin/python -m pip wheel --no-deps --wheel-dir /build/dist . \
  && /opt/logcluster/bin/python -m pip install --no-deps /build/dist/logcluster-*.whl \
@@ -29,12 +31,12 @@ RUN LOGCLUSTER_COMPILE=$LOGCLUSTER_COMPILE /opt/logcluster/bin/python -m pip whe
  && mkdir -p /data && chown 10001:10001 /data
 
 FROM ${BASE_IMAGE}
-# A user without name, home or shell; the same number as in deploy/k8s.
+# User 10001 has no name, home directory or shell. deploy/k8s uses the same ID.
 COPY --from=build /opt/logcluster /opt/logcluster
 COPY --from=build --chown=10001:10001 /data /var/lib/logcluster
-# Defaults of a container; the environment wins over them, and Kubernetes mounts its own over them.
+# Default settings. Environment variables override them, and Kubernetes mounts its own file here.
 COPY deploy/k8s/base/node/node.toml /etc/logcluster/node.toml
-# Nothing is written outside of /var/lib/logcluster and /tmp: run it with a read-only root filesystem.
+# The node writes only to /var/lib/logcluster and /tmp, so the root file system can be read-only.
 ENV PATH=/opt/logcluster/bin:$PATH \
     PYTHONDONTWRITEBYTECODE=1 \
     PYTHONUNBUFFERED=1 \
@@ -44,7 +46,7 @@ USER 10001:10001
 WORKDIR /var/lib/logcluster
 VOLUME /var/lib/logcluster
 EXPOSE 7070 7071 7072 9092
-# SIGTERM hands over leaderships and closes the logs.
+# On SIGTERM, the node hands over partition leadership and closes the logs.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["logcluster"]
 CMD ["serve"]

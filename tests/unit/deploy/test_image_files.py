@@ -107,3 +107,10 @@ def test_the_chaos_image_copies_what_is_let_through_and_its_versions_are_fixed()
             assert (ROOT / source).exists() and f"!{source}" in ignored
     for default in re.findall(r"^ARG \w+IMAGE=(\S+)$|^ARG IMAGE=(\S+)$", text, re.MULTILINE):
         assert re.fullmatch(r"[\w./-]+:v?\d+\.\d+\.\d+", "".join(default))
+
+
+def test_the_build_copies_every_file_that_the_wheel_ships() -> None:
+    """The build skips a missing directory silently, and `logcluster generate` would then fail in the image."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
+    shared = project["tool"]["hatch"]["build"]["targets"]["wheel"]["shared-data"]
+    assert [source for source in shared if f"COPY {source} {source}\n" not in STAGES[0]] == []
