@@ -1,8 +1,8 @@
-# Three nodes on one machine, on a network of their own:
+# Three nodes on one machine, on a private network:
 #   docker compose -f deploy/compose.yaml up --build --detach --wait
 #   docker compose -f deploy/compose.yaml exec logcluster-0 logcluster cluster health
-#   docker compose -f deploy/compose.yaml down            # the volumes stay; --volumes deletes them
-# Brokers advertise the names of their containers, so clients run on this network, too.
+#   docker compose -f deploy/compose.yaml down            # keeps the volumes; --volumes deletes them
+# Brokers advertise their container names, so clients must run on the same network.
 name: logcluster
 
 x-node: &node
@@ -20,7 +20,7 @@ x-node: &node
   security_opt: ["no-new-privileges:true"]
   networks: ["cluster"]
   restart: unless-stopped
-  # Controlled shutdown: 10 s for the leaderships, 2 s for the quorum, the rest for closing the logs.
+  # Controlled shutdown: 10 s to move partition leadership, 2 s for the quorum, and the rest to close the logs.
   stop_grace_period: 30s
   healthcheck:
     test:

@@ -1,7 +1,7 @@
 #!/bin/sh
-# Produce, kill the leader's pod, go on producing, read everything back, on a real cluster:
+# Smoke test for a real cluster: produces records, kills the leader's pod, and reads everything back.
 #   kubectl apply -k deploy/k8s/overlays/three-node && deploy/k8s/smoke.sh [NAMESPACE [STATEFULSET]]
-# Needs kubectl and three brokers. Exit code 0: nothing acknowledged was lost.
+# Needs kubectl and three brokers. Exit code 0 means that no acknowledged record was lost.
 set -eu
 namespace=${1:-logcluster}
 name=${2:-logcluster}
@@ -12,7 +12,7 @@ trap 'rm -rf "$work"' EXIT INT TERM
 
 say() { echo "smoke: $*" >&2; }
 kube() { kubectl --namespace "$namespace" "$@"; }
-# Runs the command line in the pod of that ordinal; the client begins with that broker and finds the others.
+# Runs the command line in the pod with the given ordinal, using that broker as the bootstrap address.
 node() {
   ordinal=$1
   shift

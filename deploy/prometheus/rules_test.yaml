@@ -1,10 +1,10 @@
 # promtool test rules deploy/prometheus/rules_test.yaml
-# Every alert has a case in which it fires, and one close to it in which it must not.
+# Every alert has a case in which it fires, and a similar case in which it must not.
 rule_files:
   - rules.yaml
 evaluation_interval: 15s
 tests:
-  # A broker that is gone, and one scrape that is missed.
+  # A broker that is down, and a single missed scrape.
   - interval: 15s
     input_series:
       - {series: 'up{job="logcluster", instance="a"}', values: "1x4 0x20"}
@@ -32,7 +32,7 @@ tests:
               summary: "a is running but not ready"
               runbook: docs/reference/runbooks.md#logclusternodenotready
 
-  # A failover of a second is no alert; partitions that stay without a leader are.
+  # A one-second failover must not alert; partitions that stay offline must.
   - interval: 15s
     input_series:
       - {series: 'logcluster_controller_partitions_offline{instance="a"}', values: "0x3 4 0x3 2x20"}
@@ -117,7 +117,7 @@ tests:
               summary: "6 partitions are not led by their preferred replica"
               runbook: docs/reference/runbooks.md#logclusterleadersmisplaced
 
-  # An election takes a moment; during it nobody, and perhaps two, are active.
+  # During a short election, zero or two controllers may be active.
   - interval: 15s
     input_series:
       - {series: 'logcluster_controller_active{instance="a"}', values: "1x4 0x30"}
@@ -132,7 +132,7 @@ tests:
             exp_annotations:
               summary: "There is no active controller: leader elections and topic changes are blocked"
               runbook: docs/reference/runbooks.md#logclusternoactivecontroller
-  # Each cluster has its own: a second one with two does not stand in for the first one with none.
+  # Clusters are evaluated separately: two active controllers in one must not hide that another has none.
   - interval: 15s
     input_series:
       - {series: 'logcluster_controller_active{instance="a", cluster="one"}', values: "0x30"}
@@ -298,7 +298,7 @@ tests:
       - {series: 'logcluster_broker_request_duration_seconds_bucket{instance="a", api="Produce", transport="lane", le="2.5"}', values: "0+90x40"}
       - {series: 'logcluster_broker_request_duration_seconds_bucket{instance="a", api="Produce", transport="lane", le="5.0"}', values: "0+100x40"}
       - {series: 'logcluster_broker_request_duration_seconds_bucket{instance="a", api="Produce", transport="lane", le="+Inf"}', values: "0+100x40"}
-      # A long poll waits on purpose.
+      # Long polls are slow by design.
       - {series: 'logcluster_broker_request_duration_seconds_bucket{instance="b", api="Fetch", transport="lane", le="2.5"}', values: "0x40"}
       - {series: 'logcluster_broker_request_duration_seconds_bucket{instance="b", api="Fetch", transport="lane", le="+Inf"}', values: "0+100x40"}
     alert_rule_test:
@@ -319,7 +319,7 @@ tests:
               summary: "The p99 Produce latency on a is above 1 s"
               runbook: docs/reference/runbooks.md#logclusterproduceslow
 
-  # a stands still for over half a second twice a minute; b is often a little late, which is load.
+  # a blocks for over half a second twice a minute; b is often slightly late, which is normal under load.
   - interval: 1m
     input_series:
       - {series: 'logcluster_event_loop_lag_seconds_bucket{instance="a", le="0.5"}', values: "0+590x10 5900+598x10"}
@@ -338,7 +338,7 @@ tests:
               summary: "The event loop of a was repeatedly blocked for more than 0.5 s"
               runbook: docs/reference/runbooks.md#logclustereventloopblocked
 
-  # A tenth of Produce fails on a; on b clients ask for what is not there, which is their affair.
+  # A tenth of Produce fails on a; on b, clients request missing resources, which is a client error.
   - interval: 1m
     input_series:
       - {series: 'logcluster_broker_requests_total{instance="a", api="Produce", transport="lane", code="OK"}', values: "0+90x30"}
@@ -359,7 +359,7 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'logcluster_broker_partition_errors_total{instance="a", api="Produce", error="NotEnoughReplicas"}', values: "0+120x30"}
-      # After a failover clients ask the wrong broker once.
+      # After a failover clients send one request to the old leader.
       - {series: 'logcluster_broker_partition_errors_total{instance="a", api="Produce", error="NotLeaderOrFollower"}', values: "0+600x30"}
       - {series: 'logcluster_broker_partition_errors_total{instance="a", api="Fetch", error="OffsetOutOfRange"}', values: "0+600x30"}
     alert_rule_test:
@@ -427,7 +427,7 @@ tests:
               summary: "c is at 92% of its client connection limit"
               runbook: docs/reference/runbooks.md#logclusterclientconnectionsnearlimit
 
-  # In promtool time begins at 0. a expires after a day, b after ten days, c after twenty.
+  # Time starts at 0 in promtool. a expires after a day, b after ten days, c after twenty.
   - interval: 5m
     input_series:
       - {series: 'logcluster_tls_certificate_expiry_timestamp_seconds{instance="a"}', values: "86400x6"}
@@ -455,7 +455,7 @@ tests:
               summary: "The certificate of b expires in 9d 23h 40m 0s"
               runbook: docs/reference/runbooks.md#logclustercertificateexpiressoon
 
-  # One look in the middle of a renewal, and files that stay unusable.
+  # One failed reload during a renewal, and files that stay invalid.
   - interval: 1m
     input_series:
       - {series: 'logcluster_tls_reload_failures_total{instance="a"}', values: "0+1x16"}
@@ -470,7 +470,7 @@ tests:
               summary: "a cannot load its renewed certificate and is still using the old one"
               runbook: docs/reference/runbooks.md#logclustercertificatereloadfails
 
-  # growing: behind and worse every minute. steady: as far behind, not worse. sawtooth: a batch job. young: just begun.
+  # growing: behind and worse every minute. steady: as far behind, not worse. sawtooth: a batch job. young: just started.
   - interval: 1m
     input_series:
       - {series: 'logcluster_group_lag_records{group="growing", topic="t"}', values: "0+100x60"}
@@ -520,7 +520,7 @@ tests:
               summary: "A coordinator on a has been loading for 2m 0s"
               runbook: docs/reference/runbooks.md#logclustercoordinatorloading
 
-  # A leader that is away for a moment holds transactions up, too.
+  # A brief leader outage also delays transactions.
   - interval: 15s
     input_series:
       - {series: 'logcluster_transaction_overdue_seconds{instance="a"}', values: "0x3 0+15x20"}
@@ -535,7 +535,7 @@ tests:
               summary: "A transaction is 2m 0s past its timeout and blocks read_committed consumers"
               runbook: docs/reference/runbooks.md#logclustertransactionhangs
 
-  # Whoever is asked back may be away for a while.
+  # The check-back client may be down for a while.
   - interval: 1m
     input_series:
       - {series: 'logcluster_transaction_undecided_oldest_seconds{instance="a"}', values: "0+60x90"}
@@ -550,7 +550,7 @@ tests:
               summary: "A prepared transaction has been neither committed nor aborted for 1h 20m 0s"
               runbook: docs/reference/runbooks.md#logclustertransactionundecided
 
-  # left: its workers are gone. slow: one record fails again and again, the others are done. new: just begun.
+  # left: has no workers. slow: one record keeps failing, the others succeed. new: just started.
   - interval: 1m
     input_series:
       - {series: 'logcluster_queue_oldest_seconds{group="left", topic="t", instance="a"}', values: "0+60x60"}
@@ -567,7 +567,7 @@ tests:
               summary: "Group left has acknowledged no record of topic t for 15 minutes; the oldest is 30m 0s old"
               runbook: docs/reference/runbooks.md#logclusterqueuestandsstill
 
-  # A partition that moves from one broker to another is no growth.
+  # A partition that moves to another broker must not count as growth.
   - interval: 1m
     input_series:
       - {series: 'logcluster_queue_depth_records{group="growing", topic="t", instance="a"}', values: "0+100x60"}
@@ -636,7 +636,7 @@ tests:
               runbook: docs/reference/runbooks.md#logclusterqueuedeadletters
       - {eval_time: 30m, alertname: LogClusterQueueDeadLetters, exp_alerts: []}
 
-  # A partition that gets another leader delays its records for a moment.
+  # A leader change briefly delays scheduled records.
   - interval: 15s
     input_series:
       - {series: 'logcluster_schedule_late_seconds{instance="a"}', values: "0x3 0+15x20"}

@@ -1,4 +1,5 @@
-# What every deployment has. Not applied by itself: overlays say who votes, how many brokers there are, and which image.
+# Resources shared by all deployments. Do not apply directly: an overlay sets the voters, the broker count and the
+# image.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,5 +1,5 @@
-# Who may talk to nodes: nodes, pods and namespaces with the label logcluster-client=true, and the namespace "monitoring".
-# Probes come from the machine's kubelet, which network plugins let through.
+# Admits other nodes, pods and namespaces labelled logcluster-client=true, and the namespace "monitoring". Probes come
+# from the kubelet, which network plugins always allow.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,4 +1,4 @@
-# Drained machines take one broker at a time; the next only when the last is in sync everywhere, because readiness says so.
+# Evict one broker at a time. Readiness makes the next eviction wait until the previous broker is in sync.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -1,4 +1,4 @@
-# Each pod's own name, from its first moment on: nodes must find one another before any of them is ready.
+# Gives each pod a DNS name immediately, because nodes must reach each other before any of them is ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -24,7 +24,7 @@ spec:
       port: 9092
       targetPort: kafka
 ---
-# Where clients begin: any ready broker. From its answer on they talk to each broker by name.
+# The bootstrap address: any ready broker. Clients then connect to each broker by name.
 apiVersion: v1
 kind: Service
 metadata:
@@ -39,7 +39,7 @@ spec:
     - name: grpc
       port: 7070
       targetPort: grpc
-    # The Python client finds the lane at the gRPC port + 1.
+    # The Python client expects the lane port at the gRPC port + 1.
     - name: lane
       port: 7071
       targetPort: lane

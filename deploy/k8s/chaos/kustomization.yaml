@@ -1,4 +1,4 @@
-# The chaos suite as a pod beside a deployment that nobody needs (docs/development/testing.md):
+# Runs the chaos suite in a pod. Use it only with a disposable deployment (docs/development/testing.md):
 #   kubectl label namespace logcluster logcluster-chaos=allowed
 #   kubectl apply -k deploy/k8s/chaos
 #   kubectl --namespace logcluster exec -it chaos -- python -m chaos run leader-kill --target pods

@@ -1,11 +1,11 @@
-# Sleeps until somebody runs scenarios in it; their results are in /results until the pod is deleted.
+# Idles until you run scenarios in it. Results stay in /results until the pod is deleted.
 apiVersion: v1
 kind: Pod
 metadata:
   name: chaos
   labels:
     app.kubernetes.io/name: logcluster-chaos
-    # The network policy lets clients with this label through.
+    # The network policy admits pods with this label.
     logcluster-client: "true"
 spec:
   serviceAccountName: chaos

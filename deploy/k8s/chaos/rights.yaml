@@ -1,4 +1,4 @@
-# What the suite may do: see its namespace, and delete pods and their disks in it.
+# The suite may read its namespace, and delete pods and volume claims in it.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -37,7 +37,7 @@ subjects:
   - kind: ServiceAccount
     name: chaos
 ---
-# Whether chaos is allowed stands on the namespace, which is not an object of the namespace.
+# The label that allows chaos is on the Namespace, which is a cluster-scoped object.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

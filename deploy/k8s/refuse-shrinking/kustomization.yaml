@@ -1,6 +1,6 @@
-# The API server itself refuses to take nodes away: by kubectl scale, apply, edit, or an autoscaler. Once per Kubernetes
-# cluster, by an administrator, because the objects are cluster-wide: kubectl apply -k deploy/k8s/refuse-shrinking
-# Needs Kubernetes 1.30.
+# Makes the API server reject any scale-down, whether by kubectl or by an autoscaler. Requires Kubernetes 1.30. The
+# objects are cluster-wide, so an administrator applies them once:
+#   kubectl apply -k deploy/k8s/refuse-shrinking
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

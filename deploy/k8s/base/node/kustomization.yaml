@@ -1,10 +1,10 @@
-# The nodes themselves: the overlay with separate controllers takes this twice.
+# The node StatefulSet. The separate-controllers overlay includes it twice.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
   - service-account.yaml
   - statefulset.yaml
-# The names of these get a hash of their content: a changed setting restarts the pods, one after another.
+# Generated names include a content hash, so changing a setting triggers a rolling restart.
 configMapGenerator:
   - name: logcluster-config
     files:

@@ -1,4 +1,4 @@
-# Nodes never talk to the Kubernetes API, so the account has no rights and no token.
+# Nodes never call the Kubernetes API, so this account has no permissions and no token.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

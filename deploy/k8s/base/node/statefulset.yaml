@@ -8,13 +8,13 @@ metadata:
 spec:
   serviceName: logcluster-headless
   replicas: 3
-  # A cluster is founded by all its voters together, and a majority may have to come back together.
-  # Updates go one pod after another all the same, from the highest ordinal down, each waiting for the last to be ready.
+  # Bootstrapping needs all voters at once, and recovery needs a majority. Updates still replace one pod at a time, from
+  # the highest ordinal down, and wait for each to become ready.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
   minReadySeconds: 5
-  # Data outlives everything but a person who deletes the claim.
+  # Keep the data until an operator deletes the claim.
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain
@@ -30,10 +30,10 @@ spec:
     spec:
       serviceAccountName: logcluster
       automountServiceAccountToken: false
-      # Variables for Services would begin with LOGCLUSTER_, as settings do.
+      # Service link variables would start with LOGCLUSTER_, like settings.
       enableServiceLinks: false
-      # preStop (at most 100 s) + controlled shutdown (10 s) + handing over the quorum (2 s) + closing listeners and logs.
-      # Measured: docs/kubernetes.md.
+      # preStop (up to 100 s) + controlled shutdown (10 s) + quorum handover (2 s) + closing listeners and logs.
+      # Measurements: docs/reference/node-limits.md.
       terminationGracePeriodSeconds: 150
       securityContext:
         runAsNonRoot: true
@@ -45,7 +45,7 @@ spec:
           type: RuntimeDefault
       affinity:
         podAntiAffinity:
-          # Two replicas on one machine are one machine away from being none.
+          # Two replicas on one machine would be lost together.
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
@@ -76,16 +76,16 @@ spec:
                   fieldPath: metadata.namespace
             - name: LOGCLUSTER_CONFIG
               value: /etc/logcluster/node.toml
-            # Resolves at once, ready or not, and stays when the pod moves.
+            # This name resolves before the pod is ready, and does not change when the pod moves.
             - name: LOGCLUSTER_LISTENERS_ADVERTISED_HOST
               value: $(POD_NAME).logcluster-headless.$(POD_NAMESPACE).svc
-            # Replicas go to different zones. Empty, which is allowed, where pods do not get this label of their node
+            # Spreads replicas over zones. May be empty if Kubernetes does not copy this label to pods
             # (docs/kubernetes.md, "Zones").
             - name: LOGCLUSTER_NODE_RACK
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
-            # By which nodes know one another, if there is such a Secret (docs/kubernetes.md, "Users").
+            # The optional Secret with which nodes authenticate to each other (docs/kubernetes.md, "Users").
             - name: LOGCLUSTER_SECURITY_SECRET_FILE
               valueFrom:
                 secretKeyRef:
@@ -104,7 +104,7 @@ spec:
               containerPort: 7072
             - name: kafka
               containerPort: 9092
-          # Recovery after a crash reads logs; it may take long, and restarting it would only make it begin again.
+          # Log recovery after a crash can take long, and a restart would start it again.
           startupProbe:
             httpGet:
               path: /startupz
@@ -112,7 +112,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 450
-          # Joined, unfenced, in sync everywhere: what the next pod of an update and the disruption budget wait for.
+          # Ready means registered, not fenced and fully in sync. Rolling updates and evictions wait for this.
           readinessProbe:
             httpGet:
               path: /readyz
@@ -120,7 +120,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-          # Only whether the process answers: a restart is no remedy for a missing quorum.
+          # Checks only that the process responds. A restart does not fix a lost quorum.
           livenessProbe:
             httpGet:
               path: /livez
@@ -137,8 +137,8 @@ spec:
               cpu: 500m
               memory: 2Gi
             limits:
-              # As much as is requested: page cache is what a broker lives on. No limit on cpu: a throttled broker misses
-              # heartbeats.
+              # Equal to the request, because brokers rely on the page cache. There is no CPU limit, because a throttled
+              # broker misses heartbeats.
               memory: 2Gi
           securityContext:
             privileged: false

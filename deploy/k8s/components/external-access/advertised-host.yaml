@@ -1,4 +1,5 @@
-# By position, because a variable must stay behind those that its value names; the test fails should the base change.
+# Patched by index, because a variable must follow the variables that it references. The test operation fails if the
+# base changes.
 - op: test
   path: /spec/template/spec/containers/0/env/3/name
   value: LOGCLUSTER_LISTENERS_ADVERTISED_HOST

@@ -1,8 +1,8 @@
-# A load balancer and a name for each of three brokers, for clients outside of the cluster. Copy it and change the domain and
-# the count; `logcluster generate k8s --external-domain` writes it for any number.
+# A load balancer and a DNS name for each of three brokers, for clients outside Kubernetes. Copy it and change the
+# domain and the count, or use `logcluster generate k8s --external-domain`.
 #
-# A broker has one advertised name, for clients and brokers alike. So this name must resolve inside of the cluster, too, where
-# traffic to a load balancer's address is kept inside by kube-proxy. The voters' own addresses stay what they were.
+# A broker advertises one name to both clients and brokers, so the name must also resolve inside Kubernetes. kube-proxy
+# keeps that traffic internal. Voter addresses do not change.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

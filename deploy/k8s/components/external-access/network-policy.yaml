@@ -1,4 +1,5 @@
-# From where clients may come, and the way of brokers to one another's external address. Narrow the first to your networks.
+# Admits external clients, and lets brokers reach each other's external addresses. Restrict the ingress rule to your
+# networks.
 - op: add
   path: /spec/ingress/-
   value:

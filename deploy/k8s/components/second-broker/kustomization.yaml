@@ -1,6 +1,6 @@
-# Two brokers on each machine, for two of its cores: a second container in each broker's pod (docs/kubernetes.md, "Cores").
-# List it after all other components; with separate controllers, in overlays/separate-controllers/brokers. For three, copy
-# this folder as third-broker, with containers/2 and ports + 20.
+# Adds a second broker container to each broker pod, to use two cores (docs/kubernetes.md, "Cores"). List it after all
+# other components; with separate controllers, list it in overlays/separate-controllers/brokers. For a third broker,
+# copy this directory to third-broker, and use containers/2 and the base ports + 20.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 components:

@@ -1,4 +1,4 @@
-# The same rules for the second broker's ports: from nodes, from clients, from the monitoring, and to nodes.
+# The base rules, repeated for the second broker's ports: from nodes, clients and monitoring, and to nodes.
 - op: add
   path: /spec/ingress/0/ports/-
   value: {port: grpc-1}

@@ -1,5 +1,5 @@
-# Each says which of the machine's brokers it is; ids, ports and directories follow (docs/operations.md, "Every core of a
-# machine").
+# Each container sets its process number, which determines its ID, ports and directory (docs/operations.md, "Every core
+# of a machine").
 - op: add
   path: /spec/template/spec/containers/0/env/-
   value: {name: LOGCLUSTER_NODE_PROCESSES, value: "2"}

@@ -1,8 +1,8 @@
-# At the end of the list: another component finds the advertised host by its place in it.
+# Appended, because another component finds the advertised host by its index in this list.
 - op: add
   path: /spec/template/spec/containers/0/env/-
   value: {name: LOGCLUSTER_TLS_HTTP, value: "true"}
-# A kubelet does not look at the certificate, and needs none.
+# The kubelet does not verify the node's certificate, and needs none of its own.
 - op: add
   path: /spec/template/spec/containers/0/startupProbe/httpGet/scheme
   value: HTTPS

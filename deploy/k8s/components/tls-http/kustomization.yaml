@@ -1,5 +1,5 @@
-# TLS on the HTTP port, too, with the certificates of components/tls, which has to stand before this one. Probes follow;
-# whoever scrapes /metrics needs `scheme: https` (docs/reference/metrics.md). Needed where metrics are asked for by password.
+# Enables TLS on the HTTP port and switches the probes to HTTPS. List it after components/tls. Prometheus then needs
+# `scheme: https` (docs/monitoring.md). Required if Prometheus authenticates with a password.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

@@ -1,4 +1,4 @@
-# An own authority for the nodes, in the namespace; replace the two issuers when you have one.
+# A private CA for the nodes in this namespace. Replace the two issuers if you have your own.
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
@@ -42,11 +42,11 @@ spec:
     algorithm: ECDSA
     size: 256
     rotationPolicy: Always
-  # Nodes are clients of one another.
+  # Nodes connect to each other as clients.
   usages: ["server auth", "client auth"]
-  # Every name that a node or client connects to (change the namespace, the second "logcluster" of the longer ones, to
-  # yours; with external-access add "*.YOUR.DOMAIN"). Voters by their short names, one by one: a star right before the
-  # last label counts for nothing.
+  # Every name that a node or client connects to. In the longer names, replace the second "logcluster" with your
+  # namespace. With external-access, add "*.YOUR.DOMAIN". The voters' short names are listed individually, because a
+  # wildcard must be followed by at least two labels.
   dnsNames:
     - localhost
     - logcluster
@@ -60,7 +60,7 @@ spec:
     - logcluster-controller-100.logcluster-headless
     - logcluster-controller-101.logcluster-headless
     - logcluster-controller-102.logcluster-headless
-  # Where `kubectl exec POD -- logcluster ...` begins. An issuer that signs no addresses: leave these out, and set
+  # For `kubectl exec POD -- logcluster ...`. If your issuer does not sign IP addresses, remove these and set
   # LOGCLUSTER_BOOTSTRAP=localhost:7070 in logcluster-environment.
   ipAddresses: ["127.0.0.1", "::1"]
   issuerRef:

@@ -1,4 +1,4 @@
-# At the end of the list: another component finds the advertised host by its place in it.
+# Appended, because another component finds the advertised host by its index in this list.
 - op: add
   path: /spec/template/spec/containers/0/env/-
   value: {name: LOGCLUSTER_TLS_CERT_FILE, value: /etc/logcluster/tls/tls.crt}

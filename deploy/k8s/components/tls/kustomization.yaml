@@ -1,9 +1,9 @@
-# TLS on the lane and gRPC ports of every node, between nodes too. Certificates are made and renewed by cert-manager and
-# mounted at /etc/logcluster/tls (tls.crt, tls.key, ca.crt); nodes take up renewed ones by themselves. Health and metrics
-# stay plain HTTP. The same variables tell the command line in the pods, preStop included, to speak TLS.
+# Enables TLS on the lane, gRPC and Kafka ports, including between nodes. cert-manager issues and renews the
+# certificate, which is mounted at /etc/logcluster/tls (tls.crt, tls.key, ca.crt) and reloaded automatically. Probes and
+# metrics stay on plain HTTP. The command line in the pods, including preStop, reads the same variables.
 #
-# Certificates are not asked of clients: add LOGCLUSTER_TLS_CLIENT_AUTH=required to logcluster-environment for that.
-# A cluster that runs in plain text needs LOGCLUSTER_TLS_ACCEPT_PLAIN=true there while it changes (docs/security.md).
+# To require client certificates, add LOGCLUSTER_TLS_CLIENT_AUTH=required to logcluster-environment.
+# To migrate a running plaintext cluster, temporarily add LOGCLUSTER_TLS_ACCEPT_PLAIN=true (docs/security.md).
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

@@ -1,4 +1,4 @@
-# One node, a quorum of one, little of everything: kubectl apply -k deploy/k8s/overlays/dev
+# One small node for development: kubectl apply -k deploy/k8s/overlays/dev
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: logcluster-dev
@@ -20,7 +20,7 @@ configMapGenerator:
       - LOGCLUSTER_QUORUM_VOTERS=0@logcluster-0.logcluster-headless:7071
 patches:
   - path: small.yaml
-  # A budget over one pod would keep its machine from ever being drained.
+  # A disruption budget for a single pod would block every drain of its machine.
   - target:
       kind: PodDisruptionBudget
       name: logcluster

@@ -1,4 +1,4 @@
-# Three controllers, and brokers beside them, as many as are needed:
+# Three dedicated controllers and any number of brokers:
 # kubectl apply -k deploy/k8s/overlays/separate-controllers
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

@@ -1,5 +1,5 @@
-# Three nodes, each controller and broker: kubectl apply -k deploy/k8s/overlays/three-node
-# More brokers: deploy/k8s/scale.sh, or a larger count here; nodes that are not voters become brokers only.
+# Three nodes that are both controllers and brokers: kubectl apply -k deploy/k8s/overlays/three-node
+# To add brokers, raise the count here or run deploy/k8s/scale.sh. The additional nodes are not voters.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: logcluster

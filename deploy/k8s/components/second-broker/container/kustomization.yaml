@@ -1,4 +1,4 @@
-# The second container is a copy of the first, with whatever other components have put there.
+# The second container is a copy of the first, including the changes of earlier components.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 replacements:

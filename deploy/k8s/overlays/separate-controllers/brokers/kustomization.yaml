@@ -1,4 +1,4 @@
-# logcluster-0 is node 0, and so on. None is a voter, so "auto" makes each a broker only.
+# logcluster-0 is node 0, and so on. These nodes are not voters, so the role "auto" makes them brokers only.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
@@ -10,6 +10,6 @@ configMapGenerator:
   - name: logcluster-environment
     behavior: merge
     literals:
-      # The same two lines as in controllers/kustomization.yaml.
+      # Keep these two lines identical to those in controllers/kustomization.yaml.
       - LOGCLUSTER_CLUSTER_ID=logcluster
       - LOGCLUSTER_QUORUM_VOTERS=100@logcluster-controller-100.logcluster-headless:7071,101@logcluster-controller-101.logcluster-headless:7071,102@logcluster-controller-102.logcluster-headless:7071

@@ -5,7 +5,7 @@ metadata:
   labels:
     app.kubernetes.io/component: controller
 spec:
-  # Ids of controllers and brokers never meet. Needs Kubernetes 1.27.
+  # Keeps controller IDs apart from broker IDs. Requires Kubernetes 1.27.
   ordinals:
     start: 100
   selector:

@@ -1,4 +1,4 @@
-# The nodes of the base once more, as controllers only: logcluster-controller-100 is node 100, and so on.
+# A second copy of the base nodes, as controllers only. logcluster-controller-100 is node 100, and so on.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 nameSuffix: -controller
@@ -12,7 +12,7 @@ configMapGenerator:
   - name: logcluster-environment
     behavior: merge
     literals:
-      # The same two lines as in brokers/kustomization.yaml.
+      # Keep these two lines identical to those in brokers/kustomization.yaml.
       - LOGCLUSTER_CLUSTER_ID=logcluster
       - LOGCLUSTER_QUORUM_VOTERS=100@logcluster-controller-100.logcluster-headless:7071,101@logcluster-controller-101.logcluster-headless:7071,102@logcluster-controller-102.logcluster-headless:7071
       - LOGCLUSTER_NODE_ROLES=controller
