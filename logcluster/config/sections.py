@@ -1,6 +1,7 @@
-"""The sections of a node's configuration; `config` reads them.
+"""The sections of a node's configuration.
 
-Each key's unit is in its name, its range in the type, its reason beside it.
+The name of a setting ends with its unit, and its type has its range. The docstring below each setting is its
+description in docs/reference/settings.md; run scripts/generate-reference after a change.
 """
 
 from __future__ import annotations
@@ -32,56 +33,69 @@ Port = Annotated[int, Meta(ge=1, le=PORT_MAX)]
 Milliseconds = Annotated[int, Meta(ge=1, le=24 * 60 * 60 * 1000)]
 
 PROCESSES_MAX: Final = 100
+PROCESS_ID_STEP: Final = 1_000
+"""Process 2 of node 7 is broker 2007. The ID shows the machine, and does not change when processes are added."""
+PROCESS_PORT_STEP: Final = 10
 
 
 class ClusterSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Which cluster this node belongs to."""
+    """The cluster that this node belongs to."""
 
     id: Annotated[str, Meta(min_length=1, max_length=64)]
-    """Any text that no other cluster uses; a data directory never changes its cluster."""
+    """Name of the cluster. It must be the same on every node and differ from that of other clusters. A data directory
+    is bound to its cluster permanently."""
     auto_upgrade: bool = True
-    """Raise the feature level as soon as every node knows a newer one; otherwise `logcluster cluster upgrade` does."""
+    """Whether the controller raises the feature level as soon as every node supports a newer one. If false, run
+    `logcluster cluster upgrade`."""
 
 
 class NodeSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Who this node is."""
+    """The identity and the roles of this node."""
 
     id: Annotated[int, Meta(ge=0, le=2**31 - 1)]
+    """ID of this node, unique in the cluster. `"hostname"` takes the ID from the host name."""
     roles: tuple[Literal["controller", "broker"], ...] = ("controller", "broker")
+    """A controller votes in the metadata quorum; a broker hosts partitions. At least one role is required. `"auto"`
+    takes the roles from `quorum.voters`."""
     rack: str = ""
-    """Zone or rack name: replicas of a partition are placed on different ones where possible."""
+    """Name of the rack or zone. The replicas of a partition are placed in different racks where possible."""
     machine: str = ""
-    """Brokers with the same name fail together, and hold different partitions where possible; empty: the same address
-    that others connect to means the same machine."""
+    """Name of the machine. The replicas of a partition are placed on different machines where possible. If empty,
+    brokers with the same advertised host count as one machine."""
     processes: Annotated[int, Meta(ge=1, le=PROCESSES_MAX)] = 1
-    """So many brokers on this machine, started by one `serve`: each is a process, which uses one core."""
+    """Number of brokers that `logcluster serve` starts on this machine. Each broker is a process and uses one CPU
+    core."""
     process: Annotated[int, Meta(ge=0, lt=PROCESSES_MAX)] | None = None
-    """Be this one of them, from 0; None: start all."""
+    """Run only this one of the `node.processes`, counted from 0. If unset, all of them are started."""
     event_loop: Literal["asyncio", "uvloop", "auto"] = "asyncio"
-    """uvloop needs the extra of that name, and saves processor time (docs/reference/benchmarks.md); auto: if it is
-    there.
-    """
+    """Event loop implementation. `uvloop` requires `logcluster[uvloop]` and saves up to a sixth of the CPU time, most
+    with `flush.mode=sync` and the compiled build. `auto` uses uvloop if it is installed."""
 
 
 PORT_KEYS: Final = ("grpc_port", "lane_port", "http_port", "kafka_port")
-"""Of the listeners; a port of 0 is off."""
+"""The port settings of `ListenersSection`. A port of 0 is disabled."""
 
 
 class ListenersSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Where this node listens, and what it tells others."""
+    """The addresses that this node listens on and advertises."""
 
     host: str = "127.0.0.1"
+    """Address that all listeners bind to."""
     advertised_host: str = ""
-    """What clients and peers connect to; empty: the same as `host`."""
+    """Host name or address that clients and other nodes connect to. If empty, `listeners.host` is used."""
     grpc_port: Port = 7070
+    """Port for gRPC clients in any language."""
     lane_port: Port = 7071
+    """Port of the lane, the transport of brokers and the Python client. Clients look for it at the gRPC port + 1."""
     http_port: Port = 7072
+    """Port for `/livez`, `/readyz`, `/startupz` and `/metrics`."""
     kafka_port: Annotated[int, Meta(ge=0, le=PORT_MAX)] = 0
-    """For clients of Apache Kafka; 0: off."""
+    """Port for Kafka clients, usually 9092. 0 disables the Kafka listener."""
     connections_max: Annotated[int, Meta(ge=1, le=100_000)] = CLIENT_CONNECTIONS_MAX
-    """Connections of clients at the lane port, and as many at the gRPC port; other nodes have places of their own."""
+    """Maximum number of client connections on each of the lane, gRPC and Kafka ports. Connections from other nodes do
+    not count. The node lowers the value if its open-file limit is too low."""
     request_bytes_max: Annotated[int, Meta(ge=1 << 20)] = REQUEST_BYTES_DEFAULT
-    """Memory for the large requests of all clients, over the lane, gRPC and Kafka ports together."""
+    """Memory for large requests, shared by all clients of the lane, gRPC and Kafka ports."""
 
     @property
     def public_host(self) -> str:
@@ -89,22 +103,28 @@ class ListenersSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
 
 
 class TlsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Certificates, for the lane and gRPC listeners and for connections to other nodes; all empty: plain text."""
+    """TLS for the listeners and for connections to other nodes. Without the three files, the node uses plaintext."""
 
     cert_file: str = ""
-    """This node's certificate with its chain, PEM; for every name that clients and nodes connect to."""
+    """PEM file with this node's certificate and its chain. The certificate must be valid for every name that clients
+    and nodes connect to. Setting it enables TLS, and requires `tls.key_file` and `tls.ca_file`."""
     key_file: str = ""
+    """PEM file with the unencrypted private key of the certificate."""
     ca_file: str = ""
-    """Authorities of the other nodes, and with `client_auth = "required"` of all clients."""
+    """PEM file with the CA certificates that verify other nodes and, with `tls.client_auth`, clients."""
     client_auth: Literal["none", "required"] = "none"
+    """Whether every connection to the lane, gRPC and Kafka ports must present a certificate that `tls.ca_file`
+    verifies. Nodes present their own certificate."""
     node_subjects: tuple[str, ...] = ()
-    """Subjects of all nodes' certificates (`CN=broker-1,O=Example`): nobody else may call what only nodes call."""
+    """Subjects of the certificates of all nodes, such as `CN=broker-1,O=Example`. Other certificates are denied the
+    internal services. Requires `tls.client_auth = "required"`."""
     accept_plain: bool = False
-    """Serve those that speak no TLS, too; only while nodes and clients change, one after the other."""
+    """Whether to accept plaintext connections as well. Use it only while you enable TLS on a running cluster."""
     http: bool = False
-    """Speak TLS at the HTTP port, too; probes and scrapes have to."""
+    """Whether the HTTP port uses TLS. If true, probes and metric scrapers must use HTTPS."""
     reload_interval_s: Annotated[int, Meta(ge=1, le=24 * 60 * 60)] = 60
-    """How often the files are looked at; renewed ones serve new connections, the existing ones go on."""
+    """How often the node checks the files for changes. A renewed certificate is used for new connections; existing
+    connections stay open."""
 
     @property
     def is_on(self) -> bool:
@@ -112,171 +132,214 @@ class TlsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
 
 class SecuritySection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """How callers prove who they are. Users and their rights are no settings: see `logcluster user` and `acl`."""
+    """How callers authenticate. Users and ACLs are not settings: see `logcluster user` and `logcluster acl`."""
 
     secret_file: str = ""
-    """A secret of 32 characters or more, the same on every node: who knows it is a node of this cluster."""
+    """File with the cluster secret: at least 32 characters, the same on every node. Anyone who has the secret is
+    trusted as a node and has full access. During a rotation, the file has one secret per line, the new one first."""
     accept_unproven_nodes: bool = False
-    """Take callers for nodes that do not know the secret; only while the nodes get it, one after the other."""
+    """Whether callers that have not authenticated as nodes may use the internal services. Use it only while you roll
+    out node authentication on a running cluster."""
     require_authentication: bool = False
-    """Refuse anonymous callers on every port, whatever the rules allow, and also before there are users."""
+    """Whether to reject anonymous callers on every port, regardless of the ACLs and even before the first user exists.
+    Requires `security.secret_file` or `tls.node_subjects`."""
     principal_rules: tuple[str, ...] = ()
-    """What subjects of certificates are called here: `PATTERN/NAME`, the first that fits; otherwise the subject."""
+    """Rules that map certificate subjects to user names: `PATTERN/NAME`, or Kafka's `RULE:...`. The first match
+    applies. Without a match, the user name is the subject."""
     oidc_issuer: str = ""
-    """Whose bearer tokens are taken; empty: nobody's."""
+    """URL of the OpenID Connect issuer whose bearer tokens are accepted. If empty, no tokens are accepted."""
     oidc_audience: str = ""
-    """What has to stand in a token's `aud`."""
+    """Value that a token's `aud` claim must contain. Required with `security.oidc_issuer`."""
     oidc_jwks: str = ""
-    """The issuer's keys, a file or a URL; empty: where the issuer says."""
+    """File or URL with the issuer's public keys. If empty, the URL comes from the issuer's discovery document."""
     oidc_principal_claim: str = "sub"
+    """Claim that contains the user name. Write a nested claim as `a.b`."""
     oidc_roles_claim: str = ""
-    """Which claim names roles; empty: none does."""
+    """Claim that contains the user's roles. Write a nested claim as `a.b`. If empty, tokens carry no roles."""
     open_metrics: bool = False
-    """Show `/metrics` to everybody, when there are users, too."""
+    """Whether `/metrics` stays available without authentication after the first user is created."""
 
 
 class QuorumSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The metadata quorum."""
 
     voters: Annotated[tuple[str, ...], Meta(min_length=1, max_length=VOTERS_MAX)]
-    """`ID@HOST:LANE_PORT` of each controller, the same list on every node."""
+    """The initial controllers, each as `ID@HOST:LANE_PORT`. The list must be the same on every node. After the cluster
+    is bootstrapped, it only provides addresses; the set of voters is stored in the metadata."""
     heartbeat_interval_ms: Milliseconds = 100
+    """How often the active controller sends heartbeats to the other voters."""
     election_timeout_ms: Milliseconds = 600
-    """An election starts after one to two times this long without a leader; a lost connection starts it sooner."""
+    """A voter starts an election after one to two times this period without a leader, or sooner if it loses the
+    connection. Must be at least twice `quorum.heartbeat_interval_ms`."""
     snapshot_interval_entries: Annotated[int, Meta(ge=10)] = 10_000
+    """Number of metadata log entries between snapshots."""
     trailing_entries: Annotated[int, Meta(ge=0)] = 1_000
-    """Entries kept behind a snapshot: a voter that was away for less needs no snapshot to catch up."""
+    """Number of entries that are kept after a snapshot covers them. A voter that is fewer entries behind catches up
+    without a snapshot."""
 
 
 class DataSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The log directory."""
+    """The data directory."""
 
     dir: Annotated[str, Meta(min_length=1)]
+    """Directory for logs and metadata. The running node locks it."""
     flush_threads: Annotated[int, Meta(ge=1, le=64)] = 4
-    """Files synced at once; more than the disk's queue is deep gains nothing."""
+    """Number of files that are synced concurrently. Values above the disk's queue depth do not help."""
     checkpoint_interval_ms: Milliseconds = 5_000
+    """How often recovery points and high watermarks are written to disk."""
     segment_bytes_max: Annotated[int, Meta(ge=1_024)] = 2**31 - 1
-    """No segment grows beyond this, whatever its topic allows. Small values are for tests."""
+    """Upper limit for the `segment.bytes` of every topic. Small values are intended for tests."""
     tail_cache_bytes_max: Annotated[int, Meta(ge=0)] = LOG_TAIL_CACHE_SIZE_BYTES_MAX
-    """Recently appended bytes that one log keeps in memory for its readers."""
+    """Amount of recently appended data that each log keeps in memory for readers."""
     reserve_bytes: Annotated[int, Meta(ge=0)] = 0
-    """What users' records leave free on the disk; 0: an eighth of it, but no more than 1 GiB."""
+    """Disk space that client records must leave free. 0 means one eighth of the disk, up to 1 GiB."""
 
 
 class BrokerSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Life of a broker in the cluster."""
+    """The broker's session with the controller, and its background work."""
 
     heartbeat_interval_ms: Milliseconds = 200
+    """How often the broker sends heartbeats to the active controller."""
     session_timeout_ms: Milliseconds = 1_500
-    """A broker that is silent this long is fenced: a leader change, never a loss."""
+    """The controller fences a broker that sends no heartbeat for this long, and moves its leaderships. Must be at least
+    twice `broker.heartbeat_interval_ms`."""
     disconnect_grace_ms: Milliseconds = 300
-    """A broker whose connection broke and that still answers a probe is fenced after this long."""
+    """The controller fences a broker after this long if its connection is lost but it still responds to probes."""
     replica_lag_time_max_ms: Milliseconds = 10_000
-    """A follower that has not been caught up for this long leaves the in-sync replicas."""
+    """A follower that has not caught up for this long is removed from the in-sync replicas."""
     retention_check_interval_ms: Milliseconds = 300_000
+    """How often the broker checks for segments to delete."""
     compaction_check_interval_ms: Milliseconds = 15_000
-    """How often the broker looks for logs to compact."""
+    """How often the broker checks for logs to compact."""
     compaction_bytes_per_second_max: Annotated[int, Meta(ge=65_536)] = 24 * 1024 * 1024
-    """What compaction may read and write together."""
+    """Limit for the combined read and write rate of compaction."""
     compaction_processor_percent: Annotated[int, Meta(ge=1, le=100)] = 3
-    """What compaction gets of one core while others need the processor."""
+    """Share of one CPU core that compaction may use while other work needs the CPU."""
     producer_id_expiration_ms: Milliseconds = 24 * 60 * 60 * 1000
+    """How long a partition keeps the state of an idle producer."""
     validate_records: bool = True
-    """Walk every record of every batch, not only its header and checksum, before it is appended."""
+    """Whether to validate every record before a batch is appended. If false, only the batch header and checksum are
+    validated."""
     leader_rebalance_interval_ms: Milliseconds = 10_000
-    """How often leaderships go back to the first replica of the assignment, once it is in sync."""
+    """How often the controller returns leadership to preferred replicas that are in sync."""
 
 
 class GroupsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Consumer groups; what is written here must be the same on every broker."""
+    """Consumer groups. These settings must be the same on every broker."""
 
     partitions: Annotated[int, Meta(ge=1, le=1_000)] = 50
-    """Of the internal topic, when it is made; groups are spread over them."""
+    """Number of partitions of the internal topic `__consumer_offsets`, applied when the topic is created."""
     replication_factor: Annotated[int, Meta(ge=1, le=REPLICATION_FACTOR_MAX)] = 3
-    """Of the internal topic, when it is made; a cluster of fewer brokers gets as many replicas as it has brokers."""
+    """Replication factor of `__consumer_offsets`, applied when the topic is created. It is reduced to the number of
+    brokers in a smaller cluster."""
     session_timeout_ms: Milliseconds = 10_000
-    """A member that is silent this long is evicted; members may ask for other timeouts, within the two bounds."""
+    """A member that sends no heartbeat for this long is removed from its group. Members may request another timeout.
+    Must be between the minimum and the maximum below."""
     session_timeout_min_ms: Annotated[int, Meta(ge=SESSION_TIMEOUT_MS_MIN)] = 1_000
+    """Shortest session timeout that a member may request."""
     session_timeout_max_ms: Annotated[int, Meta(le=SESSION_TIMEOUT_MS_MAX)] = 300_000
+    """Longest session timeout that a member may request."""
     heartbeat_interval_ms: Milliseconds = 2_000
+    """How often members send heartbeats. A rebalance does not wait for the next heartbeat. Must be at most half of
+    `groups.session_timeout_ms`."""
     rebalance_timeout_ms: Annotated[int, Meta(ge=1, le=REBALANCE_TIMEOUT_MS_MAX)] = 60_000
-    """So long a member may take to give partitions up."""
+    """How long a member may take to release its partitions in a rebalance."""
     disconnect_grace_ms: Milliseconds = 500
-    """A member whose connection was lost, and that says nothing for so long, is evicted; static members are not."""
+    """A member whose connection is lost is removed after this long without a request. Static members are exempt."""
     initial_rebalance_delay_ms: Annotated[int, Meta(ge=0, le=REBALANCE_TIMEOUT_MS_MAX)] = 500
-    """A group of Kafka clients without members waits so long for more of them after each one that joins."""
+    """How long an empty classic (Kafka) group waits for more members after each join."""
     members_max: Annotated[int, Meta(ge=1, le=GROUP_MEMBERS_MAX)] = GROUP_MEMBERS_MAX
+    """Maximum number of members in a group."""
     offset_metadata_bytes_max: Annotated[int, Meta(ge=0, le=OFFSET_METADATA_BYTES_MAX)] = OFFSET_METADATA_BYTES_MAX
+    """Maximum size of the metadata that is committed with an offset."""
     offsets_retention_ms: Annotated[int, Meta(ge=1)] = 7 * 24 * 60 * 60 * 1000
-    """Committed offsets of a group without members, and queues without workers, are forgotten after so long."""
+    """The committed offsets of a group without members are deleted after this long. A queue without workers keeps its
+    progress, but then counts as abandoned."""
     offsets_retention_check_interval_ms: Milliseconds = 600_000
+    """How often the broker checks for expired offsets and abandoned queues."""
     cache_keys_max: Annotated[int, Meta(ge=0)] = COORDINATOR_CACHE_KEYS_MAX
-    """Keys of idle groups that a broker keeps in memory; others are read from disk when they are asked for."""
+    """Number of keys of idle groups that a broker keeps in memory. Other keys are read from disk on demand."""
     rewrite_bytes_min: Annotated[int, Meta(ge=1_024)] = 4 * MIB
-    """A partition of the internal topic is rewritten when it is larger, and more than half of it is superseded."""
+    """A partition of an internal topic is compacted when it exceeds this size and more than half of it is obsolete."""
 
 
 class TransactionsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Transactions; what is written here must be the same on every broker."""
+    """Transactions. These settings must be the same on every broker."""
 
     partitions: Annotated[int, Meta(ge=1, le=1_000)] = 50
-    """Of the internal topic, when it is made; transactional ids are spread over them."""
+    """Number of partitions of the internal topic `__transaction_state`, applied when the topic is created."""
     replication_factor: Annotated[int, Meta(ge=1, le=REPLICATION_FACTOR_MAX)] = 3
-    """Of the internal topic, when it is made; a cluster of fewer brokers gets as many replicas as it has brokers."""
+    """Replication factor of `__transaction_state`, applied when the topic is created. It is reduced to the number of
+    brokers in a smaller cluster."""
     timeout_default_ms: Annotated[int, Meta(ge=1, le=TRANSACTION_TIMEOUT_MS_MAX)] = 60_000
-    """A transaction that is open for longer is aborted; producers may ask for other timeouts, up to the next one."""
+    """A transaction that stays open for longer is aborted. Producers may request another timeout. Must be at most
+    `transactions.timeout_max_ms`."""
     timeout_max_ms: Annotated[int, Meta(ge=1, le=TRANSACTION_TIMEOUT_MS_MAX)] = 900_000
+    """Longest transaction timeout that a producer may request."""
     id_expiration_ms: Annotated[int, Meta(ge=1)] = 7 * 24 * 60 * 60 * 1000
-    """A transactional id that nobody has used for so long is forgotten."""
+    """A transactional ID that is unused for this long is deleted."""
     id_expiration_check_interval_ms: Milliseconds = 3_600_000
+    """How often the broker checks for expired transactional IDs."""
     check_back_delay_ms: Milliseconds = 6_000
-    """After so long a client is asked how a prepared transaction has ended; then each time after twice as long."""
+    """Delay before the coordinator first asks a client for the outcome of a prepared transaction. The delay doubles
+    with each attempt."""
     check_back_delay_max_ms: Milliseconds = 3_600_000
+    """Longest delay between two check-backs."""
     check_back_count_max: Annotated[int, Meta(ge=0, le=10_000)] = 30
-    """After so many questions it is left to an operator."""
+    """Maximum number of check-backs. After that, an operator must commit or abort the transaction."""
 
 
 class QueuesSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Queues; what is written here must be the same on every broker."""
+    """Queues. These settings must be the same on every broker."""
 
     partitions: Annotated[int, Meta(ge=1, le=1_000)] = 50
-    """Of the internal topic, when it is made; the partitions whose records are handed out are spread over them."""
+    """Number of partitions of the internal topic `__queue_state`, applied when the topic is created."""
     replication_factor: Annotated[int, Meta(ge=1, le=REPLICATION_FACTOR_MAX)] = 3
-    """Of the internal topic, when it is made; a cluster of fewer brokers gets as many replicas as it has brokers."""
+    """Replication factor of `__queue_state`, applied when the topic is created. It is reduced to the number of brokers
+    in a smaller cluster."""
 
 
 class SchedulesSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Records that come at a time; what is written here must be the same on every broker."""
+    """Scheduled records. These settings must be the same on every broker."""
 
     partitions: Annotated[int, Meta(ge=1, le=1_000)] = 50
-    """Of the internal topic, when it is made; the partitions that records are scheduled for are spread over them."""
+    """Number of partitions of the internal topic `__timers`, applied when the topic is created."""
     replication_factor: Annotated[int, Meta(ge=1, le=REPLICATION_FACTOR_MAX)] = 3
-    """Of the internal topic, when it is made; a cluster of fewer brokers gets as many replicas as it has brokers."""
+    """Replication factor of `__timers`, applied when the topic is created. It is reduced to the number of brokers in a
+    smaller cluster."""
 
 
 class KafkaSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What clients of Apache Kafka expect; what is written here must be the same on every broker."""
+    """Behavior that Kafka clients expect. These settings must be the same on every broker."""
 
     auto_create_topics_enable: bool = True
-    """Make a topic that such a client names and that is not there, if the client lets the broker do so."""
+    """Whether to create a missing topic when a Kafka client requests it, unless the client disables automatic
+    creation."""
     num_partitions: Annotated[int, Meta(ge=1, le=PARTITIONS_PER_TOPIC_MAX)] = 1
-    """Partitions of a topic that such a client creates without a count, or that is created automatically."""
+    """Number of partitions of a topic that is created automatically, or by a Kafka client that gives no count. Kafka's
+    name is `num.partitions`."""
 
 
 class LogSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What the node writes about itself, to standard error."""
+    """The node's own log, which is written to standard error."""
 
     level: Literal["debug", "info", "warning", "error"] = "info"
+    """Lowest level that is logged."""
     format: Literal["json", "console"] = "json"
+    """`json` writes one object per line; `console` writes the same fields as readable text."""
 
 
 class MetricsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What `/metrics` shows (docs/reference/metrics.md)."""
+    """What `/metrics` exposes."""
 
     enabled: bool = True
-    """Measure requests, flushes, the event loop and the lag of groups; without, only what is read at a scrape."""
+    """Whether to measure requests, flushes, the event loop, group lag and queue depth. If false, only values that are
+    read during a scrape are exposed."""
     per_partition: Literal["auto", "always", "never"] = "auto"
+    """Whether to expose series for each replica. `auto` does so for up to `metrics.per_partition_max` replicas."""
     per_partition_max: Annotated[int, Meta(ge=0)] = 100
-    """With "auto", a node that hosts more replicas shows none of them by itself: a scrape takes 0.1 ms for each."""
+    """With `auto`, a node that hosts more replicas than this exposes no per-replica series. A scrape blocks the event
+    loop for 0.1 ms per replica."""
     group_series_max: Annotated[int, Meta(ge=0)] = 500
-    """Groups times topics whose lag is shown; of more, those that lag most."""
+    """Maximum number of group and topic pairs whose lag is exposed; those with the highest lag are chosen. The same
+    limit applies to queues."""

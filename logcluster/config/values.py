@@ -14,6 +14,7 @@ from typing import Any, Final, get_type_hints
 import msgspec
 
 from logcluster.model.errors import InvalidConfig
+from logcluster.model.ids import Endpoint
 
 _HINT: Final = "see docs/reference/settings.md for keys and ranges"
 _SHOWN_CHARACTERS_MAX: Final = 60
@@ -105,3 +106,18 @@ def _readable(message: str) -> str:
     text = text[0].lower() + text[1:]
     index = where.strip("`$[]")
     return f"entry {int(index) + 1}: {text}" if index.isdigit() else text
+
+
+def parse_voter(text: str) -> tuple[int, Endpoint]:
+    """Parse one entry of `quorum.voters`.
+
+    Raises:
+        InvalidConfig: the entry is not `ID@HOST:PORT`.
+    """
+    id_text, separator, address = text.partition("@")
+    if not separator or not id_text.isdigit():
+        raise InvalidConfig(f"quorum.voters: {text!r} is not ID@HOST:PORT")
+    try:
+        return int(id_text), Endpoint.parse(address)
+    except ValueError as error:
+        raise InvalidConfig(f"quorum.voters: {error}") from error

@@ -1,0 +1,209 @@
+"""Checks for settings that are valid individually but conflict with each other."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from logcluster.config.sections import PORT_KEYS, PORT_MAX, PROCESS_ID_STEP, PROCESS_PORT_STEP, TlsSection
+from logcluster.config.values import parse_voter
+from logcluster.core.rights.principal_rules import PrincipalRules
+from logcluster.model.errors import InvalidConfig
+
+if TYPE_CHECKING:
+    from logcluster.config import NodeConfig
+
+Conflict = tuple[set[str], InvalidConfig]
+"""The keys that conflict, and the error."""
+
+
+def find_conflicts(config: NodeConfig) -> Iterator[Conflict]:
+    """Yield every conflict in a configuration."""
+    yield from _tls_conflicts(config.tls)
+    yield from _security_conflicts(config)
+    yield from _quorum_conflicts(config)
+    listeners = config.listeners
+    ports = {f"listeners.{key}": getattr(listeners, key) for key in PORT_KEYS}
+    used = [port for port in ports.values() if port]
+    if len(set(used)) != len(used):
+        yield {*ports}, InvalidConfig(f"listeners: the ports must differ, got {tuple(used)}")
+    elif config.node.processes > 1 or config.node.process:
+        yield from _process_conflicts(config, used)
+    groups = config.groups
+    if not groups.session_timeout_min_ms <= groups.session_timeout_ms <= groups.session_timeout_max_ms:
+        yield (
+            {"groups.session_timeout_min_ms", "groups.session_timeout_ms", "groups.session_timeout_max_ms"},
+            InvalidConfig(
+                f"groups.session_timeout_ms={groups.session_timeout_ms} must be from "
+                f"groups.session_timeout_min_ms={groups.session_timeout_min_ms} to "
+                f"groups.session_timeout_max_ms={groups.session_timeout_max_ms}"
+            ),
+        )
+    transactions = config.transactions
+    if transactions.timeout_default_ms > transactions.timeout_max_ms:
+        yield (
+            {"transactions.timeout_default_ms", "transactions.timeout_max_ms"},
+            InvalidConfig(
+                f"transactions.timeout_default_ms={transactions.timeout_default_ms} must be at most "
+                f"transactions.timeout_max_ms={transactions.timeout_max_ms}"
+            ),
+        )
+    for section, timeout in (("broker", "session_timeout_ms"), ("groups", "session_timeout_ms"),
+                             ("quorum", "election_timeout_ms")):  # fmt: skip
+        part = getattr(config, section)
+        timeout_ms, heartbeat_ms = getattr(part, timeout), part.heartbeat_interval_ms
+        if timeout_ms < 2 * heartbeat_ms:
+            yield (
+                {f"{section}.{timeout}", f"{section}.heartbeat_interval_ms"},
+                InvalidConfig(
+                    f"{section}.{timeout}={timeout_ms} must be at least twice "
+                    f"{section}.heartbeat_interval_ms={heartbeat_ms}"
+                ),
+            )
+
+
+def _process_conflicts(config: NodeConfig, ports: list[int]) -> Iterator[Conflict]:
+    node, count = config.node, config.node.processes
+    if node.process is not None and node.process >= count:
+        yield (
+            {"node.process", "node.processes"},
+            InvalidConfig(f"node.process={node.process} must be below node.processes={count}: they count from 0"),
+        )
+    if not config.is_broker:
+        yield (
+            {"node.processes", "node.roles"},
+            InvalidConfig(f"node.processes={count} is for brokers, and node.roles names no broker"),
+        )
+    if node.id >= PROCESS_ID_STEP:
+        yield (
+            {"node.processes", "node.id"},
+            InvalidConfig(
+                f"node.id={node.id} must be below {PROCESS_ID_STEP} with node.processes={count}",
+                hint=f"further processes are brokers {PROCESS_ID_STEP} + node.id, {2 * PROCESS_ID_STEP} + node.id, ...",
+            ),
+        )
+    all_ports = [port + PROCESS_PORT_STEP * number for number in range(count) for port in ports]
+    keys = {"node.processes", *(f"listeners.{key}" for key in PORT_KEYS)}
+    twice = sorted({port for port in all_ports if all_ports.count(port) > 1})
+    if twice:
+        yield (
+            keys,
+            InvalidConfig(
+                f"with node.processes={count}, two of them would listen on port {twice[0]}",
+                hint=f"each takes the ports of the one before it + {PROCESS_PORT_STEP}: choose others in [listeners]",
+            ),
+        )
+    if max(all_ports) > PORT_MAX:
+        yield keys, InvalidConfig(f"with node.processes={count}, the last one's port would be {max(all_ports)}")
+
+
+def _tls_conflicts(tls: TlsSection) -> Iterator[Conflict]:
+    files = {"tls.cert_file": tls.cert_file, "tls.key_file": tls.key_file, "tls.ca_file": tls.ca_file}
+    missing = [key for key, path in files.items() if not path]
+    if len(missing) not in {0, len(files)}:
+        given = next(key for key, path in files.items() if path)
+        yield (
+            set(files),
+            InvalidConfig(
+                f"{given} is set, and {' and '.join(missing)} {'is' if len(missing) == 1 else 'are'} not",
+                hint="TLS needs cert_file, key_file and ca_file; leave all three empty for plain text",
+            ),
+        )
+    if tls.client_auth != "none" and not tls.is_on:
+        yield (
+            {"tls.client_auth", "tls.cert_file"},
+            InvalidConfig(
+                f'tls.client_auth = "{tls.client_auth}", but tls.cert_file, tls.key_file and tls.ca_file are empty',
+                hint="set them: without TLS nobody can be asked for a certificate",
+            ),
+        )
+    if tls.accept_plain and not tls.is_on:
+        yield (
+            {"tls.accept_plain", "tls.cert_file"},
+            InvalidConfig(
+                "tls.accept_plain is set, and tls.cert_file, tls.key_file and tls.ca_file are empty",
+                hint="set them, or leave it out: without TLS nothing but plain text is served",
+            ),
+        )
+    if tls.http and not tls.is_on:
+        yield (
+            {"tls.http", "tls.cert_file"},
+            InvalidConfig(
+                "tls.http is set, and tls.cert_file, tls.key_file and tls.ca_file are empty",
+                hint="set them, or leave it out: without them the HTTP port speaks plain text",
+            ),
+        )
+    if tls.node_subjects and tls.client_auth != "required":
+        yield (
+            {"tls.node_subjects", "tls.client_auth"},
+            InvalidConfig(
+                f'tls.node_subjects is set, and tls.client_auth = "{tls.client_auth}" asks nobody for a certificate',
+                hint='set tls.client_auth = "required", or leave tls.node_subjects empty',
+            ),
+        )
+
+
+def _security_conflicts(config: NodeConfig) -> Iterator[Conflict]:
+    security = config.security
+    try:
+        PrincipalRules(security.principal_rules)
+    except InvalidConfig as error:
+        yield {"security.principal_rules"}, error
+    if security.accept_unproven_nodes and not (security.secret_file or config.tls.node_subjects):
+        yield (
+            {"security.accept_unproven_nodes", "security.secret_file", "tls.node_subjects"},
+            InvalidConfig(
+                "security.accept_unproven_nodes is set, and nothing says how nodes prove what they are",
+                hint="set security.secret_file with it, or leave it out",
+            ),
+        )
+    if security.require_authentication and not config.demands_proof_of_nodes:
+        yield (
+            {"security.require_authentication", "security.secret_file", "security.accept_unproven_nodes"},
+            InvalidConfig(
+                "security.require_authentication is set, and nodes do not have to authenticate",
+                hint="set security.secret_file or tls.node_subjects, without security.accept_unproven_nodes",
+            ),
+        )
+    if security.oidc_issuer and not security.oidc_audience:
+        yield (
+            {"security.oidc_issuer", "security.oidc_audience"},
+            InvalidConfig(
+                "security.oidc_issuer is set, and security.oidc_audience is not",
+                hint="set it: tokens that the issuer gives for other programs would open this cluster, too",
+            ),
+        )
+    for key in ("oidc_audience", "oidc_jwks", "oidc_roles_claim"):
+        if getattr(security, key) and not security.oidc_issuer:
+            yield (
+                {f"security.{key}", "security.oidc_issuer"},
+                InvalidConfig(
+                    f"security.{key} is set, and security.oidc_issuer is not",
+                    hint="set it, too: without an issuer no tokens are taken",
+                ),
+            )
+
+
+def _quorum_conflicts(config: NodeConfig) -> Iterator[Conflict]:
+    voters: set[int] = set()
+    are_all_known = True
+    for text in config.quorum.voters:
+        try:
+            node_id, _ = parse_voter(text)
+        except InvalidConfig as error:
+            are_all_known = False
+            yield {"quorum.voters"}, error
+            continue
+        if node_id in voters:
+            yield {"quorum.voters"}, InvalidConfig(f"quorum.voters: node {node_id} stands twice")
+        voters.add(node_id)
+    if not config.node.roles:
+        yield {"node.roles"}, InvalidConfig("node.roles must name controller, broker or both")
+    if config.is_controller and are_all_known and config.node.id not in voters:
+        yield (
+            {"quorum.voters", "node.id", "node.roles"},
+            InvalidConfig(
+                f"node {config.node.id} has the controller role but is not in quorum.voters",
+                hint="add it there on every node, or take the role away",
+            ),
+        )

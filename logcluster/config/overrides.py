@@ -1,0 +1,115 @@
+"""Applies environment variables and `--set` options to the contents of the file, and resolves placeholder values."""
+
+from __future__ import annotations
+
+import os
+import re
+import tomllib
+from collections.abc import Mapping
+from functools import cache
+from typing import Any, Final
+
+import msgspec
+from msgspec import inspect
+
+from logcluster.model.errors import InvalidConfig
+
+ENVIRONMENT_PREFIX: Final = "LOGCLUSTER_"
+HOSTNAME: Final = "hostname"
+"""As `node.id`: the number at the end of the host's name, which in a StatefulSet is the pod's ordinal."""
+BY_VOTERS: Final = "auto"
+"""As `node.roles`: a broker, and a controller too when `quorum.voters` names this node."""
+
+_SERVICE_LINK = re.compile(r"_(SERVICE_(HOST|PORT\w*)|PORT(_\d+_\w+)?)$")
+"""What Kubernetes adds to the environment for every Service; no setting's name ends so but the listeners' ports."""
+
+
+@cache
+def setting_types(root: type[msgspec.Struct]) -> dict[str, dict[str, inspect.Type]]:
+    """Return the type of every setting, by section and key."""
+    info = inspect.type_info(root)
+    assert isinstance(info, inspect.StructType)
+    return {
+        section.name: {key.name: key.type for key in section.type.fields}
+        for section in info.fields
+        if isinstance(section.type, inspect.StructType)
+    }
+
+
+def apply_variable(tree: dict[str, Any], root: type[msgspec.Struct], name: str, text: str) -> None:
+    """Take one environment variable, if it is about a setting; an empty one counts as absent."""
+    settings = setting_types(root)
+    section, _, key = name.removeprefix(ENVIRONMENT_PREFIX).lower().partition("_")
+    if not name.startswith(ENVIRONMENT_PREFIX) or section not in settings or not key or not text:
+        return
+    _check_text(f"the environment variable {name}", text)
+    if key not in settings[section]:
+        if _SERVICE_LINK.search(name):
+            return
+        raise InvalidConfig(
+            f"the environment variable {name} is about no setting: there is no {section}.{key}",
+            hint="see docs/reference/settings.md for the names, or unset it",
+        )
+    kind = settings[section][key]
+    value: Any = text
+    if isinstance(kind, inspect.VarTupleType) and not text.startswith("["):
+        value = [part.strip() for part in text.split(",")] if text != BY_VOTERS else text
+    elif not isinstance(kind, inspect.StrType | inspect.LiteralType):
+        value = _toml_value(text)
+    _part(tree, section, name)[key] = value
+
+
+def resolve_placeholders(tree: dict[str, Any], environment: Mapping[str, str]) -> None:
+    """Replace what stands for something else: `node.id = "hostname"` and `node.roles = "auto"`."""
+    node, quorum = tree.get("node"), tree.get("quorum")
+    if not isinstance(node, dict):
+        return
+    if node.get("id") == HOSTNAME:
+        host = environment.get("HOSTNAME") or os.uname().nodename
+        ordinal = re.search(r"-(\d+)$", host.partition(".")[0])
+        if ordinal is None:
+            raise InvalidConfig(
+                f'node.id = "hostname", but {host!r} does not end with a hyphen and a number',
+                hint="StatefulSets name their pods so; elsewhere set node.id to a number",
+            )
+        node["id"] = int(ordinal.group(1))
+    if node.get("roles") == BY_VOTERS:
+        voters = quorum.get("voters", ()) if isinstance(quorum, dict) else ()
+        is_voter = any(str(voter).partition("@")[0] == str(node.get("id")) for voter in voters)
+        node["roles"] = ["controller", "broker"] if is_voter else ["broker"]
+
+
+def _toml_value(text: str) -> Any:
+    try:
+        return tomllib.loads(f"value = {text}")["value"]
+    except tomllib.TOMLDecodeError:
+        return text.strip()
+
+
+def _part(tree: dict[str, Any], section: str, source: str) -> dict[str, Any]:
+    part = tree.setdefault(section, {})
+    if not isinstance(part, dict):
+        raise InvalidConfig(f"{source}: {section} is not a section")
+    return part
+
+
+def _check_text(source: str, text: str) -> None:
+    """Refuse what a shell has passed on from an old code page."""
+    try:
+        text.encode()
+    except UnicodeEncodeError:
+        raise InvalidConfig(
+            f"{source} is not UTF-8: {text!a}", hint="set the locale to UTF-8, and type it again"
+        ) from None
+
+
+def apply_override(tree: dict[str, Any], override: str) -> None:
+    """Apply one `--set section.key=value`."""
+    _check_text("--set", override)
+    key, separator, text = override.partition("=")
+    section, dot, name = key.strip().partition(".")
+    if not separator or not dot or not name:
+        raise InvalidConfig(
+            f"--set {override!r} is not section.key=value", hint="for example --set listeners.grpc_port=7070"
+        )
+    _part(tree, section, f"--set {override!r}")[name] = _toml_value(text)
