@@ -16,7 +16,7 @@ import msgspec
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.ids import Endpoint
 
-_HINT: Final = "see docs/reference/settings.md for keys and ranges"
+_HINT: Final = "see docs/reference/settings.md for valid settings and values"
 _SHOWN_CHARACTERS_MAX: Final = 60
 
 Tree = dict[str, dict[str, Any]]

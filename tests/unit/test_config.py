@@ -6,14 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from logcluster.config import NodeConfig, load
+from logcluster.config import load
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
-from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
 from logcluster.core.metadata.topic_config import CONFIG_KEYS, TopicConfig, validate_overrides
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.ids import Endpoint
 
-ROOT = Path(__file__).resolve().parents[2]
 MINIMUM = ["cluster.id=c", "node.id=1", 'quorum.voters=["1@127.0.0.1:7071"]', "data.dir=/tmp/x"]
 
 
@@ -71,21 +69,6 @@ def test_text_of_an_old_code_page_is_refused(key: str) -> None:
         with pytest.raises(InvalidConfig, match=r"is not UTF-8: .*udce9") as caught:
             load(None, overrides, environment=environment)
         caught.value.message.encode()
-
-
-def test_every_setting_is_documented() -> None:
-    page = (ROOT / "docs" / "reference" / "settings.md").read_text(encoding="utf-8")
-    node_keys = [
-        f"`{section}.{key}`"
-        for section, kind in NodeConfig.__annotations__.items()
-        for key in getattr(__import__("logcluster.config", fromlist=["x"]), str(kind)).__struct_fields__
-    ]
-    assert [key for key in node_keys if key not in page] == []
-    for name, key in [*CONFIG_KEYS.items(), *GROUP_CONFIG_KEYS.items()]:
-        cells = (
-            {f"| `{name}` | {key.default} |", f"| `{name}` | `{key.default}` |"} if key.default else {f"| `{name}` | |"}
-        )
-        assert any(cell in page for cell in cells), name
 
 
 def test_topic_settings_parse_to_fields_of_the_same_names() -> None:

@@ -112,18 +112,18 @@ def test_every_mistake_is_named_at_once(tmp_path: Path) -> None:
         "--set 'nonsense' is not section.key=value": "for example --set listeners.grpc_port=7070",
         "grpc_port is unknown": "did you mean listeners.grpc_port?",
         "section [listener] is unknown": "did you mean [listeners]?",
-        "cluster.id is missing": "see docs/reference/settings.md for keys and ranges",
-        "data.dir is missing": "see docs/reference/settings.md for keys and ranges",
+        "cluster.id is missing": "see docs/reference/settings.md for valid settings and values",
+        "data.dir is missing": "see docs/reference/settings.md for valid settings and values",
         "node.rollen is unknown": "did you mean node.roles?",
         "node.advertised_host is unknown": "did you mean listeners.advertised_host?",
         "listeners.grpc_prot is unknown": "did you mean listeners.grpc_port?",
-        "listeners.lane_port = 99999: expected `int` <= 65535": "see docs/reference/settings.md for keys and ranges",
+        "listeners.lane_port = 99999: expected `int` <= 65535": "see docs/reference/settings.md for valid settings and values",
         'listeners.http_port = "7072": expected `int`, got `str`': "numbers stand without quotation marks",
-        "log.level = \"loud\": invalid enum value 'loud'": "see docs/reference/settings.md for keys and ranges",
-        "quorum.voters: node 0 stands twice": "see docs/reference/settings.md for keys and ranges",
-        "quorum.voters: '1' is not ID@HOST:PORT": "see docs/reference/settings.md for keys and ranges",
+        "log.level = \"loud\": invalid enum value 'loud'": "see docs/reference/settings.md for valid settings and values",
+        "quorum.voters: node 0 stands twice": "see docs/reference/settings.md for valid settings and values",
+        "quorum.voters: '1' is not ID@HOST:PORT": "see docs/reference/settings.md for valid settings and values",
         "broker.session_timeout_ms=100 must be at least twice broker.heartbeat_interval_ms=200": (
-            "see docs/reference/settings.md for keys and ranges"
+            "see docs/reference/settings.md for valid settings and values"
         ),
     }
     with pytest.raises(InvalidConfig, match="and 14 more") as refused:

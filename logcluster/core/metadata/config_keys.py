@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from difflib import get_close_matches
-from typing import Final
+from typing import Final, Generic, TypeVar
 
 from logcluster.model.errors import InvalidConfig, InvalidRequest
 
@@ -21,15 +21,31 @@ _DECIMAL: Final = re.compile(r"[0-9]+(\.[0-9]+)?")
 ConfigValue = int | float | bool | str | tuple[object, ...]
 
 
+Value_co = TypeVar("Value_co", bound=ConfigValue, covariant=True)
+
+
+@dataclass(frozen=True, slots=True)
+class Parser(Generic[Value_co]):
+    """Converts the text of a setting to its value, and describes the accepted values for the settings reference."""
+
+    type_name: str
+    allowed: str
+    convert: Callable[[str], Value_co]
+
+    def __call__(self, text: str) -> Value_co:
+        """Return the value, or raise `ValueError` with a message that says what is allowed."""
+        return self.convert(text)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigKey:
     """One setting: how it reads, its default as text, and what it means."""
 
     name: str
     default: str
-    parse: Callable[[str], ConfigValue]
-    """Text to value; raises ValueError whose text says what is allowed."""
+    parse: Parser[ConfigValue]
     description: str
+    """Plain text, shown by describe commands and in the settings reference."""
     feature_level: int = 1
     """The cluster's feature level from which on the setting can be written (see `feature_levels`)."""
     older_values: frozenset[str] | None = None
@@ -51,7 +67,7 @@ class ConfigKey:
         return str(value).lower()
 
 
-def integer(low: int, high: int) -> Callable[[str], int]:
+def integer(low: int, high: int) -> Parser[int]:
     def parse(text: str) -> int:
         try:
             value = int(text)
@@ -61,25 +77,25 @@ def integer(low: int, high: int) -> Callable[[str], int]:
             raise ValueError(f"must be from {low} to {high}")
         return value
 
-    return parse
+    return Parser("integer", f"at least {low}" if high == INT64_MAX else f"{low} to {high}", parse)
 
 
-def boolean(text: str) -> bool:
+def _boolean(text: str) -> bool:
     if text.lower() not in ("true", "false"):
         raise ValueError("must be true or false")
     return text.lower() == "true"
 
 
-def choice(*allowed: str) -> Callable[[str], str]:
+def choice(*allowed: str) -> Parser[str]:
     def parse(text: str) -> str:
         if text not in allowed:
             raise ValueError(f"must be one of {', '.join(allowed)}")
         return text
 
-    return parse
+    return Parser("string", ", ".join(f"`{value}`" for value in allowed), parse)
 
 
-def ratio(text: str) -> float:
+def _ratio(text: str) -> float:
     try:
         value = float(text)
     except ValueError:
@@ -87,6 +103,10 @@ def ratio(text: str) -> float:
     if not 0 <= value <= 1:
         raise ValueError("must be a number from 0 to 1")
     return value
+
+
+boolean: Final = Parser("boolean", "", _boolean)
+ratio: Final = Parser("number", "0 to 1", _ratio)
 
 
 def parse_value(keys: Mapping[str, ConfigKey], owner: str, name: str, text: str) -> ConfigValue:

@@ -16,6 +16,7 @@ from logcluster.core.metadata.config_keys import (
     DAY_MS,
     INT64_MAX,
     ConfigKey,
+    Parser,
     boolean,
     choice,
     integer,
@@ -90,44 +91,46 @@ GROUP_CONFIG_KEYS: Final[Mapping[str, GroupConfigKey]] = {
             field="start",
             default="earliest",
             parse=choice("earliest", "latest"),
-            description="Where a new queue begins; partitions that are added later begin at their first record.",
+            description="Where a new queue starts. Partitions that are added later always start at their first record.",
         ),
         GroupConfigKey(
             name="queue.dead.letter.topic",
             field="dead_letter_topic",
             default="",
-            parse=_dead_letter_topic,
-            description="Where records go that could not be processed; by default dlq. and the group's name.",
+            parse=Parser("string", "a topic that is not internal", _dead_letter_topic),
+            description="Topic for records that could not be processed. The default is dlq. followed by the group's "
+            "name.",
         ),
         GroupConfigKey(
             name="queue.delivery.count.limit",
             field="failure_count_limit",
             default="16",
             parse=integer(1, 2**31 - 1),
-            description="A record that failed so often ends as queue.end.action says.",
+            description="Number of failed deliveries after which queue.end.action applies to a record.",
         ),
         GroupConfigKey(
             name="queue.end.action",
             field="end_action",
             default="dead-letter",
             parse=choice("dead-letter", "drop", "block"),
-            description="What becomes of records that failed too often or were rejected: a dead letter, nothing, or "
-            "block: the partition stops there until an operator decides.",
+            description="What happens to a record that is rejected or reaches the delivery limit. dead-letter sends "
+            "it to the dead-letter topic, drop discards it, and block stops the partition at that record until an "
+            "operator resolves it.",
         ),
         GroupConfigKey(
             name="queue.expired.action",
             field="expired_action",
             default="dead-letter",
             parse=choice("dead-letter", "drop"),
-            description="What becomes of records that nobody has processed in their time.",
+            description="What happens to a record that expires before it is processed.",
         ),
         GroupConfigKey(
             name="queue.idle.expired.max",
             field="idle_expired_count_max",
             default="10000",
             parse=integer(0, INT64_MAX),
-            description="While a queue has no workers or is paused, at most this many records of a partition expire "
-            "into the dead letters; further ones are dropped.",
+            description="Maximum number of expired records per partition that are dead-lettered while the queue is "
+            "paused or has no workers. Further expired records are dropped.",
             feature_level=3,
         ),
         GroupConfigKey(
@@ -135,59 +138,59 @@ GROUP_CONFIG_KEYS: Final[Mapping[str, GroupConfigKey]] = {
             field="in_flight_count_max",
             default="10000",
             parse=integer(1, QUEUE_IN_FLIGHT_COUNT_MAX),
-            description="So many records of a partition may be with workers at once.",
+            description="Maximum number of records per partition that workers may hold at the same time.",
         ),
         GroupConfigKey(
             name="queue.paused",
             field="is_paused",
             default="false",
             parse=boolean,
-            description="Hand nothing out; what workers have already, they may finish.",
+            description="Whether delivery is paused. Workers may still finish the records that they hold.",
         ),
         GroupConfigKey(
             name="queue.record.lock.duration.ms",
             field="lock_duration_ms",
             default="30000",
             parse=integer(LOCK_DURATION_MS_MIN, DAY_MS),
-            description="A worker has a record for so long unless it renews the lock, in milliseconds.",
+            description="How long a worker may hold a record without renewing its lock, in milliseconds.",
         ),
         GroupConfigKey(
             name="queue.retry.backoff.max.ms",
             field="retry_backoff_max_ms",
             default="600000",
             parse=_delay,
-            description="The longest of the delays that double, in milliseconds.",
+            description="Upper limit of the exponential retry delay, in milliseconds.",
         ),
         GroupConfigKey(
             name="queue.retry.backoff.ms",
             field="retry_backoff_ms",
             default="1000",
             parse=_delay,
-            description="A record waits so long after its first failure, and twice as long after each further one, "
-            "in milliseconds; not with queue.retry.delays.ms.",
+            description="Retry delay after the first failure, in milliseconds. It doubles with each further "
+            "failure. Ignored if queue.retry.delays.ms is set.",
         ),
         GroupConfigKey(
             name="queue.retry.delays.ms",
             field="retry_delays_ms",
             default="",
-            parse=_delays,
-            description="How long a record waits after its first failure, the second and so on, in milliseconds with "
-            "commas in between; the last one stays.",
+            parse=Parser("list", f"up to {QUEUE_POLICY_ENTRIES_MAX} delays of {_delay.allowed}", _delays),
+            description="Retry delays after the first failure, the second and so on, in milliseconds, such as "
+            "1000,5000,60000. The last delay applies to all further failures.",
         ),
         GroupConfigKey(
             name="queue.retry.errors",
             field="errors",
             default="",
-            parse=_errors,
-            description="What errors do by their name, in place of the usual delay: with "
-            "ValueError=reject,TimeoutError=5000 one rejects a record at once, the other lets it wait 5 s.",
+            parse=Parser("list", f"up to {QUEUE_POLICY_ENTRIES_MAX} of `NAME=reject` or `NAME=DELAY_MS`", _errors),
+            description="Overrides the retry delay by error name. For example, ValueError=reject,TimeoutError=5000 "
+            "rejects the record after a ValueError and retries it 5 seconds after a TimeoutError.",
         ),
         GroupConfigKey(
             name="queue.retry.jitter",
             field="retry_jitter",
             default="0.2",
             parse=ratio,
-            description="Up to this part of a delay, from 0 to 1, is added to it by chance.",
+            description="A random amount of up to this fraction is added to each retry delay.",
         ),
     )
 }

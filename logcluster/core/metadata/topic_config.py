@@ -17,6 +17,7 @@ from logcluster.core.metadata.config_keys import (
     INT64_MAX,
     ConfigKey,
     ConfigValue,
+    Parser,
     boolean,
     check_overrides,
     choice,
@@ -48,9 +49,9 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
         ConfigKey(
             name="cleanup.policy",
             default="delete",
-            parse=_cleanup_policy,
-            description="What happens to old records: delete removes them by time and size, compact those with a newer "
-            "record of their key; compact,delete does both.",
+            parse=Parser("list", "`delete`, `compact`, or both", _cleanup_policy),
+            description="How old records are removed. delete removes them by age and size, compact removes a record "
+            "when a newer one has the same key, and compact,delete does both.",
             feature_level=2,
             older_values=frozenset({"delete"}),
         ),
@@ -58,107 +59,114 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             name="compression.type",
             default="producer",
             parse=choice("producer", "none", "gzip", "snappy", "lz4", "zstd"),
-            description="Codec for batches the broker packs itself from typed records; "
-            "a producer's own batches are kept as they are.",
+            description="Codec for batches that the broker builds from typed records; producer means zstd for "
+            "these. Batches that a producer builds are stored unchanged.",
         ),
         ConfigKey(
             name="delete.retention.ms",
             default=str(DAY_MS),
             parse=integer(0, INT64_MAX),
-            description="How long compaction keeps a record without a value after what it deletes is gone, in "
-            "milliseconds: readers from the start have so much time.",
+            description="How long compaction keeps a tombstone (a record without a value) after the records that it "
+            "deletes are removed, in milliseconds. A consumer that reads from the start must finish within this time.",
             feature_level=2,
         ),
         ConfigKey(
             name="flush.mode",
             default="sync",
             parse=choice("sync", "async"),
-            description="sync: a replica counts what fdatasync put on disk; async: its page cache.",
+            description="When a replica acknowledges a record: sync after it is flushed to disk, async after it is "
+            "written to the page cache.",
         ),
         ConfigKey(
             name="max.compaction.lag.ms",
             default=str(INT64_MAX),
             parse=integer(1, INT64_MAX),
-            description="Records older than this are compacted however little there is to gain, in milliseconds.",
+            description="Records older than this are compacted regardless of min.cleanable.dirty.ratio, in "
+            "milliseconds.",
             feature_level=2,
         ),
         ConfigKey(
             name="max.message.bytes",
             default=str(MESSAGE_SIZE_BYTES_DEFAULT),
             parse=integer(0, BATCH_SIZE_BYTES_MAX),
-            description="Largest record batch accepted, header included, in bytes.",
+            description="Maximum size of a record batch, including its header, in bytes.",
         ),
         ConfigKey(
             name="message.timestamp.after.max.ms",
             default=str(INT64_MAX),
             parse=integer(0, INT64_MAX),
-            description="Records stamped further ahead of the leader's clock are refused, in milliseconds; "
-            "not with LogAppendTime.",
+            description="How far a record's timestamp may be ahead of the leader's clock, in milliseconds. A batch "
+            "that exceeds this is rejected with InvalidTimestamp. Ignored with LogAppendTime.",
             feature_level=2,
         ),
         ConfigKey(
             name="message.timestamp.before.max.ms",
             default=str(INT64_MAX),
             parse=integer(0, INT64_MAX),
-            description="Records stamped further behind the leader's clock are refused, in milliseconds; "
-            "not with LogAppendTime.",
+            description="How far a record's timestamp may be behind the leader's clock, in milliseconds. A batch "
+            "that exceeds this is rejected with InvalidTimestamp. Ignored with LogAppendTime.",
             feature_level=2,
         ),
         ConfigKey(
             name="message.timestamp.type",
             default="CreateTime",
             parse=choice("CreateTime", "LogAppendTime"),
-            description="Whose clock stamps records: the producer's or the leader's.",
+            description="Which clock sets record timestamps: the producer's (CreateTime) or the leader's "
+            "(LogAppendTime).",
         ),
         ConfigKey(
             name="min.cleanable.dirty.ratio",
             default="0.5",
             parse=ratio,
-            description="A partition is compacted when so much of it, from 0 to 1, came since the last time.",
+            description="A partition is compacted when this fraction of it was written since the last compaction.",
             feature_level=2,
         ),
         ConfigKey(
             name="min.compaction.lag.ms",
             default="0",
             parse=integer(0, INT64_MAX),
-            description="Younger records are not compacted, in milliseconds.",
+            description="Records younger than this are not compacted, in milliseconds.",
             feature_level=2,
         ),
         ConfigKey(
             name="min.insync.replicas",
             default="2",
             parse=integer(1, REPLICATION_FACTOR_MAX),
-            description="Writes with acks=all need this many in-sync replicas (at most the replication factor).",
+            description="Number of in-sync replicas that a write with acks=all requires. It is capped at the "
+            "replication factor.",
         ),
         ConfigKey(
             name="retention.bytes",
             default="-1",
             parse=integer(-1, INT64_MAX),
-            description="Oldest segments of a partition are deleted beyond this size in bytes; -1: no limit.",
+            description="The oldest segments of a partition are deleted when it exceeds this size, in bytes. -1 "
+            "means no limit.",
         ),
         ConfigKey(
             name="retention.ms",
             default=str(7 * DAY_MS),
             parse=integer(-1, INT64_MAX),
-            description="Segments older than this are deleted, in milliseconds; -1: never.",
+            description="Segments older than this are deleted, in milliseconds. -1 means no limit.",
         ),
         ConfigKey(
             name="segment.bytes",
             default=str(SEGMENT_SIZE_BYTES_DEFAULT),
             parse=integer(SEGMENT_SIZE_BYTES_MIN, 2**31 - 1),
-            description="A log segment is closed before it grows beyond this size in bytes.",
+            description="Maximum size of a log segment, in bytes.",
         ),
         ConfigKey(
             name="segment.ms",
             default=str(7 * DAY_MS),
             parse=integer(1, INT64_MAX),
-            description="A log segment is closed when its first record is older than this, in milliseconds.",
+            description="A new log segment is started when the first record of the current one is older than this, "
+            "in milliseconds.",
         ),
         ConfigKey(
             name="unclean.leader.election.enable",
             default="false",
             parse=boolean,
-            description="May a replica that lacks acknowledged records lead when no other is left? Loses data.",
+            description="Whether a replica that lacks acknowledged records may become leader when no other replica "
+            "is available. This can lose data.",
         ),
     )
 }
