@@ -30,6 +30,7 @@ from logcluster.cli.failures import (
     is_closed_pipe,
     silence,
 )
+from logcluster.cli.help_layout import GLOBAL_PANEL, Command, Group
 from logcluster.cli.terminal import echo, echo_json, hanging
 from logcluster.cli.values import duration_ms
 from logcluster.model.errors import LogClusterError
@@ -48,6 +49,8 @@ PASSWORD_VARIABLE: Final = "LOGCLUSTER_PASSWORD_FILE"
 TOKEN_VARIABLE: Final = "LOGCLUSTER_TOKEN_FILE"
 """No settings of nodes: there are no sections of these names."""
 TIMEOUT_DEFAULT: Final = "30s"
+EXAMPLE_HEADING: Final = "\n\n\b\nExample:\n"
+"""Separates a command's description from its examples. The backspace tells Typer not to rewrap them."""
 
 
 class OutputFormat(StrEnum):
@@ -96,26 +99,29 @@ class Settings:
         return self.output is OutputFormat.JSON
 
 
+_global_option = functools.partial(typer.Option, rich_help_panel=GLOBAL_PANEL)
+
 BootstrapOption = Annotated[
     str | None,
-    typer.Option(
+    _global_option(
         "--bootstrap",
         metavar="HOST:PORT",
-        help=f"Broker addresses (gRPC), separated by commas. [env: {BOOTSTRAP_VARIABLE}; default: {BOOTSTRAP_DEFAULT}]",
+        help=f"Broker addresses (gRPC), separated by commas. "
+        f"[env var: {BOOTSTRAP_VARIABLE}; default: {BOOTSTRAP_DEFAULT}]",
     ),
 ]
-OutputOption = Annotated[OutputFormat | None, typer.Option("-o", "--output", help="Output format. [default: table]")]
+OutputOption = Annotated[OutputFormat | None, _global_option("-o", "--output", help="Output format. [default: table]")]
 TimeoutOption = Annotated[
     str | None,
-    typer.Option(
+    _global_option(
         "--timeout",
-        metavar="TIME",
+        metavar="DURATION",
         help=f"Time limit for the command, such as 500ms, 10s or 2m. [default: {TIMEOUT_DEFAULT}]",
     ),
 ]
 TlsOption = Annotated[
     bool | None,
-    typer.Option(
+    _global_option(
         "--tls/--no-tls",
         help=(
             "Connect with or without TLS. Without --tls-ca, the system's CAs are trusted. [default: TLS if "
@@ -125,48 +131,51 @@ TlsOption = Annotated[
 ]
 TlsCaOption = Annotated[
     str | None,
-    typer.Option(
+    _global_option(
         "--tls-ca",
         metavar="FILE",
-        help=f"CA certificates that verify the brokers. Enables TLS. [env: {TLS_CA_VARIABLE}]",
+        help=f"CA certificates that verify the brokers. Enables TLS. [env var: {TLS_CA_VARIABLE}]",
     ),
 ]
 TlsCertOption = Annotated[
     str | None,
-    typer.Option(
+    _global_option(
         "--tls-cert",
         metavar="FILE",
-        help=f"Client certificate for mutual TLS. Requires --tls-key. [env: {TLS_CERT_VARIABLE}]",
+        help=f"Client certificate for mutual TLS. Requires --tls-key. [env var: {TLS_CERT_VARIABLE}]",
     ),
 ]
 TlsKeyOption = Annotated[
     str | None,
-    typer.Option("--tls-key", metavar="FILE", help=f"Private key of the client certificate. [env: {TLS_KEY_VARIABLE}]"),
+    _global_option(
+        "--tls-key", metavar="FILE", help=f"Private key of the client certificate. [env var: {TLS_KEY_VARIABLE}]"
+    ),
 ]
 UserOption = Annotated[
     str | None,
-    typer.Option(
+    _global_option(
         "--user",
         metavar="NAME",
         help=(
-            f"User to authenticate as. Prompts for the password unless --password-file is given. [env: {USER_VARIABLE}]"
+            f"User to authenticate as. Prompts for the password unless --password-file is given. "
+            f"[env var: {USER_VARIABLE}]"
         ),
     ),
 ]
 PasswordFileOption = Annotated[
     str | None,
-    typer.Option(
+    _global_option(
         "--password-file",
         metavar="FILE",
-        help=f"File whose first line is the password of --user. [env: {PASSWORD_VARIABLE}]",
+        help=f"File with the password on its first line. [env var: {PASSWORD_VARIABLE}]",
     ),
 ]
 TokenFileOption = Annotated[
     str | None,
-    typer.Option(
+    _global_option(
         "--token-file",
         metavar="FILE",
-        help=f"File with a bearer token to authenticate with, instead of --user. [env: {TOKEN_VARIABLE}]",
+        help=f"File with a bearer token; replaces --user. [env var: {TOKEN_VARIABLE}]",
     ),
 ]
 GLOBAL_OPTIONS: Final[tuple[tuple[str, Any], ...]] = (
@@ -254,7 +263,7 @@ def _with_login(settings: Settings, *, user: str | None, password_file: str | No
 
 def new_group(summary: str) -> typer.Typer:
     """A group of commands; it takes the global options, too, for `logcluster topic -o json ls`."""
-    group = typer.Typer(help=summary, no_args_is_help=True, rich_markup_mode=None)
+    group = typer.Typer(cls=Group, help=summary, no_args_is_help=True, rich_markup_mode=None)
 
     group.callback()(taking_global_options())
     return group
@@ -332,7 +341,7 @@ def command(
         parameters += global_parameters()
         wrapper.__signature__ = signature.replace(parameters=parameters)  # type: ignore[attr-defined]
         wrapper.__annotations__ = {parameter.name: parameter.annotation for parameter in parameters}
-        group.command(name, help=_help_text(function, example), hidden=hidden)(wrapper)
+        group.command(name, cls=Command, help=_help_text(function, example), hidden=hidden)(wrapper)
         return function
 
     return register
@@ -347,7 +356,7 @@ def _complete_by_name(parameter: inspect.Parameter) -> None:
 
 def _help_text(function: CommandFunction, example: str) -> str:
     lines = "\n".join(f"  {line}" for line in example.strip().splitlines())
-    return f"{inspect.getdoc(function) or ''}\n\n\b\nExample:\n{lines}"
+    return f"{inspect.getdoc(function) or ''}{EXAMPLE_HEADING}{lines}"
 
 
 def run_reporting(settings: Settings, work: Callable[[], object]) -> None:

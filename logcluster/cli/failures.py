@@ -42,6 +42,21 @@ class ExitCode(IntEnum):
     INTERRUPTED = 130
 
 
+EXIT_CODE_MEANINGS: Final = {
+    ExitCode.OK: "The command succeeded.",
+    ExitCode.FAILED: "The command failed: the cluster rejected the request, or a check found a problem.",
+    ExitCode.USAGE: "The command line is invalid, or `serve --check` found errors in the configuration.",
+    ExitCode.NOT_FOUND: "A topic, partition, group, broker, user, local cluster or other named object does not exist.",
+    ExitCode.UNAVAILABLE: (
+        "The cluster is unavailable or unhealthy: no broker responds, there is no leader, or too few replicas are "
+        "in sync."
+    ),
+    ExitCode.TIMEOUT: "The command timed out.",
+    ExitCode.INTERRUPTED: "The command was interrupted with Ctrl-C.",
+}
+"""The source of the table of exit codes in docs/reference/commands.md."""
+
+
 class CommandFailed(LogClusterError):
     """The command did what it could and the result is bad; ends with the given exit code."""
 

@@ -1,7 +1,7 @@
 """Printing: tables and JSON on standard output, notes and progress on standard error.
 
 Colour and progress appear only on a terminal. JSON is one document per command with stable field names
-(docs/reference/commands.md); tables are for people and may change.
+(docs/reference/json-output.md); tables are for people and may change.
 """
 
 from __future__ import annotations

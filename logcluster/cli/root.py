@@ -16,6 +16,7 @@ import typer
 
 from logcluster.cli.command import Settings, report_os_error, taking_global_options
 from logcluster.cli.failures import silence
+from logcluster.cli.help_layout import Group
 from logcluster.cli.terminal import echo
 
 COMPLETION_VARIABLE: Final = "_LOGCLUSTER_COMPLETE"
@@ -76,6 +77,7 @@ def build(name: str | None = None) -> typer.Typer:
     """The command line, with all commands or the one of that name only; with all, too, if there is none."""
     root = typer.Typer(
         name="logcluster",
+        cls=Group,
         help="Run, use and administer logcluster, a replicated commit log and queue.",
         no_args_is_help=True,
         rich_markup_mode=None,

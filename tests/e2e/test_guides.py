@@ -16,6 +16,7 @@ PAGES = {
     "README.md": "own",
     "docs/certificates.md": "test_deployment_guide.py",
     "docs/deployment.md": "test_deployment_guide.py",
+    "docs/cli.md": "shared",
     "docs/client.md": "shared",
     "docs/groups.md": "shared",
     "docs/kafka.md": "shared",

@@ -28,7 +28,7 @@ COLUMNS = ["fingerprint", "expires"]
 CertificatesArgument = Annotated[
     list[str],
     typer.Argument(
-        metavar="FILE|FINGERPRINT",
+        metavar="CERTIFICATE",
         help=(
             "A PEM certificate file, or a SHA-256 fingerprint as printed by `openssl x509 -noout -fingerprint -sha256`."
         ),

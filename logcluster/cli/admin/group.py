@@ -147,7 +147,7 @@ async def lag_command(
         str,
         typer.Option(
             "--interval",
-            metavar="TIME",
+            metavar="DURATION",
             help="Time between two samples. With 0, one sample is taken and no trend is shown.",
         ),
     ] = "2s",

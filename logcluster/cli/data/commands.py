@@ -71,7 +71,7 @@ InputFormatOption = Annotated[
         "-f",
         "--format",
         help=(
-            "Input format. With line, each line is a value. With json, each line is an object as printed by "
+            "Input format. With `line`, each line is a value. With `json`, each line is an object as printed by "
             "`consume -o json`."
         ),
     ),
@@ -106,7 +106,7 @@ AcksOption = Annotated[
     str,
     typer.Option(
         "--acks",
-        metavar="all|1|0",
+        metavar="ACKS",
         help="Required acknowledgements: all in-sync replicas (all), the leader (1), or none (0).",
     ),
 ]
@@ -323,7 +323,7 @@ async def consume_command(
         typer.Option(
             "--until",
             metavar="POSITION",
-            help="Stop before this position. An offset that does not exist yet is waited for.",
+            help="Stop before this position. Accepts the same values as --from.",
         ),
     ] = None,
     count_max: Annotated[

@@ -52,6 +52,7 @@ async def doctor(
         Path | None,
         typer.Option(
             "--config",
+            metavar="FILE",
             help=(
                 "Also check the local node with this configuration file: its settings, data directory, disk and "
                 "limits. Without --bootstrap, the command connects to that node."

@@ -366,7 +366,7 @@ def ablate(
 @command(app, "list", example="logcluster sim list ablations\nlogcluster sim list failpoints -o json")
 def catalogue(
     settings: Settings,
-    what: Annotated[Catalogue, typer.Argument(help="Catalogue to list.")],
+    what: Annotated[Catalogue, typer.Argument(metavar="CATALOGUE", help="Catalogue to list.")],
 ) -> None:
     """List the simulator's faults, checks and scenarios."""
     require_server_extra("logcluster sim")

@@ -60,7 +60,7 @@ def _broker_problems(broker: BrokerRow) -> list[str]:
 
 
 def view_json(view: View, *, rows_max: int) -> dict[str, object]:
-    """One snapshot as one object; docs/reference/commands.md names the fields."""
+    """One snapshot as one object; docs/reference/json-output.md lists the fields."""
     problems = problems_of(view)
     return {
         "time_ms": view.time_ms,

@@ -66,7 +66,7 @@ def test_error_as_json_has_stable_fields(capsys: pytest.CaptureFixture[str]) -> 
             "name": "NotLeaderOrFollower",
             "code": 6,
             "message": "moved",
-            "hint": NotLeaderOrFollower.default_hint,
+            "hint": errors.NotLeaderOrFollower.default_hint,
             "retriable": True,
             "definite": True,
             "facts": {"leader_id": "2"},

@@ -118,9 +118,9 @@ def test_seed_range_includes_both_ends() -> None:
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("1-500", "write 1..500"),
+        ("1-500", "use the form 1..500"),
         ("7", "--seed 7"),
-        ("500..1", "write 1..500"),
+        ("500..1", "use 1..500"),
         ("a..b", "not a range"),
         ("-1..5", "not a range"),
         ("0..1000000", "split it"),

@@ -81,7 +81,7 @@ def test_an_authority_in_the_environment_turns_tls_on(monkeypatch: pytest.Monkey
 
 
 def test_a_certificate_without_its_key_is_refused() -> None:
-    with pytest.raises(InvalidConfig, match="without key_file"):
+    with pytest.raises(InvalidConfig, match="requires key_file"):
         _ = with_options(initial_settings(), tls_cert="a.crt").tls
 
 
