@@ -14,6 +14,7 @@ from types import TracebackType
 from typing import Literal, NoReturn, Self, Unpack, overload
 
 from logcluster.client.admin.cluster import Admin
+from logcluster.client.admin.dead_letter_topics import ensure_dead_letter_topic
 from logcluster.client.carriers import check_grpc_usable, real_sources
 from logcluster.client.connections import Carrier, ChannelSource, Connections
 from logcluster.client.consumer import Consumer
@@ -23,6 +24,7 @@ from logcluster.client.fetching.fetcher import FetchOptions
 from logcluster.client.fetching.selection import ReadRange, Selection
 from logcluster.client.fetching.subscription import Subscription
 from logcluster.client.group.consumer import GroupConsumer
+from logcluster.client.group.dead_letters import PRODUCER_OPTIONS, DeadLetterProducer
 from logcluster.client.group.options import ConsumerGroupOptions, group_options as read_group_options
 from logcluster.client.metadata import Metadata, answer_from_wire
 from logcluster.client.metadata_cache import MetadataCache
@@ -496,11 +498,20 @@ class Client:
             raise InvalidRequest(
                 "`until` and `partitions` cannot be used with `group`, because the group assigns the partitions"
             )
+        group_options = read_group_options(topics, given, start=start)
+        context, group = self._open(), group_options.member.group
         return GroupConsumer(
-            read_group_options(topics, given, start=start),
-            context=self._open(),
+            group_options,
+            context=context,
             fetch_options=options,
             max_records=max_records,
+            create_dead_letter_producer=partial(
+                DeadLetterProducer,
+                group,
+                clock=context.clock,
+                ensure_topic=partial(ensure_dead_letter_topic, self.admin, group),
+                create_producer=partial(Producer, PRODUCER_OPTIONS, context=context, acks=data_pb2.ACKS_ALL),
+            ),
         )
 
     def _fetch_options(

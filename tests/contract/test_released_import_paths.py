@@ -14,7 +14,7 @@ RELEASED = {
     "lag": "PartitionLag",
     "queue_admin": "QueueAdmin",
     "queue_descriptions": "QueuedRecord QueueListing QueueFacts QueueSessionFacts QueuePartitionFacts",
-    "rights_admin": "RightsAdmin UserFacts CallerFacts AclDecision",
+    "rights_admin": "UserFacts CallerFacts AclDecision",
     "schedule_admin": "ScheduleAdmin ScheduleListing",
     "transaction_admin": "TransactionAdmin TransactionListing TransactionFacts TransactionQueue",
 }
@@ -28,3 +28,10 @@ def test_a_released_import_path_gives_the_current_class(old_module):
         found = getattr(module, name)
         assert found.__module__.startswith("logcluster.client.admin.")
         assert found is getattr(importlib.import_module(found.__module__), name)
+
+
+def test_the_former_base_class_of_admin_is_admin():
+    from logcluster.client.admin import Admin
+    from logcluster.client.rights_admin import RightsAdmin
+
+    assert RightsAdmin is Admin

@@ -23,9 +23,9 @@ class AdminCalls:
     """What classes with admin calls are built on."""
 
     def __init__(self, context: Context) -> None:
-        self._context = context
+        self.context = context
 
-    async def _ask(
+    async def ask(
         self,
         method: Callable[[Stubs], Callable[..., Any]],
         request: object,
@@ -39,7 +39,7 @@ class AdminCalls:
         Raises:
             AfterUnknownOutcome: an error that may be the trace of an earlier attempt; not with `repeats_ok`.
         """
-        context = self._context
+        context = self.context
         doubt = Doubt("the request was applied")
         waits_until_ms = context.clock.monotonic_ms() + TOPIC_SPREAD_MS
 
@@ -63,13 +63,13 @@ class AdminCalls:
             return response
 
         try:
-            return await self._retry(attempt, timeout_ms=timeout_ms, on_failure=doubt.note, is_worth_it=is_worth_it)
+            return await self.retry(attempt, timeout_ms=timeout_ms, on_failure=doubt.note, is_worth_it=is_worth_it)
         except LogClusterError as error:
             if doubt.is_there and error.definite and not repeats_ok:
                 raise AfterUnknownOutcome(error) from error
             raise
 
-    async def _retry(
+    async def retry(
         self,
         attempt: Callable[[int], Any],
         *,
@@ -77,16 +77,18 @@ class AdminCalls:
         on_failure: Callable[[LogClusterError], None] | None = None,
         is_worth_it: Callable[[LogClusterError], bool] = lambda error: error.retriable,
     ) -> Any:
-        context = self._context
+        """Repeat an attempt with the client's retry policy until the timeout."""
+        context = self.context
         return await retry(
             attempt,
             clock=context.clock,
             generator=context.generator,
             policy=context.policy,
-            timeout_ms=self._timeout_ms(timeout_ms, context.options.request_timeout_ms),
+            timeout_ms=self.timeout_ms(timeout_ms, context.options.request_timeout_ms),
             on_failure=on_failure,
             is_worth_it=is_worth_it,
         )
 
-    def _timeout_ms(self, asked_ms: int | None, bound_ms: int) -> int:
-        return min(self._context.options.request_timeout_ms, bound_ms) if asked_ms is None else asked_ms
+    def timeout_ms(self, asked_ms: int | None, bound_ms: int) -> int:
+        """The caller's timeout, or else the client's request timeout up to `bound_ms`."""
+        return min(self.context.options.request_timeout_ms, bound_ms) if asked_ms is None else asked_ms

@@ -1,18 +1,17 @@
-"""Admin calls: topics, configuration, brokers, replicas, quorum.
+"""`Admin`, the public admin client: its methods and their documentation.
 
-Any broker takes them. What can be repeated safely is retried with other brokers; creating and deleting, too, because
-after an unknown outcome "exists already" and "does not exist" are what success looks like.
+A method that sends a single request is implemented here. Longer calls are in `topics`, `rights` and `voter_changes`.
+Groups, queues, schedules and transactions have their own classes, which `Admin` exposes as properties.
 """
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any
 
-from logcluster.client.admin.calls import ATTEMPT_MS, TOPIC_SPREAD_MS
-from logcluster.client.admin.config_values import config_changes, config_text, config_values, of_groups
+from logcluster.client.admin import rights, topics as topic_calls
+from logcluster.client.admin.calls import ATTEMPT_MS, AdminCalls
+from logcluster.client.admin.config_values import config_changes, config_values, of_groups
 from logcluster.client.admin.descriptions import (
     ClusterFacts,
     ConfigValue,
@@ -27,37 +26,30 @@ from logcluster.client.admin.descriptions import (
 from logcluster.client.admin.group_descriptions import detail_error
 from logcluster.client.admin.groups import GroupAdmin
 from logcluster.client.admin.queues import QueueAdmin
-from logcluster.client.admin.rights import RightsAdmin
+from logcluster.client.admin.rights import AclDecision, CallerFacts, UserFacts
 from logcluster.client.admin.schedules import ScheduleAdmin
-from logcluster.client.admin.topic_counts import check_counts
 from logcluster.client.admin.transactions import TransactionAdmin
 from logcluster.client.admin.voter_changes import VoterChange, change_voter
 from logcluster.client.connections import call
 from logcluster.client.context import Context
 from logcluster.client.metadata import answer_from_wire
 from logcluster.client.metadata_cache import BrokerFacts, TopicFacts
-from logcluster.client.offsets import look_up_offsets
-from logcluster.client.records import Point, Timestamp, normalize_point
-from logcluster.client.retry import AfterUnknownOutcome
+from logcluster.client.records import Point
+from logcluster.model.acl_filters import AclFilter
 from logcluster.model.errors import (
-    InvalidRequest,
-    LogClusterError,
-    RequestTimedOut,
-    TopicAlreadyExists,
-    UnknownTopicOrPartition,
     UnsupportedVersion,
 )
 from logcluster.model.ids import TopicPartition
+from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, QuotaKey, ResourceType
 from logcluster.wire.gen.logcluster.v1 import admin_pb2, metadata_pb2
 
-_POLL_MS = 20
 
-
-class Admin(RightsAdmin):
+class Admin:
     """Admin calls; `client.admin`."""
 
     def __init__(self, context: Context) -> None:
-        super().__init__(context)
+        self._context = context
+        self._calls = AdminCalls(context)
         self._groups = GroupAdmin(context)
         self._transactions = TransactionAdmin(context)
         self._schedules = ScheduleAdmin(context)
@@ -108,34 +100,17 @@ class Admin(RightsAdmin):
         Raises:
             TopicAlreadyExists, InvalidTopic, InvalidConfig, InvalidReplicationFactor, ...: it was not created.
         """
-        check_counts(partitions, replication_factor)
-        topic = admin_pb2.NewTopic(
-            name=name,
-            partitions=partitions or 0,
-            replication_factor=replication_factor or 0,
-            config={key: config_text(value) for key, value in (config or {}).items()},
-            assignments=[admin_pb2.ReplicaAssignment(broker_ids=ids) for ids in assignments or ()],
+        return await topic_calls.create_topic(
+            self._calls,
+            name,
+            partitions=partitions,
+            replication_factor=replication_factor,
+            config=config,
+            assignments=assignments,
+            exist_ok=exist_ok,
+            validate_only=validate_only,
+            timeout_ms=timeout_ms,
         )
-        request = admin_pb2.CreateTopicsRequest(topics=[topic], validate_only=validate_only)
-        try:
-            response = await self._ask(
-                lambda stubs: stubs.admin.CreateTopics,
-                request,
-                first_error=_first_topic_error,
-                timeout_ms=timeout_ms,
-                repeats_ok=False,
-            )
-        except AfterUnknownOutcome as repeated:
-            if not isinstance(repeated.error, TopicAlreadyExists):
-                raise repeated.error from repeated
-        except TopicAlreadyExists:
-            if not exist_ok:
-                raise
-        else:
-            if validate_only:
-                result = response.topics[0] if response.topics else admin_pb2.TopicResult(name=name)
-                return TopicFacts(name=name, topic_id=result.topic_id)
-        return await self._wait_until_led(name, timeout_ms)
 
     async def delete_topic(self, name: str, *, missing_ok: bool = False, timeout_ms: int | None = None) -> None:
         """Delete a topic and its records.
@@ -143,31 +118,12 @@ class Admin(RightsAdmin):
         Raises:
             UnknownTopicOrPartition: there is none.
         """
-        request = admin_pb2.DeleteTopicsRequest(names=[name])
-        try:
-            response = await self._ask(
-                lambda stubs: stubs.admin.DeleteTopics,
-                request,
-                first_error=_first_topic_error,
-                timeout_ms=timeout_ms,
-                repeats_ok=False,
-            )
-        except AfterUnknownOutcome as repeated:
-            if not isinstance(repeated.error, UnknownTopicOrPartition):
-                raise repeated.error from repeated
-        except UnknownTopicOrPartition:
-            if not missing_ok:
-                raise
-        else:
-            if response.topics and response.topics[0].topic_id:
-                self._context.metadata.forget_topic(name, response.topics[0].topic_id)
-                return
-        self._context.metadata.request_refresh()
+        await topic_calls.delete_topic(self._calls, name, missing_ok=missing_ok, timeout_ms=timeout_ms)
 
     async def list_topics(self, *, include_internal: bool = False) -> dict[str, TopicFacts]:
         """All topics by name, in order of name."""
         request = metadata_pb2.GetMetadataRequest(all_topics=True, include_internal=include_internal)
-        response = await self._ask(lambda stubs: stubs.metadata.GetMetadata, request)
+        response = await self._calls.ask(lambda stubs: stubs.metadata.GetMetadata, request)
         answer = answer_from_wire(response)
         return {topic.name: topic for topic in sorted(answer.topics, key=lambda topic: topic.name)}
 
@@ -177,12 +133,7 @@ class Admin(RightsAdmin):
         Raises:
             UnknownTopicOrPartition: there is none.
         """
-        deadline_ms = self._context.clock.monotonic_ms() + TOPIC_SPREAD_MS
-        while (facts := await self._find_topic(name)) is None:
-            if self._context.clock.monotonic_ms() >= deadline_ms:
-                raise UnknownTopicOrPartition(f"topic {name!r} does not exist", topic=name)
-            await self._context.clock.sleep_ms(_POLL_MS)
-        return facts
+        return await topic_calls.describe_topic(self._calls, name)
 
     async def alter_topic(
         self,
@@ -202,12 +153,12 @@ class Admin(RightsAdmin):
         request = admin_pb2.AlterTopicConfigRequest(
             topic=name, set=set_values, unset=unset_keys, validate_only=validate_only
         )
-        await self._ask(lambda stubs: stubs.admin.AlterTopicConfig, request)
+        await self._calls.ask(lambda stubs: stubs.admin.AlterTopicConfig, request)
 
     async def describe_config(self, name: str) -> dict[str, ConfigValue]:
         """All settings of a topic by key, defaults included."""
         request = admin_pb2.DescribeTopicConfigRequest(topic=name)
-        response = await self._ask(lambda stubs: stubs.admin.DescribeTopicConfig, request)
+        response = await self._calls.ask(lambda stubs: stubs.admin.DescribeTopicConfig, request)
         return config_values(response.entries)
 
     async def create_partitions(
@@ -225,21 +176,11 @@ class Admin(RightsAdmin):
         Raises:
             InvalidPartitions: the topic has as many, or more.
         """
-        check_counts(partitions, None)
-        request = admin_pb2.CreatePartitionsRequest(
-            topic=name,
-            partitions=partitions,
-            assignments=[admin_pb2.ReplicaAssignment(broker_ids=ids) for ids in assignments or ()],
-            validate_only=validate_only,
+        return await topic_calls.create_partitions(
+            self._calls, name, partitions, assignments=assignments, validate_only=validate_only
         )
-        await self._ask(
-            lambda stubs: stubs.admin.CreatePartitions,
-            request,
-            first_error=lambda response: detail_error(response.topic),
-        )
-        return await self._wait_until_led(name, None, partition_count=0 if validate_only else partitions)
 
-    # Groups; more of them is in `groups`.
+    # Group settings. The other group calls are in `groups`.
 
     async def alter_group_config(
         self,
@@ -262,12 +203,12 @@ class Admin(RightsAdmin):
         request = admin_pb2.AlterGroupConfigRequest(
             group=group, set=set_values, unset=unset_keys, validate_only=validate_only
         )
-        await of_groups(self._ask(lambda stubs: stubs.admin.AlterGroupConfig, request))
+        await of_groups(self._calls.ask(lambda stubs: stubs.admin.AlterGroupConfig, request))
 
     async def describe_group_config(self, group: str) -> dict[str, ConfigValue]:
         """All settings of a group by key, defaults included; raises as `alter_group_config`."""
         request = admin_pb2.DescribeGroupConfigRequest(group=group)
-        response = await of_groups(self._ask(lambda stubs: stubs.admin.DescribeGroupConfig, request))
+        response = await of_groups(self._calls.ask(lambda stubs: stubs.admin.DescribeGroupConfig, request))
         return config_values(response.entries)
 
     # Records.
@@ -279,61 +220,13 @@ class Admin(RightsAdmin):
             OffsetOutOfRange: an offset lies beyond the high watermark.
             ConcurrentTransactions: a transaction below an offset stayed open for the whole request timeout.
         """
-        names = [TopicPartition(*name) for name in before]
-        offsets = {TopicPartition(*name): offset for name, offset in before.items()}
-        context = self._context
-        for topic in dict.fromkeys(name.topic for name in names):
-            await context.metadata.topic(topic)
-        starts: dict[TopicPartition, int] = {}
-
-        async def attempt(left_ms: int) -> None:
-            by_leader: dict[int, list[TopicPartition]] = {}
-            for name in names:
-                leader = context.cache.leader(*name)
-                if leader is None:
-                    raise UnknownTopicOrPartition(f"partition {name} does not exist")
-                if name not in starts and leader.broker_id is not None:
-                    by_leader.setdefault(leader.broker_id, []).append(name)
-            try:
-                for broker_id, led in by_leader.items():
-                    request = admin_pb2.DeleteRecordsRequest()
-                    for name in led:
-                        offset = offsets[name]
-                        request.partitions.add(
-                            topic=name.topic, partition=name.partition, before_offset=-1 if offset is None else offset
-                        )
-                    stub = context.connections.stubs(broker_id).admin
-                    response = await call(stub.DeleteRecords, request, timeout_ms=min(left_ms, ATTEMPT_MS))
-                    for result in response.partitions:
-                        _raise_detail(result)
-                        starts[TopicPartition(result.topic, result.partition)] = result.log_start_offset
-            except LogClusterError:
-                context.metadata.request_refresh()
-                raise
-            if len(starts) < len(names):
-                context.metadata.request_refresh()
-                raise RequestTimedOut("some partitions have no leader")
-
-        await self._retry(attempt)
-        return starts
+        return await topic_calls.delete_records(self._calls, before)
 
     async def list_offsets(
         self, topic: str, point: Point = "latest", *, isolation: str = "read_uncommitted"
     ) -> list[int]:
         """For each partition in order, the offset of a place in the log."""
-        facts = await self._context.metadata.topic(topic)
-        normal = normalize_point(point)
-        if isinstance(normal, int) and not isinstance(normal, Timestamp):
-            raise InvalidRequest(
-                "an offset cannot be looked up by offset", hint='pass "earliest", "latest", a datetime or a Timestamp'
-            )
-        names = [TopicPartition(topic, partition.partition) for partition in facts.partitions]
-        found = await self._retry(
-            lambda left_ms: look_up_offsets(
-                dict.fromkeys(names, normal), context=self._context, isolation=isolation, timeout_ms=left_ms
-            )
-        )
-        return [found[name] for name in names]
+        return await topic_calls.list_offsets(self._calls, topic, point, isolation=isolation)
 
     # Brokers and the cluster.
 
@@ -343,7 +236,7 @@ class Admin(RightsAdmin):
 
     async def describe_cluster(self) -> ClusterFacts:
         """Cluster id, controller and brokers, as one broker knows them."""
-        response = await self._ask(lambda stubs: stubs.metadata.GetMetadata, metadata_pb2.GetMetadataRequest())
+        response = await self._calls.ask(lambda stubs: stubs.metadata.GetMetadata, metadata_pb2.GetMetadataRequest())
         answer = answer_from_wire(response)
         self._context.cache.apply(answer)
         return ClusterFacts(
@@ -355,7 +248,9 @@ class Admin(RightsAdmin):
 
     async def describe_quorum(self) -> QuorumFacts:
         """The metadata quorum as the active controller sees it."""
-        response = await self._ask(lambda stubs: stubs.metadata.DescribeQuorum, metadata_pb2.DescribeQuorumRequest())
+        response = await self._calls.ask(
+            lambda stubs: stubs.metadata.DescribeQuorum, metadata_pb2.DescribeQuorumRequest()
+        )
         return quorum_facts(response)
 
     async def node_status(self, broker_id: int) -> metadata_pb2.GetNodeStatusResponse:
@@ -367,7 +262,7 @@ class Admin(RightsAdmin):
         await self.describe_cluster()
         stub = self._context.connections.stubs(broker_id).metadata
         response: metadata_pb2.GetNodeStatusResponse = await call(
-            stub.GetNodeStatus, metadata_pb2.GetNodeStatusRequest(), timeout_ms=self._timeout_ms(None, ATTEMPT_MS)
+            stub.GetNodeStatus, metadata_pb2.GetNodeStatusRequest(), timeout_ms=self._calls.timeout_ms(None, ATTEMPT_MS)
         )
         return response
 
@@ -383,7 +278,7 @@ class Admin(RightsAdmin):
             response = await call(
                 stub.DescribeReplicas,
                 admin_pb2.DescribeReplicasRequest(topics=topics),
-                timeout_ms=self._timeout_ms(None, ATTEMPT_MS),
+                timeout_ms=self._calls.timeout_ms(None, ATTEMPT_MS),
             )
             found += [replica_facts(asked_id, replica) for replica in response.replicas]
         return found
@@ -400,7 +295,7 @@ class Admin(RightsAdmin):
             partitions=[admin_pb2.ElectPartition(topic=topic, partition=partition) for topic, partition in partitions],
             unclean=unclean,
         )
-        response = await self._ask(lambda stubs: stubs.admin.ElectLeaders, request)
+        response = await self._calls.ask(lambda stubs: stubs.admin.ElectLeaders, request)
         self._context.metadata.request_refresh()
         return [
             ElectionResult(
@@ -420,7 +315,7 @@ class Admin(RightsAdmin):
                 drain that was asked for without it.
         """
         request = admin_pb2.DrainBrokerRequest(broker_id=broker_id, drain=drain, until_restart=until_restart)
-        response = await self._ask(lambda stubs: stubs.admin.DrainBroker, request)
+        response = await self._calls.ask(lambda stubs: stubs.admin.DrainBroker, request)
         return int(response.leaders_remaining)
 
     async def unregister_broker(self, broker_id: int) -> None:
@@ -430,7 +325,7 @@ class Admin(RightsAdmin):
             LogClusterError: it is alive, or hosts replicas.
         """
         request = admin_pb2.UnregisterBrokerRequest(broker_id=broker_id)
-        await self._ask(lambda stubs: stubs.admin.UnregisterBroker, request)
+        await self._calls.ask(lambda stubs: stubs.admin.UnregisterBroker, request)
 
     async def upgrade_cluster(self, *, validate_only: bool = False) -> UpgradeFacts:
         """Raise the cluster's feature level to the newest that every node knows; there is no way back.
@@ -444,7 +339,7 @@ class Admin(RightsAdmin):
         """
         request = admin_pb2.UpgradeClusterRequest(validate_only=validate_only)
         try:
-            return upgrade_facts(await self._ask(lambda stubs: stubs.admin.UpgradeCluster, request))
+            return upgrade_facts(await self._calls.ask(lambda stubs: stubs.admin.UpgradeCluster, request))
         except UnsupportedVersion as error:
             raise UnsupportedVersion(
                 "the cluster stays at feature level 1: the active controller runs a version that supports no higher "
@@ -485,58 +380,185 @@ class Admin(RightsAdmin):
         self, change: VoterChange, node_id: int, address: str | None, wait: bool, timeout_ms: int | None
     ) -> bool:
         return await change_voter(
-            partial(self._ask, lambda stubs: stubs.admin.ChangeVoter, repeats_ok=False),
+            partial(self._calls.ask, lambda stubs: stubs.admin.ChangeVoter, repeats_ok=False),
             change,
             node_id,
             address=address,
             wait=wait,
-            timeout_ms=self._timeout_ms(timeout_ms, self._context.options.request_timeout_ms),
+            timeout_ms=self._calls.timeout_ms(timeout_ms, self._context.options.request_timeout_ms),
             clock=self._context.clock,
         )
 
-    async def _find_topic(self, name: str) -> TopicFacts | None:
-        request = metadata_pb2.GetMetadataRequest(topics=[name], include_internal=True)
-        response = await self._ask(lambda stubs: stubs.metadata.GetMetadata, request)
-        answer = answer_from_wire(response)
-        return next((topic for topic in answer.topics if topic.name == name), None)
+    # Users.
 
-    async def _wait_until_led(self, name: str, timeout_ms: int | None, *, partition_count: int = 1) -> TopicFacts:
-        """Wait until the answering broker knows the topic and a leader of every partition."""
-        clock = self._context.clock
-        deadline_ms = clock.monotonic_ms() + self._timeout_ms(timeout_ms, self._context.options.request_timeout_ms)
-        while True:
-            facts = await self._find_topic(name)
-            if (
-                facts is not None
-                and len(facts.partitions) >= partition_count
-                and all(partition.leader_id is not None for partition in facts.partitions)
-            ):
-                with contextlib.suppress(LogClusterError):
-                    await self._update_cache(facts, deadline_ms)
-                return facts
-            if clock.monotonic_ms() >= deadline_ms:
-                raise RequestTimedOut(f"topic {name!r} was created, but some partition has no leader yet", topic=name)
-            await clock.sleep_ms(_POLL_MS)
+    async def who_am_i(self) -> CallerFacts:
+        """Who this client is to the cluster.
 
-    async def _update_cache(self, facts: TopicFacts, deadline_ms: int) -> None:
-        """Refresh what this client's producers and consumers know about a topic that was created again or has grown."""
-        cache, metadata, clock = self._context.cache, self._context.metadata, self._context.clock
-        if cache.topic_id(facts.name) not in {b"", facts.topic_id}:
-            await metadata.refresh()
-        while (
-            cache.topic_id(facts.name) == facts.topic_id
-            and 0 < cache.partition_count(facts.name) < len(facts.partitions)
-            and clock.monotonic_ms() < deadline_ms
-        ):
-            metadata.add_topics(facts.name)
-            await metadata.refresh()  # repeated, because another broker may respond, and lag behind
+        Raises:
+            UnsupportedVersion: the broker is of a version without users.
+        """
+        return await rights.who_am_i(self._calls)
 
+    async def create_user(
+        self, name: str, password: str | None = None, *, superuser: bool = False, roles: Iterable[str] = ()
+    ) -> bool:
+        """Create a user; returns whether it is a super user, as the first one always is.
 
-def _first_topic_error(response: Any) -> LogClusterError | None:
-    return next(filter(None, map(detail_error, response.topics)), None)
+        From the first user on, who has no right gets nothing in: connect as that user to go on.
 
+        Args:
+            password: None for somebody who comes in by certificate or token.
+            roles: rules for `Role:NAME` hold for the user.
 
-def _raise_detail(result: Any) -> None:
-    error = detail_error(result)
-    if error is not None:
-        raise error
+        Raises:
+            UserExists, UnacceptableCredential: it was not created.
+            InvalidRequest: the first user, and some node cannot tell nodes from others yet; says what to set.
+        """
+        return await rights.create_user(self._calls, name, password, superuser=superuser, roles=roles)
+
+    async def set_password(self, name: str, password: str) -> None:
+        """Give a user another password; whoever came in by the old one has to come in again.
+
+        Raises:
+            UserNotFound, UnacceptableCredential: nothing was changed.
+        """
+        await rights.set_password(self._calls, name, password)
+
+    async def alter_user(
+        self,
+        name: str,
+        *,
+        superuser: bool | None = None,
+        add_roles: Iterable[str] = (),
+        remove_roles: Iterable[str] = (),
+    ) -> None:
+        """Change what a user is.
+
+        Raises:
+            UserNotFound: there is none.
+            InvalidRequest: it is the last super user, and was not to be one any more.
+        """
+        await rights.alter_user(self._calls, name, superuser=superuser, add_roles=add_roles, remove_roles=remove_roles)
+
+    async def delete_user(self, name: str, *, open_cluster: bool = False) -> None:
+        """Delete a user, and end its connections; rules for it stay.
+
+        Args:
+            open_cluster: also the last user, after which everybody may do everything again.
+
+        Raises:
+            UserNotFound: there is none.
+            InvalidRequest: it is the last super user.
+        """
+        await rights.delete_user(self._calls, name, open_cluster=open_cluster)
+
+    async def users(self, names: Iterable[str] = ()) -> list[UserFacts]:
+        """All users in order of name, or those that are named.
+
+        Raises:
+            UserNotFound: one that is named is not there.
+        """
+        return await rights.users(self._calls, names)
+
+    # ACLs.
+
+    async def create_acls(self, acls: Iterable[Acl]) -> None:
+        """Add rules; one that is there already is no error.
+
+        Raises:
+            InvalidRequest: one of them could never hold. The others are added.
+        """
+        await rights.create_acls(self._calls, acls)
+
+    async def delete_acls(
+        self,
+        *,
+        principal: str | None = None,
+        host: str | None = None,
+        permission: Permission | None = None,
+        operation: AclOperation | None = None,
+        resource_type: ResourceType | None = None,
+        pattern_type: PatternType | None = None,
+        resource_name: str | None = None,
+        is_match: bool = False,
+    ) -> list[Acl]:
+        """Remove all rules that are so, and return them; arguments as for `acls`. Without any, all rules go."""
+        acl_filter = AclFilter(
+            principal, host, permission, operation, resource_type, pattern_type, resource_name, is_match
+        )
+        return await rights.delete_acls(self._calls, acl_filter)
+
+    async def acls(
+        self,
+        *,
+        principal: str | None = None,
+        host: str | None = None,
+        permission: Permission | None = None,
+        operation: AclOperation | None = None,
+        resource_type: ResourceType | None = None,
+        pattern_type: PatternType | None = None,
+        resource_name: str | None = None,
+        is_match: bool = False,
+    ) -> list[Acl]:
+        """All rules that are so; what is None does not matter.
+
+        Args:
+            is_match: every rule that holds for a thing called `resource_name`, not only those of just that name.
+        """
+        acl_filter = AclFilter(
+            principal, host, permission, operation, resource_type, pattern_type, resource_name, is_match
+        )
+        return await rights.acls(self._calls, acl_filter)
+
+    async def check_acl(
+        self,
+        operation: AclOperation,
+        resource_type: ResourceType,
+        resource_name: str,
+        *,
+        principal: str = "",
+        host: str = "",
+    ) -> AclDecision:
+        """Say whether somebody may do something, and which rule decides.
+
+        Args:
+            principal: `User:NAME` or `Role:NAME`; by default who is asking.
+            host: the address it would come from.
+        """
+        return await rights.check_acl(
+            self._calls, operation, resource_type, resource_name, principal=principal, host=host
+        )
+
+    # Quotas.
+
+    async def set_quotas(
+        self, changes: Mapping[QuotaKey, Mapping[str, float | None]], *, validate_only: bool = False
+    ) -> None:
+        """Change quotas, together; None takes one back.
+
+        Raises:
+            InvalidRequest: one of them makes no sense; nothing was changed.
+        """
+        await rights.set_quotas(self._calls, changes, validate_only=validate_only)
+
+    async def quotas(self) -> dict[QuotaKey, dict[str, float]]:
+        """All quotas, by whom they are for."""
+        return await rights.quotas(self._calls)
+
+    # Certificates.
+
+    async def block_certificates(self, fingerprints: Mapping[str, int]) -> None:
+        """Shut out certificates, and end the connections of whoever showed them.
+
+        Args:
+            fingerprints: SHA-256, each with the time in ms since 1970 at which the certificate ends; 0: unknown.
+        """
+        await rights.set_blocked(self._calls, fingerprints, unblock=False)
+
+    async def unblock_certificates(self, fingerprints: Iterable[str]) -> None:
+        """Let certificates in again."""
+        await rights.set_blocked(self._calls, dict.fromkeys(rights.name_list(fingerprints), 0), unblock=True)
+
+    async def blocked_certificates(self) -> dict[str, int]:
+        """When they end, by fingerprint; 0: unknown."""
+        return await rights.blocked_certificates(self._calls)

@@ -20,6 +20,7 @@ from logcluster.client.fetching.deliveries import Deliveries, Item
 from logcluster.client.fetching.fetcher import FetchOptions
 from logcluster.client.fetching.subscription import Subscription
 from logcluster.client.group.assignment import Assignment
+from logcluster.client.group.dead_letters import DeadLetterProducer
 from logcluster.client.group.failures import FailedRecords, OnError
 from logcluster.client.group.options import GroupOptions
 from logcluster.client.group.processing import Processing
@@ -52,7 +53,9 @@ class GroupConsumer(Consumer):
         context: Context,
         fetch_options: FetchOptions,
         max_records: int | None,
+        create_dead_letter_producer: Callable[[], DeadLetterProducer],
     ) -> None:
+        self._create_dead_letter_producer = create_dead_letter_producer
         self._group_options = options
         super().__init__(self._join, context=context, options=fetch_options, max_records=max_records)
 
@@ -233,11 +236,7 @@ class GroupConsumer(Consumer):
                 "`process` cannot be used with a consumer that commits its offsets through transactions",
                 hint="iterate over the consumer instead",
             )
-        from logcluster.client.group.dead_letters import (
-            DeadLetterProducer,  # which needs admin calls, and these consumers
-        )
-
-        letters = DeadLetterProducer(self._group_options.member.group, context=self._context)
+        letters = self._create_dead_letter_producer()
         failed = FailedRecords(
             on_error,
             clock=self._clock,

@@ -3,24 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Final
+from collections.abc import Awaitable, Callable
+from typing import Final, Protocol, Self
 
-from logcluster.client.admin.cluster import Admin
-from logcluster.client.context import Context
 from logcluster.client.error_text import describe_error
-from logcluster.client.producer import Producer
-from logcluster.client.records import ConsumerRecord
+from logcluster.client.metadata_cache import TopicFacts
+from logcluster.client.records import ConsumerRecord, Headers, RecordAck
 from logcluster.client.sending.accumulator import AccumulatorOptions
-from logcluster.model.errors import InvalidConfig
-from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, KIB, MIB
+from logcluster.model.limits import KIB, MIB
 from logcluster.record.compression import Compression
 from logcluster.record.dead_letters import LetterHistory, letter_headers
 from logcluster.record.expiry import expiry_of
-from logcluster.wire.gen.logcluster.v1 import data_pb2
+from logcluster.runtime.clock import Clock
 
-TOPIC_CONFIG: Final = {"retention.ms": "-1", "max.message.bytes": str(BATCH_SIZE_BYTES_MAX)}
-"""As leaders make these topics."""
-_OPTIONS: Final = AccumulatorOptions(
+PRODUCER_OPTIONS: Final = AccumulatorOptions(
     batch_size_bytes=512 * KIB,
     buffer_size_bytes=64 * MIB,
     linger_ms=0,
@@ -31,28 +27,58 @@ _OPTIONS: Final = AccumulatorOptions(
 )
 
 
-class DeadLetterProducer:
-    """Sends letters of one group; `close` it once."""
+class Writer(Protocol):
+    """The part of a producer that dead letters need."""
 
-    def __init__(self, group: str, *, context: Context) -> None:
+    async def __aenter__(self) -> Self: ...
+
+    async def send(
+        self, topic: str, value: bytes | None, key: bytes | None, headers: Headers, partition: int
+    ) -> RecordAck:
+        """Write one record, and wait for its acknowledgement."""
+        ...
+
+    async def close(self) -> None:
+        """Flush and close."""
+        ...
+
+
+class DeadLetterProducer:
+    """Writes the dead letters of one group. The first `send` after construction or `close` opens a producer.
+
+    Args:
+        ensure_topic: returns the dead-letter topic, creating it if necessary.
+        create_producer: returns a producer that is not open yet.
+    """
+
+    def __init__(
+        self,
+        group: str,
+        *,
+        clock: Clock,
+        ensure_topic: Callable[[], Awaitable[TopicFacts]],
+        create_producer: Callable[[], Writer],
+    ) -> None:
         self._group = group
-        self._context = context
+        self._clock = clock
+        self._ensure_topic = ensure_topic
+        self._create_producer = create_producer
         self._lock = asyncio.Lock()
-        self._producer: Producer | None = None
+        self._producer: Writer | None = None
         self._topic = ""
         self._partition_count = 0
 
     async def send(self, record: ConsumerRecord, error: Exception, attempts: int) -> None:
-        """Return when the letter is written.
+        """Write a dead letter, and wait for its acknowledgement.
 
         Raises:
             InvalidConfig: the topic would lose letters.
-            LogClusterError: it was not written, or nobody knows.
+            LogClusterError: it was not written, or the outcome is unknown.
         Cancellation: it may be written.
         """
         async with self._lock:
-            producer = self._producer or await self._begin()
-        wall_ms = self._context.clock.now_ms()
+            producer = self._producer or await self._open()
+        wall_ms = self._clock.now_ms()
         history = LetterHistory(
             topic=record.topic,
             partition=record.partition,
@@ -71,21 +97,14 @@ class DeadLetterProducer:
         partition = record.partition % self._partition_count
         await producer.send(self._topic, record.value, record.key, headers, partition)
 
-    async def _begin(self) -> Producer:
-        admin = Admin(self._context)
-        topic = (await admin.describe_group_config(self._group))["queue.dead.letter.topic"].value
-        facts = await admin.create_topic(topic, config=TOPIC_CONFIG, exist_ok=True)
-        if "compact" in (await admin.describe_config(topic))["cleanup.policy"].value:
-            raise InvalidConfig(
-                f"dead-letter topic {topic!r} is compacted: dead letters with the same key would replace one another"
-            )
-        self._topic, self._partition_count = topic, len(facts.partitions)
-        producer = Producer(_OPTIONS, context=self._context, acks=data_pb2.ACKS_ALL)
-        self._producer = await producer.__aenter__()
+    async def _open(self) -> Writer:
+        topic = await self._ensure_topic()
+        self._topic, self._partition_count = topic.name, len(topic.partitions)
+        self._producer = await self._create_producer().__aenter__()
         return self._producer
 
     async def close(self) -> None:
-        """Nothing is sent any more."""
+        """Close the producer, if one was opened."""
         producer, self._producer = self._producer, None
         if producer is not None:
             await producer.close()
