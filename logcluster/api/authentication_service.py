@@ -82,9 +82,9 @@ class AuthenticationServicer(authentication_pb2_grpc.AuthenticationServiceServic
                 is_answered = False
                 yield pb.AuthenticateResponse(message=challenge.message)
         except StopAsyncIteration:
-            raise errors.IllegalSaslState("the client has given the authentication up") from None
+            raise errors.IllegalSaslState("the client aborted the authentication") from None
         except TimeoutError:
-            raise errors.AuthenticationFailed(f"no proof within {TIMEOUT_MS} ms") from None
+            raise errors.AuthenticationFailed(f"authentication did not complete within {TIMEOUT_MS} ms") from None
         finally:
             if not is_answered:
                 self._authenticator.given_up(peer)
@@ -103,7 +103,7 @@ class AuthenticationServicer(authentication_pb2_grpc.AuthenticationServiceServic
     async def WhoAmI(self, _request: pb.WhoAmIRequest, context: Any) -> pb.WhoAmIResponse:  # noqa: N802
         caller, rights = caller_of(context), self._rights()
         if rights is None:
-            raise errors.BrokerNotAvailable("this node does not know the users yet")
+            raise errors.BrokerNotAvailable("this node has not loaded the cluster's users yet")
         user = self._users.find(rights.users, caller.principal)
         return pb.WhoAmIResponse(
             principal=caller.principal,
@@ -122,7 +122,10 @@ class AuthenticationServicer(authentication_pb2_grpc.AuthenticationServiceServic
     def _prove(self, connection: ServerConnection, identity: Identity, peer: Peer) -> None:
         before = self._proven.get(connection)
         if before is not None and before.identity.principal != identity.principal:
-            raise errors.IllegalSaslState("the connection is somebody else's", hint="open another one")
+            raise errors.IllegalSaslState(
+                "the connection is already authenticated as a different user",
+                hint="open a new connection to change the user",
+            )
         caller = self._authenticator.caller(identity, peer, connection.caller.client_id)
         self._proven[connection] = _Proven(identity, caller)
         if before is None or before.caller != caller:
@@ -189,7 +192,7 @@ async def authorized(authenticator: Authenticator, authorization: str, caller: C
         case "bearer":
             identity = await authenticator.verify_token(value.strip(), peer)
         case _:
-            raise errors.AuthenticationFailed("`authorization` is none of Session, Basic and Bearer")
+            raise errors.AuthenticationFailed("the `authorization` scheme must be Session, Basic or Bearer")
     return authenticator.caller(identity, peer, caller.client_id)
 
 
@@ -199,5 +202,5 @@ def _name_and_password(encoded: str) -> tuple[str, str]:
     except (binascii.Error, ValueError):
         separator = ""
     if not separator:
-        raise errors.AuthenticationFailed("the `authorization` is no Basic one")
+        raise errors.AuthenticationFailed("the Basic credentials in `authorization` are malformed")
     return name, password

@@ -98,7 +98,7 @@ class ControllerServicer(controller_pb2_grpc.ControllerServiceServicer):
             InvalidReplicationFactor, ...: it cannot be made now.
         """
         if not is_internal(request.name):
-            raise InvalidTopic(f"{request.name!r} is no name of an internal topic")
+            raise InvalidTopic(f"{request.name!r} is not an internal topic name")
         topic = NewTopic(
             name=request.name,
             partitions=request.partitions,
@@ -119,7 +119,7 @@ class ControllerServicer(controller_pb2_grpc.ControllerServiceServicer):
         """Hold the session of one broker; its end, however it comes, is told to the driver."""
         first = await anext(aiter(request_iterator), None)
         if first is None:
-            raise InvalidRequest("a session begins with a heartbeat")
+            raise InvalidRequest("a broker session must start with a heartbeat")
         feed = self._driver.open_session(
             _heartbeat(first),
             metadata_term=first.metadata_term,
@@ -146,7 +146,7 @@ class ControllerServicer(controller_pb2_grpc.ControllerServiceServicer):
             # The connection broke: the driver learns it when the stream is closed.
             pass
         else:
-            feed.close(InvalidRequest("the broker ended the session"))
+            feed.close(InvalidRequest("the broker closed the session"))
 
 
 def _heartbeat(request: pb.BrokerSessionRequest) -> Heartbeat:

@@ -305,7 +305,7 @@ def _wanted(item: pb.ListOffsetsPartition) -> Position | int:
         return item.timestamp_ms
     position = _POSITIONS.get(item.position)
     if position is None:
-        raise InvalidRequest("a query names a position or a time")
+        raise InvalidRequest("an offset query must specify a position or a timestamp")
     return position
 
 

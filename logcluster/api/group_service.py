@@ -111,7 +111,7 @@ class GroupServicer(groups_pb2_grpc.GroupServiceServicer):
         """List the groups that this broker coordinates. Cancellation: atomic."""
         unknown = [state for state in request.states if state not in STATES]
         if unknown:
-            raise InvalidRequest(f"there is no group state {unknown[0]!r}: {', '.join(STATES)}")
+            raise InvalidRequest(f"unknown group state {unknown[0]!r}; valid states are {', '.join(STATES)}")
         listings, loading = await self._groups.list_groups(caller_of(context))
         return pb.ListGroupsResponse(
             groups=[

@@ -66,7 +66,9 @@ class MetadataServicer(metadata_pb2_grpc.MetadataServiceServicer):
         image = self._loader.image
         if not image.offset:
             # An empty answer would read as "every topic was deleted".
-            raise NotReady("this node has no metadata yet", hint="ask another broker, or wait for this one")
+            raise NotReady(
+                "this node has not loaded the cluster metadata yet", hint="retry later, or connect to another broker"
+            )
         full = self._loader.full_brokers
         response = pb.GetMetadataResponse(
             cluster_id=image.cluster_id,
@@ -90,9 +92,9 @@ class MetadataServicer(metadata_pb2_grpc.MetadataServiceServicer):
             InvalidRequest: too many partitions, or not an epoch for each.
         """
         if any(len(one.partitions) != len(one.leader_epochs) for one in lost):
-            raise InvalidRequest("each partition that has lost its leader comes with a leader epoch")
+            raise InvalidRequest("each partition that lost its leader must be listed with a leader epoch")
         if sum(len(one.partitions) for one in lost) > LOST_LEADERS_MAX:
-            raise InvalidRequest(f"a request names at most {LOST_LEADERS_MAX} partitions that have lost their leaders")
+            raise InvalidRequest(f"a request may list at most {LOST_LEADERS_MAX} partitions that lost their leaders")
         left = [(one.topic, *known) for one in lost for known in zip(one.partitions, one.leader_epochs, strict=True)]
 
         def is_led(image: MetadataImage) -> bool:

@@ -72,7 +72,7 @@ class Observed:
 
 def not_live(seen: Observed) -> list[str]:
     """Why the process should be replaced; empty while it is worth keeping."""
-    return [] if seen.fatal is None else [f"the node cannot go on: {seen.fatal}"]
+    return [] if seen.fatal is None else [f"the node has failed: {seen.fatal}"]
 
 
 def not_started(seen: Observed) -> list[str]:
@@ -84,7 +84,7 @@ def not_joined(seen: Observed) -> list[str]:
     """Why the node is no working member of the cluster now."""
     reasons = [*not_live(seen), *not_started(seen)]
     if seen.standstill_ms:
-        reasons.append(f"the process stood still for {seen.standstill_ms / 1000:.1f} s and learns what it missed")
+        reasons.append(f"the process was paused for {seen.standstill_ms / 1000:.1f} s and is catching up")
     if seen.is_controller and not seen.has_controller:
         reasons.append(f"the metadata quorum has no leader{f': {seen.hindrance}' if seen.hindrance else ''}")
     if seen.log_failure is not None:
@@ -96,7 +96,7 @@ def not_joined(seen: Observed) -> list[str]:
             reasons.append("fenced by the active controller")
         elif seen.silence_ms is None or seen.silence_ms > seen.silence_ms_max:
             silence = "yet" if seen.silence_ms is None else f"for {seen.silence_ms / 1000:.1f} s"
-            reasons.append(f"no heartbeat was answered {silence}: the controller may have fenced this broker")
+            reasons.append(f"no heartbeat response {silence}: the controller may have fenced this broker")
     if seen.is_shutting_down:
         reasons.append("shutting down")
     return reasons

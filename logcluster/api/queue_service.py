@@ -311,14 +311,14 @@ def _settlement(item: pb.Settlement) -> Settlement:
     """Raises InvalidRequest."""
     kind = _KINDS.get(item.kind)
     if kind is None:
-        raise InvalidRequest("a settlement says how the delivery ended")
+        raise InvalidRequest("a settlement must specify its kind")
     delay_ms = item.delay_ms if item.HasField("delay_ms") else None
     if delay_ms is not None and delay_ms < 0:
-        raise InvalidRequest(f"a record cannot wait for {delay_ms} ms")
+        raise InvalidRequest(f"`delay_ms` must not be negative, but is {delay_ms}")
     if item.offsets:
         offsets: Sequence[int] = list(item.offsets)
         if offsets[0] < 0 or offsets != sorted(set(offsets)):
-            raise InvalidRequest("the offsets of a settlement are in order, and each is there once")
+            raise InvalidRequest("the offsets of a settlement must be non-negative, unique and in ascending order")
     else:
         checked_ranges([HeldRange(item.first_offset, item.last_offset, 0)])
         offsets = range(item.first_offset, item.last_offset + 1)

@@ -123,5 +123,5 @@ def _queue(message: pb.QueuePartition) -> QueuePartitionKey:
 
 def _topic_id(topic_id: bytes) -> TopicId:
     if len(topic_id) != TOPIC_ID_SIZE_BYTES:
-        raise InvalidRequest("partitions of a queue are named by topic id")
+        raise InvalidRequest("queue partitions must be identified by topic id")
     return TopicId(topic_id)

@@ -155,7 +155,7 @@ class RaftService(raft_pb2_grpc.RaftServiceServicer):
     async def _ask(self, request: Request, answer_type: type[Answer]) -> Answer:
         response = await self._driver.handle_request(request)
         if not isinstance(response, answer_type):
-            raise InvariantViolation("a request is answered in kind", request=request, response=response)
+            raise InvariantViolation("the response type matches the request type", request=request, response=response)
         return response
 
 

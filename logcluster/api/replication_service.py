@@ -80,7 +80,7 @@ class ReplicationServicer:
     def _open(self, first: pb.ReplicateRequest | Reports, stream: DirectStream) -> ReplicaFeed:
         host = self._host
         if isinstance(first, Reports) or not first.HasField("hello"):
-            raise InvalidRequest("the first message of a replica stream says who calls")
+            raise InvalidRequest("the first message of a replica stream must identify the follower")
         hello = first.hello
         if hello.cluster_id != host.cluster_id:
             raise InconsistentClusterId(cluster_id=hello.cluster_id)
@@ -88,9 +88,9 @@ class ReplicationServicer:
         if own_epoch is None:
             raise NotReady("the broker has not registered yet")
         if hello.leader_id != host.broker_id:
-            raise InvalidRequest("the stream is meant for another broker", broker_id=host.broker_id)
+            raise InvalidRequest("the stream is addressed to a different broker", broker_id=host.broker_id)
         if hello.leader_broker_epoch > own_epoch:
-            raise NotReady("this broker does not know its own registration yet", broker_epoch=own_epoch)
+            raise NotReady("this broker's metadata does not contain its own registration yet", broker_epoch=own_epoch)
         known = host.known_broker_epoch(hello.broker_id)
         if known is not None and hello.broker_epoch < known:
             raise StaleBrokerEpoch(broker_id=hello.broker_id, broker_epoch=known)

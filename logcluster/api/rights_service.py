@@ -42,7 +42,7 @@ class RightsServicer(change_servicer(RIGHTS_SERVICE)):  # type: ignore[misc]
         users = self._rights.users(caller_of(context))
         for name in request.names:
             if name not in users:
-                raise UserNotFound(f"there is no user {name!r}")
+                raise UserNotFound(f"user {name!r} does not exist")
         return pb.DescribeUsersResponse(users=[_user(users[name]) for name in sorted({*request.names} or users)])
 
     async def DescribeAcls(  # noqa: N802

@@ -141,5 +141,5 @@ def _identity(request: pb.EndOffsetsRequest | pb.EndSettlementsRequest) -> Trans
 def _outcome(request: pb.TransactionMarker | pb.EndOffsetsRequest | pb.EndSettlementsRequest) -> Outcome:
     outcome = OUTCOME_FROM_MESSAGE.get(request.outcome)
     if outcome is None:
-        raise InvalidRequest("a transaction ends with a commit or an abort")
+        raise InvalidRequest("the outcome of a transaction must be commit or abort")
     return outcome

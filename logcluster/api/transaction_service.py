@@ -198,11 +198,11 @@ class TransactionCoordinatorServicer(internal.TransactionCoordinatorServiceServi
         """Make partitions, groups and queues part of a transaction. Cancellation: they may be part of it."""
         if len(request.partitions) + len(request.groups) + len(request.queues) > TRANSACTION_PARTICIPANTS_MAX:
             raise InvalidRequest(
-                f"a transaction has at most {TRANSACTION_PARTICIPANTS_MAX} partitions, groups and queues"
+                f"a transaction may include at most {TRANSACTION_PARTICIPANTS_MAX} partitions, groups and queues"
             )
         topic_ids = {item.topic_id for item in request.partitions} | {item.topic_id for item in request.queues}
         if any(len(topic_id) != TOPIC_ID_SIZE_BYTES for topic_id in topic_ids):
-            raise InvalidRequest("partitions and queues of a transaction are named by topic id")
+            raise InvalidRequest("the partitions and queues of a transaction must be identified by topic id")
         number = await self._host.add(
             _identity(request.transaction),
             partitions=[

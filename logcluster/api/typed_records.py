@@ -43,7 +43,9 @@ class TypedRecords:
         for record in self._records:
             header_count = len(record.headers)
             if header_count > HEADERS_PER_RECORD_MAX:
-                raise InvalidRecord(f"a record has {header_count} headers", header_count_max=HEADERS_PER_RECORD_MAX)
+                raise InvalidRecord(
+                    f"a record has too many headers ({header_count})", header_count_max=HEADERS_PER_RECORD_MAX
+                )
             yield NewRecord(
                 record.timestamp_ms if record.HasField("timestamp_ms") else None,
                 record.key if record.HasField("key") else None,

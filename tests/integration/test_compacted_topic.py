@@ -70,7 +70,7 @@ async def test_the_newest_value_of_each_key_survives_compaction_and_failover() -
         offsets = [record.offset for record in records]
         assert offsets == sorted(set(offsets))
         assert all(int(record.value.split(b".")[0]) == record.offset for record in records)
-        with pytest.raises(InvalidRecord, match="has no key"):
+        with pytest.raises(InvalidRecord, match="without a key"):
             async with client.producer() as producer:
                 await producer.send("profiles", b"nobody's")
 

@@ -90,10 +90,10 @@ async def test_a_record_beyond_the_limit_of_clients_says_what_to_do(world: World
     (answer,) = (await fetch(world, 0, **typed)).partitions
     assert [record.value for record in answer.records] == [b"small"]
     (answer,) = (await fetch(world, 1, **typed)).partitions
-    with pytest.raises(MessageTooLarge, match=r"offset 1 takes 52\d+ bytes") as caught:
+    with pytest.raises(MessageTooLarge, match=r"offset 1 has 52\d+ bytes") as caught:
         raise_for(answer)
     assert caught.value.definite
-    assert "max_bytes: at least 52" in caught.value.hint
+    assert "max_bytes to at least 52" in caught.value.hint
     (answer,) = (await fetch(world, 1, **typed, max_bytes=6 * MIB)).partitions
     assert [len(record.value) for record in answer.records] == [5 * MIB]
     (answer,) = (await fetch(world, 2, **typed)).partitions
@@ -121,7 +121,7 @@ async def test_a_batch_beyond_the_limit_of_clients_says_what_to_do(world: World)
     assert other.next_offset == 1
     with pytest.raises(MessageTooLarge) as caught:
         raise_for(large)
-    assert "max_bytes: at least 52" in caught.value.hint
+    assert "max_bytes to at least 52" in caught.value.hint
     (answer, *_) = (await fetch(world, 0, max_bytes=6 * MIB)).partitions
     assert answer.next_offset == 1
     # The lane has no such limit: a batch comes whole, as always.

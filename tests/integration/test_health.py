@@ -144,7 +144,7 @@ async def test_a_paused_node_does_not_speak_of_before_when_it_runs_again(cluster
 
     assert await out_of_sync(cluster, 2) == []
     reasons = {reason.split(" for ")[0] for _, facts in answers for reason in facts.get("reasons", [])}
-    assert "the process stood still" in reasons, answers
+    assert "the process was paused" in reasons, answers
     assert all(status == 503 for status, _ in answers)
 
 
@@ -164,7 +164,7 @@ async def test_a_node_that_hears_nobody_is_alive_and_not_ready_and_its_services_
         await asyncio.sleep(SESSION_TIMEOUT_S)
         status, facts = await page(cluster, 2, "/readyz")
         assert status == 503
-        assert any("no heartbeat was answered for" in reason for reason in facts["reasons"]), facts
+        assert any("no heartbeat response for" in reason for reason in facts["reasons"]), facts
         assert any("the metadata quorum has no leader" in reason for reason in facts["reasons"]), facts
         assert (await page(cluster, 2, "/livez"))[0] == 200, "a restart would not bring the others back"
         assert (await page(cluster, 2, "/startupz"))[0] == 200

@@ -143,7 +143,7 @@ def test_followers_who_lead_next_are_spread_too():
 @pytest.mark.parametrize("replication_factor", [0, 3])
 def test_an_impossible_factor_names_the_usable_brokers(replication_factor):
     brokers = [PlacementBroker(broker_id=broker_id) for broker_id in range(2)]
-    with pytest.raises(InvalidReplicationFactor, match="2 usable brokers"):
+    with pytest.raises(InvalidReplicationFactor, match=r"available brokers \(2\)"):
         place(brokers=brokers, partitions=1, replication_factor=replication_factor, rng=Random(1))
 
 

@@ -70,7 +70,7 @@ def test_a_denied_topic_cannot_be_read_from_where_its_records_wait(read):
             JudgedBroker(world.nodes[0].node).publish([UserRecord(user=ROOT), *(AclRecord(acl=acl) for acl in rules)])
         for topic in sorted(HOLDING_TOPICS):
             async with world.connect(world.driver) as client:
-                with pytest.raises(TopicAuthorizationFailed, match="holds records for all topics"):
+                with pytest.raises(TopicAuthorizationFailed, match="contains records of all topics"):
                     await read(client, topic)
 
     world.run(main)

@@ -46,7 +46,7 @@ async def prepare(client, topic):
 
 
 async def assert_no_room(client, write):
-    with pytest.raises(LogClusterError, match="used up") as caught:
+    with pytest.raises(LogClusterError, match="storage quota is exhausted") as caught:
         await write(client, "app.t")
     assert isinstance(caught.value, StorageQuotaExceeded) or isinstance(caught.value.__cause__, StorageQuotaExceeded)
 

@@ -258,5 +258,5 @@ def test_only_nodes_act_as_nodes(path: str) -> None:
     ask = guard(Access(rights=lambda: rights))
     ask(NODE, path)
     for caller in (user(ANONYMOUS), STRANGER, ROOT, *POSERS):
-        with pytest.raises(ClusterAuthorizationFailed, match="only nodes"):
+        with pytest.raises(ClusterAuthorizationFailed, match="only cluster nodes"):
             ask(caller, path)

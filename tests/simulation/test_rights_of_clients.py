@@ -36,7 +36,7 @@ def test_a_producer_is_told_at_once_that_it_may_not() -> None:
 def test_a_stranger_is_told_that_it_has_to_say_who_it_is() -> None:
     async def script(world: World, client: Client, broker: JudgedBroker) -> None:
         broker.publish([ROOT])
-        with pytest.raises(ClusterAuthorizationFailed, match="nothing says who is calling"):
+        with pytest.raises(ClusterAuthorizationFailed, match="sent no credentials"):
             async with world.connect(world.driver) as stranger:
                 await stranger.admin.topics()
 

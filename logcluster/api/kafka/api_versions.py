@@ -86,7 +86,7 @@ def _meant(request: Request) -> tuple[str, int] | None:
         cluster_id = reader.text()
         (broker_id,) = reader.fields(INT32)
     except READ_ERRORS as error:
-        raise FrameError(f"an ApiVersions request cannot be read: {error}") from error
+        raise FrameError(f"malformed ApiVersions request: {error}") from error
     return None if cluster_id is None else (cluster_id, broker_id)
 
 

@@ -297,28 +297,28 @@ class KafkaConnection(LaneProtocol):
         if bare is not None:
             return Request(bare.api, BARE_TOKEN, 0, self.caller, frame, 0, self, self._listener.turns), bare
         if len(frame) < HEADER.size:
-            raise FrameError("a request has no header")
+            raise FrameError("the request has no header")
         key, version, correlation_id, length = HEADER.unpack_from(frame)
         served = self._listener.served.get(key)
         if served is None:
-            raise FrameError(f"there is no API {key} here")
+            raise FrameError(f"unsupported API key {key}")
         api = served.api
         turns = self._listener.turns
         if self.session.identity is not None and key not in BEFORE_SESSION and self._listener.has_ended(self.session):
-            raise FrameError("the session has ended: the client has to authenticate again")
+            raise FrameError("the SASL session has expired; the client must re-authenticate")
         if not api.serves(version):
             if api is API_VERSIONS:
                 return Request(
                     api, UNKNOWN_VERSION, correlation_id, self.caller, frame, len(frame), self, turns
                 ), served
             raise FrameError(
-                f"{api.name} of version {version} is not served, only {max(api.served_from, api.version_min)}"
-                f" to {api.version_max}"
+                f"unsupported version {version} of {api.name}; supported versions are "
+                f"{max(api.served_from, api.version_min)} to {api.version_max}"
             )
         start = HEADER.size + max(length, 0)
         client_id = frame[HEADER.size : start]
         if start > len(frame):
-            raise FrameError("the header of a request is cut off")
+            raise FrameError("the request header is truncated")
         if client_id != self._client_id:
             self._client_id = bytes(client_id)
             self.caller = self.caller._replace(client_id=client_id.decode("utf-8", "replace")[:CLIENT_ID_LENGTH_MAX])
@@ -326,7 +326,7 @@ class KafkaConnection(LaneProtocol):
             try:
                 start = after_tags(frame, start)
             except READ_ERRORS:
-                raise FrameError("the header of a request is cut off") from None
+                raise FrameError("the request header is truncated") from None
         return Request(api, version, correlation_id, self.caller, frame, start, self, turns), served
 
     def _start(self, request: Request, served: Served) -> None:

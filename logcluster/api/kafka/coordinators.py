@@ -75,13 +75,13 @@ class CoordinatorRequests:
         if key_type == SHARE:
             # Only brokers ask so, in Kafka too: consumers of share groups go to the coordinator of the group.
             return await self._queues.locate_states(caller, map(_queue, keys))
-        raise InvalidRequest(f"there are no coordinators of type {key_type}")
+        raise InvalidRequest(f"unknown coordinator type {key_type}")
 
     def _broker(self, place: Place) -> KafkaBroker | LogClusterError:
         if isinstance(place, LogClusterError):
             return place
         broker = self._brokers.find(place.broker_id)
-        return broker or CoordinatorNotAvailable(f"broker {place.broker_id} has no port for Kafka's clients")
+        return broker or CoordinatorNotAvailable(f"broker {place.broker_id} has no Kafka listener")
 
 
 def _fields(found: KafkaBroker | LogClusterError) -> dict[str, Any]:
@@ -106,7 +106,9 @@ def _queue(key: str) -> QueuePartitionKey:
         group, topic_id, partition = key.rsplit(":", 2)
         decoded = base64.b64decode(topic_id + "==", altchars=b"-_", validate=True)
         if len(decoded) != UUID_SIZE_BYTES or not group:
-            raise ValueError("no topic id")
+            raise ValueError("invalid topic id")
         return QueuePartitionKey(group, TopicId(decoded), int(partition))
     except (ValueError, binascii.Error) as error:
-        raise InvalidRequest(f"{key!r} is not a group, a topic id and a partition") from error
+        raise InvalidRequest(
+            f"invalid share coordinator key {key!r}; the format is GROUP:TOPIC_ID:PARTITION"
+        ) from error

@@ -196,7 +196,7 @@ class KafkaListener:
 
     def caller(self, identity: Identity, peer: Peer, client_id: str) -> Caller:
         """As whom somebody calls who has authenticated."""
-        assert self._authentication is not None, "nobody authenticates without"
+        assert self._authentication is not None, "authentication requires an authenticator"
         return self._authentication.caller(identity, peer, client_id)
 
     def has_ended(self, session: Session) -> bool:
@@ -211,7 +211,7 @@ class KafkaListener:
             if refusal is not None:
                 connection.hang_up(refusal.message)
             elif session.identity is not None and not self._is_current(session.identity):
-                connection.hang_up("the user has another password now, or is shut out")
+                connection.hang_up("the user's credentials have changed or were revoked")
 
     def _is_current(self, identity: Identity) -> bool:
         return self._authentication is None or self._authentication.is_current(identity)

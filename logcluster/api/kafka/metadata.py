@@ -122,7 +122,7 @@ class KafkaMetadataRequests:
                 is_let_in = self._metadata.may_connect(caller)
                 if not self._brokers.image.offset:
                     # An empty answer would read as "every topic was deleted".
-                    raise NotReady("this node has no metadata yet")
+                    raise NotReady("this node has not loaded the cluster metadata yet")
                 own = self._brokers.image.brokers.get(self._brokers.broker_id)
                 self._was_in = self._was_in or (own is not None and not own.is_fenced)
                 if self._was_in or is_late:

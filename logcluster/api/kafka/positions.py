@@ -140,7 +140,7 @@ def _wanted(timestamp: int) -> Position | int:
         return timestamp
     position = _POSITIONS.get(timestamp)
     if position is None:
-        raise UnsupportedVersion(f"no position is called {timestamp}")
+        raise UnsupportedVersion(f"unsupported special timestamp {timestamp}")
     return position
 
 

@@ -120,7 +120,7 @@ class ProduceRequests:
         if error is not None:
             ack.error_code, ack.message = produce_error_code(error), error.message
             if ack.topic_id and isinstance(error, TopicAuthorizationFailed):
-                ack.message = "the producer may not write to this topic"  # it may know only the id
+                ack.message = "not authorized to write to this topic"  # it may know only the id
             ack.base_offset = ack.log_append_time_ms = ack.log_start_offset = -1
             ack.leader = leader_of(error)
             if ack.records:
@@ -145,15 +145,17 @@ def _append(
     elif asked.acks not in (ACKS_ALL, ACKS_LEADER, ACKS_NONE):
         error = InvalidRequiredAcks(acks=asked.acks)
     elif not item.topic:
-        error = UnknownTopicId("no topic has this id, or this broker does not know it yet")
+        error = UnknownTopicId("unknown topic id; the topic does not exist, or this broker has not learned of it yet")
     elif not item.records or len(item.records) < _BATCH_START.size:
-        error = InvalidRecord("a produce request has one batch for each partition")
+        error = InvalidRecord("Produce requests must have a record batch for each partition")
     else:
         _offset, size_bytes, _epoch, magic = _BATCH_START.unpack_from(item.records)
         if magic != MAGIC:
-            error = InvalidRecord(f"a batch has message format {magic}: only {MAGIC} is taken")
+            error = InvalidRecord(
+                f"Produce requests may only contain record batches with magic version {MAGIC}, not {magic}"
+            )
         elif size_bytes + _BATCH_SIZE_FROM < len(item.records):
-            error = InvalidRecord("a produce request has only one batch for each partition")
+            error = InvalidRecord("Produce requests may only contain one record batch per partition")
         else:
             call.append(item, item.records, ack)
     if error is not None:
@@ -165,4 +167,4 @@ def _failed_silently(acks: list[PartitionAck]) -> HangUp | None:
     refused = next((ack for ack in acks if ack.error_code), None)
     if refused is None:
         return None
-    return HangUp(f"records for {refused.topic}-{refused.partition} without acks: {refused.message}")
+    return HangUp(f"a Produce request with acks=0 failed for {refused.topic}-{refused.partition}: {refused.message}")

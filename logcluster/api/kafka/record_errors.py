@@ -58,7 +58,7 @@ def _facts(record: DecodedRecord) -> tuple[bool, int, int]:
 
 def _rule(error: LogClusterError) -> Rule | None:
     if error.facts.get("requires_key"):
-        return lambda has_key, _: None if has_key else "a record for a compacted topic needs a key"
+        return lambda has_key, _: None if has_key else "a compacted topic cannot accept a record without a key"
     earliest_ms, latest_ms = error.facts.get("timestamp_min_ms"), error.facts.get("timestamp_max_ms")
     if isinstance(earliest_ms, int) and isinstance(latest_ms, int):
         return lambda _, timestamp_ms: (

@@ -57,9 +57,11 @@ class SaslRequests:
         mechanisms = self._authentication.mechanisms(session.peer)
         try:
             if session.exchange is not None:
-                raise IllegalSaslState("an authentication is under way already")
+                raise IllegalSaslState("SASL authentication is already in progress")
             if message.mechanism not in mechanisms:
-                raise UnsupportedSaslMechanism(f"{message.mechanism!r} is none of {', '.join(mechanisms)}")
+                raise UnsupportedSaslMechanism(
+                    f"unsupported SASL mechanism {message.mechanism!r}; enabled mechanisms are {', '.join(mechanisms)}"
+                )
             session.exchange = self._authentication.begin(message.mechanism, session.peer)
         except LogClusterError as error:
             return await _refuse(SASL_HANDSHAKE, request, error, mechanisms=list(mechanisms))
@@ -95,7 +97,7 @@ class SaslRequests:
     async def _step(self, connection: Authenticating, message: bytes) -> Challenge:
         session = connection.session
         if session.exchange is None:
-            raise IllegalSaslState("SaslHandshake comes first")
+            raise IllegalSaslState("SaslHandshake must precede SaslAuthenticate")
         try:
             challenge = await session.exchange.answer(message)
             if challenge.identity is not None:
@@ -111,7 +113,7 @@ class SaslRequests:
 
 def _connection(request: Request) -> Authenticating:
     connection: Any = request.presence
-    assert connection is not None, "who authenticates stays for what follows"
+    assert connection is not None, "SASL requests must have a connection"
     return connection  # type: ignore[no-any-return]
 
 
@@ -122,7 +124,9 @@ def _check_same(before: Identity | None, now: Identity) -> None:
         AuthenticationFailed: it is somebody else now.
     """
     if before is not None and before.principal != now.principal:
-        raise AuthenticationFailed(f"this connection belongs to {before.principal}: open another one")
+        raise AuthenticationFailed(
+            f"cannot change principals during re-authentication: the connection is authenticated as {before.principal}"
+        )
 
 
 async def _refuse(api: MessageApi, request: Request, error: LogClusterError, **fields: Any) -> Refusal:

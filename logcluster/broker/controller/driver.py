@@ -152,7 +152,7 @@ class ControllerDriver:
 
     @property
     def _quorum(self) -> MetadataQuorum:
-        assert self._attached is not None, "attach() comes first"
+        assert self._attached is not None, "attach() must be called first"
         return self._attached
 
     @property
@@ -296,7 +296,7 @@ class ControllerDriver:
         if reign is None:
             raise self._not_controller()
         if reign.waiting_count >= CONTROLLER_QUEUE_LENGTH_MAX:
-            raise Overloaded("the controller has too many requests waiting")
+            raise Overloaded("the controller has too many pending requests")
         if isinstance(request, CreateTopics):
             # A topic gets the defaults of the newest level that everybody knows by now.
             self._upgrade_if_due(reign)
@@ -346,10 +346,10 @@ class ControllerDriver:
         except LogClusterError as error:
             # Whatever ends it, a part is done: nobody may take the error for a definite one.
             if not answer.done():
-                answer.set_exception(Disconnected(f"a large change was begun and not completed: {error}"))
+                answer.set_exception(Disconnected(f"a large change was only partly applied: {error}"))
         finally:
             if not answer.done():
-                answer.set_exception(Disconnected("the controller stopped amid a large change"))
+                answer.set_exception(Disconnected("the controller stopped before it completed a large change"))
 
     async def _create(self, reign: ActiveTerm, request: CreateTopics) -> Response:
         entry = await prepare_entry(
@@ -378,7 +378,7 @@ class ControllerDriver:
             if self._quorum.is_transferring:
                 # Refused before the working state knows of it: the hand-over may fail, and the reign go on.
                 probe("controller.refused_while_handing_over")
-                raise NotController("leadership is being handed over", term=self._quorum.term)
+                raise NotController("a leadership transfer is in progress", term=self._quorum.term)
             if prepared is None:
                 delta = reign.controller.replay(result.records, index=index, term=reign.term)
             else:
@@ -402,7 +402,9 @@ class ControllerDriver:
                 self._end_reign()
                 raise
             committed.add_done_callback(_retrieve)
-            invariant(actual_index == index, "an entry gets the index it was told", index=index, actual=actual_index)
+            invariant(
+                actual_index == index, "an entry is appended at the expected index", index=index, actual=actual_index
+            )
             failpoint("controller.commit.after_propose")
             reign.last_proposed = index
             return future
@@ -509,7 +511,7 @@ class ControllerDriver:
 
     def close_session(self, feed: SessionFeed) -> None:
         """Note that the stream of a session ended; its broker is probed, then fenced unless it comes back."""
-        feed.close(Disconnected("the session ended"))
+        feed.close(Disconnected("the session was closed"))
         reign = self._reign
         if reign is None or reign.feeds.get(feed.broker_id) is not feed:
             return

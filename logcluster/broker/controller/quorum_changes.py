@@ -115,8 +115,8 @@ class QuorumChanges:
         if running is not None and (running.change, running.node_id) != (change, node_id):
             if not running.end.done():
                 raise InvalidRequest(
-                    f"voters change one at a time, and node {running.node_id} is still catching up",
-                    hint="wait until it is done: `logcluster cluster quorum describe`",
+                    f"only one voter can be changed at a time, and node {running.node_id} is still catching up",
+                    hint=("wait for the change to complete; `logcluster cluster quorum describe` shows its progress"),
                 )
             running = None
         if running is None:
@@ -143,20 +143,23 @@ class QuorumChanges:
                 raise self._no_such_voter(node_id)
             return self._raft.remove_voter(node_id)
         if change is VoterChange.REPLACE and known is None and not self._was_voter(node_id):
-            raise self._no_such_voter(node_id, f"; `logcluster cluster quorum add {node_id}` makes it one")
+            raise self._no_such_voter(node_id, f"; to add this node, run `logcluster cluster quorum add {node_id}`")
         feature_level = self._metadata().feature_level
         if change is VoterChange.ADD and feature_level < FEATURE_LEVEL_OF_ADDING:
             raise InvalidRequest(
-                f"adding a voter needs feature level {FEATURE_LEVEL_OF_ADDING}, and the cluster is at {feature_level}",
-                hint="upgrade every node; `logcluster cluster upgrade --dry-run` shows who stands in the way",
+                f"adding a voter requires feature level {FEATURE_LEVEL_OF_ADDING}, but the cluster is at level "
+                f"{feature_level}",
+                hint=(
+                    "upgrade every node; `logcluster cluster upgrade --dry-run` lists the nodes that block the upgrade"
+                ),
             )
         voter = await self._look(node_id, self._endpoint(node_id, address), needs_role=change is VoterChange.ADD)
         if known is not None and known.accepts_directory(voter.directory_id):
             return None
         if known is not None and change is VoterChange.ADD:
             raise InvalidRequest(
-                f"node {node_id} is a voter, but with another disk than it has now",
-                hint=f"if that disk is lost for good: `logcluster cluster quorum replace {node_id}`",
+                f"node {node_id} is already a voter, but with a different disk",
+                hint=f"if the old disk is permanently lost, run `logcluster cluster quorum replace {node_id}`",
             )
         if known is not None:
             await self._until_silent(node_id)
@@ -167,7 +170,7 @@ class QuorumChanges:
         return self._configured(node_id) is not None or self._raft.find_peer(node_id) is not None
 
     def _no_such_voter(self, node_id: int, hint: str = "") -> NotFound:
-        return NotFound(f"node {node_id} is no voter", hint=f"the voters are {_listed(self._raft.voters)}{hint}")
+        return NotFound(f"node {node_id} is not a voter", hint=f"the voters are {_listed(self._raft.voters)}{hint}")
 
     def _endpoint(self, node_id: int, address: Endpoint | None) -> Endpoint:
         """Where a node listens: as `quorum.voters` says, as the command says, as the log or a broker said."""
@@ -175,8 +178,11 @@ class QuorumChanges:
         if configured is not None:
             if address not in (None, configured):
                 raise InvalidRequest(
-                    f"`quorum.voters` of the active controller says that node {node_id} listens at {configured}",
-                    hint="change it there on every node, and restart them one by one; or leave the address out",
+                    f"the address differs from {configured}, which `quorum.voters` on the active controller lists for "
+                    f"node {node_id}",
+                    hint=(
+                        "omit the address, or change `quorum.voters` on every node and restart the nodes one at a time"
+                    ),
                 )
             return configured
         if address is not None:
@@ -186,7 +192,9 @@ class QuorumChanges:
             return Endpoint(voter.host, voter.port)
         broker = self._metadata().brokers.get(node_id)
         if broker is None:
-            raise NotFound(f"nobody knows where node {node_id} listens", hint="name its lane port: --address HOST:PORT")
+            raise NotFound(
+                f"the address of node {node_id} is unknown", hint="pass its host and lane port with --address HOST:PORT"
+            )
         return Endpoint(broker.host, broker.lane_port)
 
     async def _look(self, node_id: int, endpoint: Endpoint, *, needs_role: bool) -> Voter:
@@ -202,15 +210,18 @@ class QuorumChanges:
             if not error.retriable:
                 raise error from failure
             raise InvalidRequest(  # Whoever passed the command on would try again and again after "not available".
-                f"node {node_id} does not answer at {endpoint}: {error.message}",
-                hint="start it on its new, empty disk, then try again",
+                f"node {node_id} does not respond at {endpoint}: {error.message}",
+                hint="start the node with its new, empty disk, then try again",
             ) from failure
         if answer.node_id != node_id:
-            raise InvalidRequest(f"at {endpoint} runs node {answer.node_id}, not node {node_id}")
+            raise InvalidRequest(f"the node at {endpoint} is node {answer.node_id}, not node {node_id}")
         if needs_role and not answer.is_controller:
             raise InvalidRequest(
-                f"node {node_id} has not the role controller",
-                hint="name it in its own `node.roles` and `quorum.voters`, restart it, then try again",
+                f"node {node_id} does not have the controller role",
+                hint=(
+                    "on that node, add `controller` to `node.roles` and the node itself to `quorum.voters`; "
+                    "restart it, then try again"
+                ),
             )
         return Voter(node_id, answer.directory_id, endpoint.host, endpoint.port)
 

@@ -104,7 +104,7 @@ class MetadataLoader:
             # What came before on a session that broke is void.
             self._incoming = SnapshotReader(feature_level_max=self._feature_level_max)
         reader = self._incoming
-        invariant(reader is not None, "a snapshot begins with its first part", part=transfer.part)
+        invariant(reader is not None, "a snapshot starts with its first part", part=transfer.part)
         assert reader is not None
         reader.add(transfer.snapshot)
         if transfer.has_more:

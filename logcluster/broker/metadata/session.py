@@ -292,10 +292,10 @@ class BrokerLifecycle:
             raise error_from_rpc(failure) from failure
         except TimeoutError as error:
             probe("broker.lifecycle.controller_silent")
-            raise RequestTimedOut(f"the controller was silent for {self._session_timeout_ms} ms") from error
+            raise RequestTimedOut(f"the controller did not respond for {self._session_timeout_ms} ms") from error
         finally:
             call.cancel()
-        raise Disconnected("the controller ended the session")
+        raise Disconnected("the controller closed the session")
 
     def _expect_answer(self, silence: asyncio.Timeout) -> None:
         silence.reschedule(asyncio.get_running_loop().time() + self._session_timeout_ms / 1000)

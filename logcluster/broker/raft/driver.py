@@ -279,7 +279,7 @@ class RaftDriver:
             ShuttingDown: the driver has stopped.
         """
         if self._node is not None and self._node.is_leader and not self._is_stopped and not self.is_leader:
-            raise NotController("this node does not lead, or has yet to learn what was committed before")
+            raise NotController("this node is not the leader, or has not yet applied the entries of earlier terms")
         causality_id, future = self._ask()
         try:
             accepted = self._accepted_at_once(Propose(payload=payload, causality_id=causality_id), causality_id)
@@ -309,7 +309,7 @@ class RaftDriver:
         # The listener may say so while it is being told: then it has applied what `applied_index` does not count yet.
         applied_index = self._node.applied_index if self._node is not None else 0
         if index > applied_index:
-            raise InvalidRequest("a snapshot holds applied entries only", index=index, applied=applied_index)
+            raise InvalidRequest("a snapshot may contain only applied entries", index=index, applied=applied_index)
         failpoint("raft.snapshot.before_compact")
         self._step(SnapshotTaken(index=index, payload=snapshot_payload))
 
@@ -350,7 +350,7 @@ class RaftDriver:
             async with asyncio.timeout(2 * self._config.election_timeout_ms_max / 1000):
                 await lost
         except TimeoutError as error:
-            raise RequestTimedOut("leadership was not taken over in time", target=to) from error
+            raise RequestTimedOut("the leadership transfer timed out", target=to) from error
 
     def peer_connection_lost(self, peer_id: int) -> None:
         """Hint that the connection with a peer broke; if it leads, an election is tried soon."""
@@ -384,7 +384,7 @@ class RaftDriver:
 
     def _ask(self) -> tuple[int, asyncio.Future[int]]:
         if self._node is None or self._is_stopped:
-            raise ShuttingDown("the quorum driver does not run")
+            raise ShuttingDown("the quorum driver is not running")
         causality_id = self._next_causality_id()
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._asked[causality_id] = future
@@ -447,7 +447,7 @@ class RaftDriver:
             if not self._scope.is_closed:
                 self._scope.spawn(self._call(to, message), name=f"{type(message).__name__}-{to}")
             return
-        assert causality_id is not None, "an answer answers something"
+        assert causality_id is not None, "a response must have a request"
         future = self._inbound.get(causality_id)
         if future is not None and not future.done():
             future.set_result(message)
@@ -504,7 +504,7 @@ class RaftDriver:
 
     def _arm_timer(self) -> None:
         """Wake up at the node's deadline; a timer that wakes earlier looks again by itself."""
-        assert self._node is not None, "the node runs"
+        assert self._node is not None, "the node must be running"
         deadline_ms = self._node.next_deadline_ms()
         if deadline_ms is None or self._scope.is_closed:
             return
@@ -517,7 +517,7 @@ class RaftDriver:
 
     async def _run_timer(self) -> None:
         node = self._node
-        assert node is not None, "the node runs"
+        assert node is not None, "the node must be running"
         while not self._is_stopped:
             deadline_ms = node.next_deadline_ms()
             if deadline_ms is None:

@@ -129,7 +129,7 @@ class StubRaftPeer:
             if answer.next_position != end:
                 restarts += 1
                 if restarts > _SNAPSHOT_RESTARTS_MAX or not 0 <= answer.next_position <= len(payload):
-                    raise Disconnected("the peer lost its place in a snapshot", position=position)
+                    raise Disconnected("the peer expects a different part of the snapshot", position=position)
             position = answer.next_position
 
     def _snapshot_chunk(

@@ -143,12 +143,29 @@ _REFUSAL_ERRORS: dict[RefusalReason, type[LogClusterError]] = {
 }
 
 
+# The values of `RefusalReason` are part of probe names, so the text for operators is kept here.
+_REFUSAL_MESSAGES: dict[RefusalReason, str] = {
+    RefusalReason.NOT_LEADER: "this node is not the leader of the metadata quorum",
+    RefusalReason.TRANSFERRING: "a leadership transfer is in progress",
+    RefusalReason.OVERLOADED: "the metadata log has too much uncommitted data",
+    RefusalReason.CHANGE_IN_PROGRESS: "another voter change is in progress",
+    RefusalReason.ALREADY_VOTER: "the node is already a voter",
+    RefusalReason.UNKNOWN_VOTER: "the node is not a voter",
+    RefusalReason.LAST_VOTER: "the last voter cannot be removed",
+    RefusalReason.TOO_MANY_VOTERS: "the quorum has reached the maximum number of voters",
+    RefusalReason.NOT_CAUGHT_UP: "the new voter did not catch up in time",
+    RefusalReason.VOTER_ANSWERS: "the voter to be replaced still responds from its old disk",
+    RefusalReason.NO_MAJORITY: "after the change, a majority of the voters would not be reachable and up to date",
+    RefusalReason.WRONG_DIRECTORY: "the request is addressed to a different disk of this node",
+}
 _REFUSAL_HINTS: dict[RefusalReason, str] = {
-    RefusalReason.CHANGE_IN_PROGRESS: "wait until it is done: `logcluster cluster quorum describe`",
-    RefusalReason.NOT_CAUGHT_UP: "see that the node runs and that the leader reaches its lane port, then try again",
-    RefusalReason.VOTER_ANSWERS: "two nodes run under this id: stop the one that should not",
+    RefusalReason.CHANGE_IN_PROGRESS: "wait for the change to complete; `logcluster cluster quorum describe` shows its progress",
+    RefusalReason.NOT_CAUGHT_UP: (
+        "check that the node is running and that the leader can reach its lane port, then try again"
+    ),
+    RefusalReason.VOTER_ANSWERS: "two nodes are running with this id; stop the wrong one",
     RefusalReason.NO_MAJORITY: (
-        "start or replace the voters that are missing first; `logcluster cluster quorum describe` names them"
+        "first start or replace the unavailable voters; `logcluster cluster quorum describe` lists them"
     ),
 }
 
@@ -156,10 +173,11 @@ _REFUSAL_HINTS: dict[RefusalReason, str] = {
 def refusal_error(refused: Refused) -> LogClusterError:
     """The error that tells a caller of a refusal; names the leader if one is known."""
     error_type = _REFUSAL_ERRORS[refused.reason]
+    message = _REFUSAL_MESSAGES[refused.reason]
     hint = _REFUSAL_HINTS.get(refused.reason)
     if refused.leader_id is None:
-        return error_type(refused.reason.value, hint=hint)
-    return error_type(refused.reason.value, hint=hint, leader_id=refused.leader_id)
+        return error_type(message, hint=hint)
+    return error_type(message, hint=hint, leader_id=refused.leader_id)
 
 
 def founding_reason(report: BootstrapReport) -> str:
@@ -167,8 +185,8 @@ def founding_reason(report: BootstrapReport) -> str:
     if report.obstacles:
         return "; ".join(f"voter {node_id}: {obstacle.value}" for node_id, obstacle in report.obstacles)
     if report.silent:
-        return f"waiting for {_voters(report.silent)} to appear for the first election"
-    return "waiting for all voters to accept one another for the first election"
+        return f"waiting for {_voters(report.silent)} to respond before the first election"
+    return "waiting for all voters to agree on the initial voter set"
 
 
 def hindrance(node: RaftNode) -> str | None:
@@ -179,9 +197,9 @@ def hindrance(node: RaftNode) -> str | None:
     if report is not None:
         return founding_reason(report)
     if is_refused(node):
-        return f"the voters know another disk of this node; next: {_replace(node.node_id)}"
+        return f"this node is registered as a voter with a different disk; next: {_replace(node.node_id)}"
     if node.strangers:
-        return f"{_voters(node.strangers)} came back with empty disks and cannot vote"
+        return f"{_voters(node.strangers)} restarted with an empty disk and cannot vote"
     return None
 
 
@@ -193,7 +211,7 @@ def is_refused(node: RaftNode) -> bool:
 
 
 def _replace(node_id: int) -> str:
-    return f"`logcluster cluster quorum replace {node_id}`, unless the old disk can be put back"
+    return f"run `logcluster cluster quorum replace {node_id}`, unless the old disk can be restored"
 
 
 def _voters(node_ids: Sequence[int]) -> str:
@@ -202,13 +220,18 @@ def _voters(node_ids: Sequence[int]) -> str:
 
 _NEXT_STEPS: dict[Obstacle, str] = {
     Obstacle.NOT_A_VOTER: (
-        "nothing is started anew; {replace}; if a majority lost its disks, stop the empty ones and restore a majority"
+        "this node will not bootstrap a new cluster; {replace}; if a majority of the voters lost their disks, stop "
+        "the empty nodes and restore a majority of the disks"
     ),
-    Obstacle.NOT_ADDED: "`logcluster cluster quorum add {node_id}` makes this node a voter",
-    Obstacle.LOST_STORE: "restore the directory `quorum` below `data.dir`, or empty `data.dir` and replace this voter",
-    Obstacle.OTHER_VOTERS: "compare `quorum.voters` of all voters; if none ever had a leader, empty all their disks",
-    Obstacle.OTHER_DISK: "put that disk back; if no voter ever had a leader, empty all their disks and start again",
-    Obstacle.NOT_ACCEPTED: "compare `quorum.voters` of all voters",
+    Obstacle.NOT_ADDED: "run `logcluster cluster quorum add {node_id}` to make this node a voter",
+    Obstacle.LOST_STORE: "restore the `quorum` directory in `data.dir`, or empty `data.dir` and replace this voter",
+    Obstacle.OTHER_VOTERS: (
+        "check that `quorum.voters` is the same on all voters; if no voter ever had a leader, empty all their disks"
+    ),
+    Obstacle.OTHER_DISK: (
+        "restore the original disk; if no voter ever had a leader, empty all their disks and start again"
+    ),
+    Obstacle.NOT_ACCEPTED: "check that `quorum.voters` is the same on all voters",
 }
 
 
@@ -221,8 +244,7 @@ def next_steps(report: BootstrapReport, node_id: int) -> str:
 def stranger_warning(node_id: int) -> str:
     """What to know of a voter that came back with another, empty disk."""
     return (
-        f"voter {node_id} came back with an empty disk and does not count towards a majority with it;"
-        f" next: {_replace(node_id)}"
+        f"voter {node_id} restarted with an empty disk and does not count towards a majority; next: {_replace(node_id)}"
     )
 
 

@@ -165,9 +165,7 @@ class Access:
             self._check_unknowing(caller, operation)
             return
         if operation in _NEVER_INTERNAL and is_internal(name):
-            raise InvalidTopic(
-                f"{name!r} is a topic of the cluster's own: only brokers write to it", hint=INTERNAL_TOPIC_HINT
-            )
+            raise InvalidTopic(f"{name!r} is an internal topic; only brokers may write to it", hint=INTERNAL_TOPIC_HINT)
         if not self._is_allowed(caller, operation, name):
             raise self._refuse(caller, operation, name)
 
@@ -316,14 +314,16 @@ def _question(
 
 
 def _unknowing(error_type: type[LogClusterError]) -> LogClusterError:
-    return error_type("this node does not know yet who may do what", hint="ask another node, or wait for this one")
+    return error_type(
+        "this node has not loaded the cluster's users and ACLs yet", hint="retry later, or connect to another node"
+    )
 
 
 def _anonymous_refusal(operation: Operation) -> LogClusterError:
     """Of the type that clients expect for the operation."""
     kind = NEEDS[operation][-1][1] if operation in NEEDS else _CLUSTER
     return _ERRORS[kind](
-        "this node requires authentication (`security.require_authentication`), and the caller is anonymous",
+        "this node requires authentication (`security.require_authentication`), but the client is anonymous",
         principal=ANONYMOUS,
         hint="connect with a password, a token or a certificate. To create the first user: "
         "`logcluster --user __node --password-file SECRET_FILE user create NAME`",
@@ -333,27 +333,27 @@ def _anonymous_refusal(operation: Operation) -> LogClusterError:
 def _refusal(caller: Caller, operation: Operation, name: str) -> LogClusterError:
     if operation is Operation.ACT_AS_NODE:
         return ClusterAuthorizationFailed(
-            f"only nodes may call this, and {caller.principal} is none", principal=caller.principal
+            f"only cluster nodes may make this call, and {caller.principal} is not a node", principal=caller.principal
         )
     if operation is Operation.CONNECT:
         return ClusterAuthorizationFailed(
-            "this cluster has users, and nothing says who is calling",
+            "this cluster requires authentication, but the client sent no credentials",
             principal=caller.principal,
-            hint="connect as a user, with a password or a token: docs/security.md",
+            hint="connect with a password or a token; see docs/security.md",
         )
     if operation is Operation.IDEMPOTENT_WRITE:
         return ClusterAuthorizationFailed(
-            f"{caller.principal} has no right to WRITE on any topic",
+            f"{caller.principal} does not have WRITE permission on any topic",
             principal=caller.principal,
             operation=AclOperation.IDEMPOTENT_WRITE.name,
-            hint="`logcluster acl add NAME --operation write --topic TOPIC` gives it: docs/security.md",
+            hint="grant it with `logcluster acl add NAME --operation write --topic TOPIC`; see docs/security.md",
         )
     if operation is Operation.READ_TOPIC and name in HOLDING_TOPICS:
         return TopicAuthorizationFailed(
-            f"{caller.principal} may not read topic {name!r}, which holds records for all topics",
+            f"{caller.principal} may not read topic {name!r}, which contains records of all topics",
             principal=caller.principal,
             operation=AclOperation.READ.name,
-            hint="it takes the right to read topic '*', and no rule that denies reading any topic",
+            hint="reading it requires READ permission on topic '*', and no ACL that denies READ on any topic",
         )
     wanted, kind = NEEDS[operation][-1]
     thing = "the cluster" if kind is _CLUSTER else f"{kind.name.lower().replace('_', ' ')} {abbreviated(name)!r}"

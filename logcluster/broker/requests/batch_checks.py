@@ -160,7 +160,7 @@ class BatchChecks:
             waiting_size_bytes_max = UNCHECKED_BATCHES_SIZE_BYTES_MAX
         if self._waiting_size_bytes and self._waiting_size_bytes + size_bytes > waiting_size_bytes_max:
             probe("produce.too_much_unchecked")
-            raise Overloaded("too many batches wait to be appended", size_bytes=self._waiting_size_bytes)
+            raise Overloaded("too many batches are waiting to be appended", size_bytes=self._waiting_size_bytes)
         self._waiting_size_bytes += size_bytes
         waiting = _Waiting(prepare, go_on, size_bytes)
         queue = self.queues.get(producer)
@@ -254,4 +254,4 @@ async def _outcome(prepare: Prepare) -> CheckedBatch | LogClusterError:
 def unexpected(error: Exception) -> LogClusterError:
     """Log a bug; what the client is told of it."""
     log.error("task_failed", task="produce", error=repr(error), exc_info=error)
-    return UnknownServerError("unexpected error; the broker's log has it")
+    return UnknownServerError("unexpected error; see the broker's log for details")

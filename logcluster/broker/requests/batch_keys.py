@@ -22,7 +22,7 @@ def check_keys(replica: Replica, header: BatchHeader, keys: KeyWatch) -> None:
     """
     if keys.has_keyless and not replica.holds(header):
         raise InvalidRecord(
-            f"a record for {replica.topic!r} has no key, by which the topic is compacted",
+            f"compacted topic {replica.topic!r} cannot accept a record without a key",
             hint="give every record a key, or set cleanup.policy=delete",
             requires_key=True,
         )

@@ -34,8 +34,10 @@ class AheadWarnings:
                 partition=str(replica.topic_partition),
                 timestamp_ms=timestamp_ms,
                 ahead_ms=ahead_ms,
-                hint="check that the producer's clock is right and that it sends milliseconds; "
-                "the topic setting message.timestamp.after.max.ms refuses such records",
+                hint=(
+                    "check that the producer's clock is correct and that its timestamps are in milliseconds; "
+                    "set message.timestamp.after.max.ms on the topic to reject such records"
+                ),
             )
 
 

@@ -302,8 +302,9 @@ class FetchHandler:
         size_bytes = len(read.data)
         if size_bytes > budget.first_size_bytes_max:
             raise MessageTooLarge(
-                f"the batch at offset {item.fetch_offset} has {size_bytes} bytes, more than the answer may have",
-                hint=f"let the client accept larger messages, and give max_bytes: at least {size_bytes}",
+                f"the batch at offset {item.fetch_offset} has {size_bytes} bytes, which exceeds the response size "
+                "limit",
+                hint=f"raise the client's message size limit, and set max_bytes to at least {size_bytes}",
                 size_bytes=size_bytes,
             )
         if size_bytes > budget.room and not budget.is_untouched:

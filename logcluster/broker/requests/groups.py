@@ -286,7 +286,7 @@ class GroupRequests:
         name = error.facts.get("transactional_id") if isinstance(error, UnstableOffsetCommit) else None
         if name is None or self._access.may(caller, Operation.DESCRIBE_TRANSACTIONAL_ID, str(name)):
             return error
-        return UnstableOffsetCommit("the offset waits for the end of a transaction")
+        return UnstableOffsetCommit("the offset is pending in a transaction that has not completed")
 
     def _results(self, caller: Caller, errors: Sequence[LogClusterError | None]) -> CommitResult:
         return CommitResult(errors=tuple([None if error is None else self._shown(caller, error) for error in errors]))
@@ -401,4 +401,4 @@ def check_count(count: int, count_max: int, what: str) -> None:
         InvalidRequest: there are more.
     """
     if count > count_max:
-        raise InvalidRequest(f"{count} {what} in one request, at most {count_max} are possible")
+        raise InvalidRequest(f"the request has {count} {what}; the limit is {count_max}")

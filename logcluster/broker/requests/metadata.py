@@ -64,14 +64,14 @@ class MetadataRequests:
         if topic is None:
             if validates_name:
                 check_topic_name(name)
-            raise UnknownTopicOrPartition(f"there is no topic {name!r}", topic=name)
+            raise UnknownTopicOrPartition(f"topic {name!r} does not exist", topic=name)
         return topic
 
     def topic_by_id(self, caller: Caller, image: MetadataImage, topic_id: TopicId) -> TopicImage:
         """The topic with this id. Raises UnknownTopicId: there is none."""
         topic = image.topics.get(topic_id)
         if topic is None:
-            raise UnknownTopicId("no topic has this id")
+            raise UnknownTopicId("unknown topic id")
         self._access.check(caller, Operation.DESCRIBE_TOPIC, topic.name)
         return topic
 

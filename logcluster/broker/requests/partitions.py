@@ -62,7 +62,7 @@ def find_partition(partitions: PartitionFinder, item: NamesPartition) -> Partiti
         raise
     if partition.topic_id != topic_id:
         raise UnknownTopicId(
-            f"topic {item.topic!r} is not the one that the request was made for",
+            f"the topic id in the request does not match the current id of topic {item.topic!r}",
             topic=item.topic,
             topic_id=topic_id.hex(),
         )
@@ -77,7 +77,7 @@ def check_partition_count(items: Sized) -> None:
     """
     if len(items) > PARTITIONS_PER_REQUEST_MAX:
         raise InvalidRequest(
-            f"a request names at most {PARTITIONS_PER_REQUEST_MAX} partitions", partition_count=len(items)
+            f"a request may have at most {PARTITIONS_PER_REQUEST_MAX} partitions", partition_count=len(items)
         )
 
 

@@ -69,7 +69,7 @@ def _check_records(batches: list[tuple[PreparedBatch, TopicConfig]]) -> None:
         for record in decode_records(item.batch):
             if config.is_compacted and record.key is None:
                 raise InvalidRecord(
-                    f"topic {item.topic!r} is compacted, and a record has no key",
+                    f"compacted topic {item.topic!r} cannot accept a record without a key",
                     hint="give every record a key, or set cleanup.policy=delete",
                 )
             # The commit splits and compresses batches, so only a record that is too large on its own is refused.
@@ -81,7 +81,7 @@ def _check_records(batches: list[tuple[PreparedBatch, TopicConfig]]) -> None:
                 and (size_bytes := len(build_batch(alone, compression=Compression.ZSTD))) > size_bytes_max
             ):
                 raise MessageTooLarge(
-                    f"a record has {size_bytes} bytes, and topic {item.topic!r} accepts at most {size_bytes_max}",
+                    f"a record has {size_bytes} bytes, but topic {item.topic!r} accepts at most {size_bytes_max}",
                     size_bytes=size_bytes,
                     size_bytes_max=size_bytes_max,
                 )

@@ -234,7 +234,7 @@ class ProduceHandler:
             leadership = partition.require_leader(leader_epoch)
         if isinstance(batch, bytes):
             if not batch:
-                raise InvalidRequest("a produce request carries a batch or at least one record")
+                raise InvalidRequest("a produce request must contain a batch or at least one record")
             size_bytes = len(batch)
             call.size_bytes += size_bytes
             header = validate_batch(batch, size_bytes_max=leadership.replica.config.max_message_bytes)
@@ -246,7 +246,7 @@ class ProduceHandler:
             outcome = self._check(batch, header, leadership.replica, keys, is_new=place.is_new)
         else:
             if call.transactional_id:
-                raise InvalidRequest("records of a transaction are sent as a batch")
+                raise InvalidRequest("transactional records must be sent as a record batch")
             size_bytes, is_small = batch.measure()
             call.size_bytes += size_bytes
             producer_id = -1
@@ -363,12 +363,12 @@ class ProduceHandler:
                 return
             if self._clock.monotonic_ms() > call.deadline_ms:
                 probe("produce.checked_too_late")
-                raise RequestTimedOut("the broker had no time to check the batch before the deadline")
+                raise RequestTimedOut("the request timed out before the broker could validate the batch")
             self._append_now(partition, outcome, call, part, leader_epoch)
         except LogClusterError as error:
             call.refuse(part, error)
         except Exception:
-            call.refuse(part, UnknownServerError("unexpected error; the broker's log has it"))
+            call.refuse(part, UnknownServerError("unexpected error; see the broker's log for details"))
             raise
         finally:
             call.end()

@@ -76,7 +76,7 @@ class ProducerIdRequests:
         self._access.check(caller, Operation.IDEMPOTENT_WRITE)
         if is_transactional:
             raise UnsupportedVersion(
-                "this call gives no producer id to transactional producers",
+                "this call does not issue producer ids to transactional producers",
                 hint="call `TransactionService.InitTransactions`",
             )
         return await self._ids.take()

@@ -133,7 +133,7 @@ class QueueRequests:
         self._access.check(caller, Operation.READ_GROUP, group)
         self._access.check(caller, Operation.READ_TOPIC, item.topic)
         if from_offset < 0 or count_max < 0:
-            raise InvalidRequest("there are no negative offsets and numbers of records")
+            raise InvalidRequest("the offset and the record count must not be negative")
         count_max = min(count_max or PEEKED_DEFAULT, PEEKED_MAX)
         self._quotas.browsing(caller)
         records, next_offset = await self._inspector.peek(group, item, from_offset, count_max, timeout_ms=timeout_ms)
@@ -153,7 +153,7 @@ class QueueRequests:
         """Retry, dead-letter or drop records on an operator's request. Cancellation: it may be decided."""
         ordered = self._check_decision(caller, group, item, offsets)
         if decision is None:
-            raise InvalidRequest("a record is delivered again, goes to the dead letters, or is dropped")
+            raise InvalidRequest("the decision must be to retry, dead-letter or drop the records")
         partition = f"{item.topic}-{item.partition}"
         with audited(caller, "decide_records", group, partition=partition, offsets=ordered, decision=decision):
             return await self._inspector.decide(group, item, ordered, decision, timeout_ms=timeout_ms)
@@ -182,7 +182,7 @@ class QueueRequests:
         self._access.check(caller, Operation.READ_TOPIC, item.topic)
         ordered = sorted(set(offsets))
         if not 0 < len(ordered) <= DECIDED_MAX or ordered[0] < 0:
-            raise InvalidRequest(f"a decision requires 1 to {DECIDED_MAX} offsets, none of them negative")
+            raise InvalidRequest(f"a decision requires 1 to {DECIDED_MAX} non-negative offsets")
         return ordered
 
     async def list_queues(self, caller: Caller) -> QueueList:
@@ -325,13 +325,13 @@ class QueueWorker:
         for topic in topics:
             self._access.check(self.caller, Operation.READ_TOPIC, topic)
         if order is None:
-            raise InvalidRequest(
-                "a worker says in which order it wants the records: QUEUE_ORDER_NONE or QUEUE_ORDER_KEY"
-            )
+            raise InvalidRequest("the delivery order must be QUEUE_ORDER_NONE or QUEUE_ORDER_KEY")
         if not 0 < len(self.session_id) <= SESSION_ID_LENGTH_MAX:
             raise InvalidRequest(f"a session id must have 1 to {SESSION_ID_LENGTH_MAX} characters; use a UUID")
         if not 0 < len(topics) <= QUEUE_TOPICS_MAX:
-            raise InvalidRequest(f"a worker names 1 to {QUEUE_TOPICS_MAX} topics, not {len(topics)}")
+            raise InvalidRequest(
+                f"a worker must subscribe to between 1 and {QUEUE_TOPICS_MAX} topics, not {len(topics)}"
+            )
         ranges_of: Mapping[TopicIdPartition, Sequence[HeldRange]] = {
             TopicIdPartition(self._topic_id(topic), index): checked_ranges(ranges) for topic, index, ranges in held
         }
@@ -367,7 +367,7 @@ class QueueWorker:
             for topic in self._queues.session_topics(self.group, self.session_id):
                 self._access.check(caller, Operation.READ_TOPIC, topic)
         if min(count_max, limits.size_bytes, wait_ms) < 0:
-            raise InvalidRequest("there are no negative numbers of records, bytes and milliseconds")
+            raise InvalidRequest("record counts, byte limits and wait times must not be negative")
         if quotas.is_on:
             size_bytes, wait_ms, throttle_ms = await quotas.fetching(caller, limits.size_bytes, wait_ms)
             if throttle_ms:
@@ -430,7 +430,7 @@ def checked_ranges(ranges: Sequence[HeldRange]) -> Sequence[HeldRange]:
     count = 0
     for item in ranges:
         if not 0 <= item.first_offset <= item.last_offset:
-            raise InvalidRequest(f"there are no records from offset {item.first_offset} to {item.last_offset}")
+            raise InvalidRequest(f"invalid offset range {item.first_offset} to {item.last_offset}")
         count += item.last_offset - item.first_offset + 1
         if count > QUEUE_IN_FLIGHT_COUNT_MAX:
             raise _too_many_held()
@@ -438,4 +438,4 @@ def checked_ranges(ranges: Sequence[HeldRange]) -> Sequence[HeldRange]:
 
 
 def _too_many_held() -> InvalidRequest:
-    return InvalidRequest(f"a session holds at most {QUEUE_IN_FLIGHT_COUNT_MAX} records of a partition")
+    return InvalidRequest(f"a session may hold at most {QUEUE_IN_FLIGHT_COUNT_MAX} records per partition")

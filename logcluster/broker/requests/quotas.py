@@ -88,7 +88,7 @@ class Quotas:
         meter = self._meters.of(caller, now_ms).produced
         if meter is not None and (wait_ms := meter.wait_ms(now_ms)) > PRODUCE_WAIT_MS_MAX:
             raise Overloaded(
-                f"{caller.principal} brings more than `{PRODUCER_BYTE_RATE}` allows: {meter.rate:g} bytes each second",
+                f"{caller.principal} exceeded the `{PRODUCER_BYTE_RATE}` quota of {meter.rate:g} bytes per second",
                 hint=f"try again in {wait_ms} ms",
                 retry_after_ms=wait_ms,
             )
@@ -146,7 +146,7 @@ class Quotas:
         meter = self._meters.of(caller, now_ms).fetched
         if meter is not None and (wait_ms := meter.wait_ms(now_ms)):
             raise Overloaded(
-                f"{caller.principal} reads more than `{CONSUMER_BYTE_RATE}` allows: {meter.rate:g} bytes each second",
+                f"{caller.principal} exceeded the `{CONSUMER_BYTE_RATE}` quota of {meter.rate:g} bytes per second",
                 hint=f"try again in {wait_ms} ms",
                 retry_after_ms=wait_ms,
             )
@@ -205,8 +205,8 @@ class Quotas:
         if wait_ms:
             self.throttled_ms[CONTROLLER_MUTATION_RATE] += wait_ms
             raise Overloaded(
-                f"{caller.principal} changes more partitions than `{CONTROLLER_MUTATION_RATE}` allows:"
-                f" {meter.rate:g} each second",
+                f"{caller.principal} exceeded the `{CONTROLLER_MUTATION_RATE}` quota of {meter.rate:g} partitions per "
+                "second",
                 hint=f"try again in {wait_ms} ms",
                 retry_after_ms=wait_ms,
             )
@@ -230,9 +230,8 @@ class Quotas:
         wait_ms = meter.wait_ms(now_ms)
         if wait_ms > CONNECTION_WAIT_MS_MAX:
             raise Overloaded(
-                f"{address} opens more connections than `{CONNECTION_CREATION_RATE}` allows:"
-                f" {meter.rate:g} each second",
-                hint=f"keep connections open; try again in {wait_ms} ms",
+                f"{address} exceeded the `{CONNECTION_CREATION_RATE}` quota of {meter.rate:g} connections per second",
+                hint=f"reuse connections; try again in {wait_ms} ms",
                 retry_after_ms=wait_ms,
             )
         return min(self._take(CONNECTION_CREATION_RATE, meter, 1, now_ms), CONNECTION_WAIT_MS_MAX)

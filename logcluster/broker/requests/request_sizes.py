@@ -22,7 +22,7 @@ def large_request_refusal(caller: Caller, *, access: Access, may_have_users: boo
     except LogClusterError as error:
         return BrokerNotAvailable(error.message, hint=error.hint) if may_have_users else None
     return ClusterAuthorizationFailed(
-        f"a request may have {UNAUTHENTICATED_REQUEST_BYTES_MAX:,} bytes before its caller has authenticated",
+        f"requests are limited to {UNAUTHENTICATED_REQUEST_BYTES_MAX:,} bytes until the client has authenticated",
         principal=caller.principal,
-        hint="connect as a user, with a password or a token: docs/security.md",
+        hint="connect with a password or a token; see docs/security.md",
     )

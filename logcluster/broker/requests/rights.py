@@ -81,13 +81,13 @@ class RightsRequests:
             rights = self._known()
             name, roles, host = caller.principal, caller.roles, host or caller.address
             if caller.is_node:
-                return Explanation(True, None, "it is a node: nodes may do everything")
+                return Explanation(True, None, "the caller is a cluster node, and nodes have full access")
         question = Question(name, roles, host, operation, resource_type, resource_name)
         is_allowed, rule = self._access.explain(question)
         if self._access.must_authenticate(name):
             return Explanation(False, None, "this node requires authentication")
         if rights.is_open:
-            return Explanation(True, None, "there are no users yet: everybody may do everything")
+            return Explanation(True, None, "the cluster has no users yet, so all clients have full access")
         return Explanation(is_allowed, rule, _reason(rights, question, is_allowed, rule))
 
     def _readable(self, caller: Caller, operation: Operation = Operation.DESCRIBE_CLUSTER) -> RightsImage:
@@ -97,7 +97,9 @@ class RightsRequests:
     def _known(self) -> RightsImage:
         image = self._image()
         if not image.offset:
-            raise NotReady("this node has no metadata yet", hint="ask another broker, or wait for this one")
+            raise NotReady(
+                "this node has not loaded the cluster metadata yet", hint="retry later, or connect to another broker"
+            )
         return image.rights
 
 
@@ -107,17 +109,17 @@ def _parts(principal: str) -> tuple[str, tuple[str, ...]]:
         return principal.removeprefix(USER), ()
     if principal.startswith(ROLE) and principal != ROLE:
         return "", (principal.removeprefix(ROLE),)
-    raise InvalidRequest(f"{principal!r} is no principal", hint="write 'User:NAME' or 'Role:NAME'")
+    raise InvalidRequest(f"{principal!r} is not a valid principal", hint="use the form 'User:NAME' or 'Role:NAME'")
 
 
 def _reason(rights: RightsImage, question: Question, is_allowed: bool, rule: Acl | None) -> str:
     if rule is not None:
         verb = "denies" if rule.permission is Permission.DENY else "allows"
-        return f"a rule for {rule.principal} {verb} it"
+        return f"an ACL for {rule.principal} {verb} it"
     if is_allowed:
         return f"{question.principal} is a super user"
     if reads_waiting_records(question):
-        return "it holds records for all topics, and no rule allows reading topic '*'"
+        return "the topic contains records of all topics, and no ACL allows reading topic '*'"
     if question.principal == ANONYMOUS:
-        return "no rule allows it to those who have not said who they are"
-    return "no rule allows it"
+        return "no ACL allows it for anonymous clients"
+    return "no ACL allows it"

@@ -137,12 +137,14 @@ class ScheduleRequests:
 
 def _key(name: ScheduleName) -> bytes:
     if len(name.id) != ID_SIZE_BYTES:
-        raise InvalidRequest(f"the id of a schedule has {ID_SIZE_BYTES} bytes", size_bytes=len(name.id))
+        raise InvalidRequest(f"a schedule id must have {ID_SIZE_BYTES} bytes", size_bytes=len(name.id))
     if not 0 <= name.deliver_at_ms <= TIME_MS_MAX:
-        raise InvalidRequest("a schedule needs a time since 1970", deliver_at_ms=name.deliver_at_ms)
+        raise InvalidRequest(
+            "the time of a schedule must be a Unix timestamp in milliseconds", deliver_at_ms=name.deliver_at_ms
+        )
     return schedule_key(name.deliver_at_ms, name.id)
 
 
 def _check_count(items: Sized) -> None:
     if len(items) > SCHEDULES_PER_REQUEST_MAX:
-        raise InvalidRequest(f"{len(items)} entries in one request, at most {SCHEDULES_PER_REQUEST_MAX}")
+        raise InvalidRequest(f"the request has {len(items)} entries; the limit is {SCHEDULES_PER_REQUEST_MAX}")

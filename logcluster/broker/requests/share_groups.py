@@ -112,7 +112,7 @@ class ShareGroupAdmin:
     async def _facts(self, group: str, *, timeout_ms: int, is_known: bool) -> GroupFacts:
         found = (await self._queues.list_groups(timeout_ms=timeout_ms)).get(group)
         if found is None and not is_known:
-            raise GroupIdNotFound(f"there is no share group {group!r}", group=group)
+            raise GroupIdNotFound(f"share group {group!r} does not exist", group=group)
         return await self._queues.describe(group, () if found is None else found.topics, timeout_ms=timeout_ms)
 
     async def delete(self, caller: Caller, group: str, *, timeout_ms: int) -> None:
@@ -126,4 +126,4 @@ class ShareGroupAdmin:
         self._access.check(caller, Operation.DELETE_GROUP, group)
         with audited(caller, "delete_group", group):
             if not await self._queues.delete(group, timeout_ms=timeout_ms):
-                raise GroupIdNotFound(f"there is no group {group!r}", group=group)
+                raise GroupIdNotFound(f"group {group!r} does not exist", group=group)

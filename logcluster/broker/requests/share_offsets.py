@@ -64,13 +64,13 @@ class ShareOffsetAdmin:
         self._access.check(caller, Operation.DELETE_GROUP, group)
         known = await self._require_empty(group, timeout_ms)
         if known is None:
-            raise GroupIdNotFound(f"there is no share group {group!r}", group=group)
+            raise GroupIdNotFound(f"share group {group!r} does not exist", group=group)
         errors: dict[str, LogClusterError] = {}
         for topic in topics:
             try:
                 self._access.check(caller, Operation.READ_TOPIC, topic)
                 if topic not in known.topics:
-                    raise UnknownTopicOrPartition(f"group {group!r} has no offsets in a topic {topic!r}", topic=topic)
+                    raise UnknownTopicOrPartition(f"group {group!r} has no offsets for topic {topic!r}", topic=topic)
             except LogClusterError as error:
                 errors[topic] = error
         if allowed := sorted(set(topics) - errors.keys()):  # an empty list would delete every topic
@@ -82,5 +82,7 @@ class ShareOffsetAdmin:
         members = self._members.members(group)
         known = (await self._queues.list_groups(timeout_ms=timeout_ms)).get(group)
         if members or (known is not None and known.has_workers):
-            raise NonEmptyGroup(f"share group {group!r} has members", hint="stop its consumers and workers first")
+            raise NonEmptyGroup(
+                f"share group {group!r} has active members", hint="stop its consumers and workers first"
+            )
         return known

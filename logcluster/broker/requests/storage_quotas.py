@@ -132,10 +132,10 @@ class StorageQuotas:
             is_reserved = prefix in self._reserved
             if is_reserved and has_waited:
                 continue
-            what = f"the topics whose names begin with {prefix!r}" if prefix else "all topics together"
-            counted = ", counting their scheduled and prepared records" if is_reserved else ""
+            what = f"topics with the prefix {prefix!r}" if prefix else "all topics"
+            counted = ", including their scheduled and prepared records" if is_reserved else ""
             raise StorageQuotaExceeded(
-                f"{what} have used up what they may take of the disks{counted}",
+                f"the storage quota is exhausted for {what}{counted}",
                 topic=topic,
                 topic_prefix=prefix,
                 size_bytes_max=int(self._quotas.get(prefix, 0)),

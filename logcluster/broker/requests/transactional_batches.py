@@ -41,16 +41,16 @@ def check_transactional(header: BatchHeader, transactional_id: str, *, acks_all:
     if not header.is_transactional:
         if transactional_id:
             raise InvalidRequest(
-                "the request names a transactional id, and the batch is not transactional",
+                "the request has a transactional id, but the batch is not transactional",
                 hint="set the transactional bit of the batch, or leave `transactional_id` empty",
             )
         return
     if not transactional_id:
         raise InvalidRequest(
-            "a batch of a transaction needs the transactional id", hint="set `transactional_id` in the request"
+            "a transactional batch requires a transactional id", hint="set `transactional_id` in the request"
         )
     if not acks_all:
-        raise InvalidRequiredAcks("a batch of a transaction is sent with acks=all")
+        raise InvalidRequiredAcks("a transactional batch must be sent with acks=all")
 
 
 class TransactionJoiner:
@@ -116,10 +116,10 @@ class TransactionJoiner:
         if not self._must_ask(leadership, header, transactional_id):
             return
         if self._add is None:
-            raise UnsupportedVersion("this broker knows no transactions")
+            raise UnsupportedVersion("this broker does not support transactions")
         timeout_ms = deadline_ms - self._clock.monotonic_ms()
         if timeout_ms <= 0:
-            raise RequestTimedOut("the broker had no time to ask the transaction's coordinator")
+            raise RequestTimedOut("the request timed out before the broker could contact the transaction coordinator")
         enrolment = transactions.ask(header, is_announced=is_announced)
         identity = TransactionIdentity(transactional_id, header.producer_id, header.producer_epoch)
         try:
@@ -137,7 +137,7 @@ class TransactionJoiner:
             probe("transactions.coordinator_silent")
             enrolment.is_unanswered = is_announced
             raise CoordinatorNotAvailable(
-                f"the coordinator of transactional id {transactional_id!r} did not answer: {error.message}",
+                f"the coordinator of transactional id {transactional_id!r} did not respond: {error.message}",
                 hint="nothing was written; send the batch again",
             ) from None
         finally:

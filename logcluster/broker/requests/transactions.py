@@ -192,7 +192,7 @@ class TransactionRequests:
         self._access.check(caller, Operation.WRITE_TOPIC, named.topic)
         topic = self._image().topic_by_name(named.topic)
         if topic is None or named.partition not in topic.partitions:
-            raise UnknownTopicOrPartition(f"there is no partition {named.partition} of {named.topic!r}")
+            raise UnknownTopicOrPartition(f"partition {named.partition} of topic {named.topic!r} does not exist")
         return TopicIdPartition(topic.topic_id, named.partition)
 
     async def add_group(self, caller: Caller, transaction: TransactionIdentity, group: str, *, timeout_ms: int) -> None:
@@ -230,7 +230,7 @@ class TransactionRequests:
         self._access.check(caller, Operation.CONNECT)
         for state in states or ():
             if state not in STATES:
-                raise InvalidRequest(f"there is no transaction state {state!r}: {', '.join(STATES)}")
+                raise InvalidRequest(f"unknown transaction state {state!r}; valid states are {', '.join(STATES)}")
         if states is not None and not states:
             return [], []
         listings, loading = await self._host.list_transactions(states or [])
@@ -313,7 +313,7 @@ class PreparedRequests:
         record_count = 0
         for item in records.batches:
             if not item.topic or item.partition < 0:
-                raise InvalidRequest("a prepared batch names no partition")
+                raise InvalidRequest("a prepared batch must specify a partition")
             self._access.check(caller, Operation.WRITE_TOPIC, item.topic)
             record_count += validate_batch(item.batch, size_bytes_max=PREPARED_SIZE_BYTES_MAX).record_count
         topic_sizes = [(item.topic, len(item.batch)) for item in records.batches]
@@ -379,12 +379,12 @@ def check_id_count(transactional_ids: Sequence[str]) -> None:
     """Raises InvalidRequest: a request names too many."""
     count = len(transactional_ids)
     if count > TRANSACTIONS_PER_REQUEST_MAX:
-        raise InvalidRequest(f"{count} transactional ids in one request, at most {TRANSACTIONS_PER_REQUEST_MAX}")
+        raise InvalidRequest(f"the request has {count} transactional ids; the limit is {TRANSACTIONS_PER_REQUEST_MAX}")
 
 
 def _required(outcome: Outcome | None) -> Outcome:
     if outcome is None:
-        raise InvalidRequest("a transaction is committed or aborted, and the request says neither")
+        raise InvalidRequest("the request must specify whether to commit or abort the transaction")
     return outcome
 
 

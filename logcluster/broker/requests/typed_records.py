@@ -237,11 +237,11 @@ class _Filling:
 
 
 def _too_large(offset: int, size_bytes: int) -> MessageTooLarge:
-    text = f"the record at offset {offset} takes {size_bytes} bytes, more than the answer may have"
+    text = f"the record at offset {offset} has {size_bytes} bytes, which exceeds the response size limit"
     if size_bytes > BATCH_SIZE_BYTES_MAX:
-        hint = "fetch record batches: records of this size are not unpacked"
+        hint = "fetch record batches instead; the broker does not decode records of this size"
     else:
-        hint = f"let the client accept larger messages, and give max_bytes: at least {size_bytes}"
+        hint = f"raise the client's message size limit, and set max_bytes to at least {size_bytes}"
     return MessageTooLarge(text, hint=hint, offset=offset, size_bytes=size_bytes)
 
 

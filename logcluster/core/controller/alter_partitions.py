@@ -53,7 +53,7 @@ def alter_partitions(
         key = (item.topic_id, item.partition)
         try:
             if key in seen:
-                raise InvalidRequest("the partition stands twice in the request")
+                raise InvalidRequest("duplicate partition in the request")
             seen.add(key)
             if before is None:
                 raise _unknown(state, item)
@@ -65,7 +65,7 @@ def alter_partitions(
                 live=live,
                 rules=rules,
                 is_recovering=item.recovering,
-                reason=f"asked for by leader {request.broker_id}",
+                reason=f"requested by leader {request.broker_id}",
             )
         except LogClusterError as error:
             results.append(_result(item, before, error))
@@ -128,7 +128,7 @@ def _check(
     if item.leader_epoch > leader_epoch or item.partition_epoch > partition_epoch:
         probe("controller.alter.sender_knows_newer_epochs")
         raise NotController(
-            "the request knows newer epochs than this controller",
+            "the request has newer epochs than this controller",
             leader_epoch=leader_epoch,
             partition_epoch=partition_epoch,
         )
@@ -136,7 +136,9 @@ def _check(
         probe("controller.alter.stale_leader_epoch")
         raise FencedLeaderEpoch(leader_id=before.leader_id, leader_epoch=leader_epoch)
     if request.broker_id != before.leader_id:
-        raise InvalidRequest(f"broker {request.broker_id} does not lead the partition", leader_id=before.leader_id)
+        raise InvalidRequest(
+            f"broker {request.broker_id} is not the leader of the partition", leader_id=before.leader_id
+        )
     if item.partition_epoch < partition_epoch:
         probe("controller.alter.stale_partition_epoch")
         raise InvalidUpdateVersion(leader_epoch=leader_epoch, partition_epoch=partition_epoch)
@@ -148,16 +150,16 @@ def _check(
 def _check_set(item: AlterPartition, before: PartitionRegistration) -> None:
     members = [member.broker_id for member in item.new_in_sync_replicas]
     if len(frozenset(members)) != len(members):
-        raise InvalidRequest("an in-sync replica stands twice", members=members)
+        raise InvalidRequest("the proposed ISR contains a duplicate replica", members=members)
     strangers = [member for member in members if member not in before.replicas]
     if strangers:
-        raise InvalidRequest("in-sync replicas must be replicas", strangers=strangers)
+        raise InvalidRequest("the proposed ISR must contain only assigned replicas", strangers=strangers)
     if before.leader_id not in members:
-        raise InvalidRequest("the leader must stay in sync", leader_id=before.leader_id)
+        raise InvalidRequest("the proposed ISR must contain the leader", leader_id=before.leader_id)
     if item.recovering and len(members) > 1:
-        raise InvalidRequest("a recovering leader is in sync alone", members=members)
+        raise InvalidRequest("the ISR must contain only the leader while the leader is recovering", members=members)
     if item.recovering and not before.is_recovering:
-        raise InvalidRequest("a recovered partition does not start to recover")
+        raise InvalidRequest("a recovered partition cannot return to the recovering state")
 
 
 def _check_eligible(item: AlterPartition, state: ControllerState) -> None:

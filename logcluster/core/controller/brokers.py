@@ -84,7 +84,8 @@ class Brokers:
         known_cluster_id = self._state.image.cluster_id or self._cluster_id
         if request.cluster_id != known_cluster_id:
             raise InconsistentClusterId(
-                f"broker {request.broker_id} belongs to cluster {request.cluster_id!r}, this is {known_cluster_id!r}",
+                f"broker {request.broker_id} belongs to cluster {request.cluster_id!r}, but this cluster is "
+                f"{known_cluster_id!r}",
                 cluster_id=known_cluster_id,
             )
         before = self._state.broker(request.broker_id)
@@ -92,7 +93,7 @@ class Brokers:
             probe("controller.register.same_process_again")
             return self._amend(request, before)
         if before is None and len(self._state.image.brokers) >= BROKERS_MAX:
-            raise Overloaded(f"the cluster has {BROKERS_MAX} brokers, the most there can be")
+            raise Overloaded(f"the cluster has reached the limit of {BROKERS_MAX} brokers")
         if before is not None and self._sessions.is_live(request.broker_id, now_ms=now_ms):
             probe("controller.register.refused_while_earlier_lives")
             raise DuplicateBrokerRegistration(
@@ -128,7 +129,7 @@ class Brokers:
             # Two that begin anew in turn would never come to an end.
             probe("controller.register.overtaken")
             raise DuplicateBrokerRegistration(
-                f"another process has begun to register as broker {request.broker_id}", broker_id=request.broker_id
+                f"another process is registering as broker {request.broker_id}", broker_id=request.broker_id
             )
         copy = _copy_after_restart(request, before)
         reason = f"broker {request.broker_id} registered again ({copy.value})"
@@ -305,13 +306,15 @@ class Brokers:
         session = self._sessions.get(request.broker_id)
         is_connected = session is not None and session.is_connected
         if not broker.is_fenced or is_connected or (self._sessions.is_live(request.broker_id, now_ms=now_ms)):
-            raise InvalidRequest(f"broker {request.broker_id} is alive", hint="stop it first")
+            raise InvalidRequest(f"broker {request.broker_id} is still running", hint="stop it first")
         hosted = self._state.hosted_count(request.broker_id)
         if hosted:
             raise InvalidRequest(
-                f"broker {request.broker_id} hosts {hosted} replicas",
-                hint="replicas cannot be moved yet: start the broker again (an empty disk works), or delete the topics "
-                "that `logcluster partition ls` shows on it",
+                f"broker {request.broker_id} still hosts {hosted} replicas",
+                hint=(
+                    "replicas cannot be reassigned; restart the broker (an empty disk works), or delete the "
+                    "topics that `logcluster partition ls` shows on it"
+                ),
                 replicas=hosted,
             )
         self._sessions.forget(request.broker_id)
@@ -341,7 +344,7 @@ class Brokers:
         change = BrokerChangeRecord(
             broker_id=broker.broker_id, broker_epoch=broker.broker_epoch, in_controlled_shutdown=True
         )
-        reason = f"broker {broker.broker_id} shuts down"
+        reason = f"broker {broker.broker_id} is shutting down"
         return [change, *self._sweeps.leave(broker.broker_id, copy=CopyState.CLEAN, reason=reason)]
 
     def _fence(self, broker: BrokerRegistration, *, copy: CopyState, reason: str) -> list[MetadataRecord]:
@@ -354,7 +357,7 @@ class Brokers:
         self._sweeps.drop(BulkChangePurpose.LEAVE, broker_id)
         change = BrokerChangeRecord(broker_id=broker_id, broker_epoch=broker.broker_epoch, fenced=False)
         filled = self._sweeps.fill_vacancies(
-            broker_id, is_activated=not broker.in_controlled_shutdown, reason=f"broker {broker_id} is back"
+            broker_id, is_activated=not broker.in_controlled_shutdown, reason=f"broker {broker_id} is active again"
         )
         return [change, *filled]
 

@@ -296,7 +296,7 @@ class BulkChanges:
         def begin_step() -> Change:
             live = self.live(drained=broker_id)
             wish = Wish(avoid=broker_id)
-            return lambda partition: self._elect(partition, live, wish, f"broker {broker_id} drains")
+            return lambda partition: self._elect(partition, live, wish, f"broker {broker_id} is draining")
 
         return self._begin(BulkChangePurpose.DRAIN, broker_id, BulkChange(self._led_by(broker_id), begin_step))
 

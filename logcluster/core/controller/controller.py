@@ -107,7 +107,7 @@ class Controller:
         state: ControllerState | None = None,
     ) -> None:
         self.state = ControllerState(image) if state is None else state
-        invariant(self.state.image is image, "a reign begins with what is committed", offset=image.offset)
+        invariant(self.state.image is image, "an active term starts from the committed metadata", offset=image.offset)
         self.sessions = BrokerSessions(
             image.brokers,
             now_ms=now_ms,
@@ -222,7 +222,7 @@ class Controller:
         Raises:
             InvariantViolation: it is not current any more.
         """
-        invariant(prepared.is_current(self.state), "what was prepared is current", names=prepared.result.response)
+        invariant(prepared.is_current(self.state), "prepared topics are still current", names=prepared.result.response)
         self.state.add_topics(prepared.created, index=index, term=term)
         return prepared.delta
 

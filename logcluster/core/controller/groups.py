@@ -30,8 +30,8 @@ def alter_group_config(request: AlterGroupConfig, image: MetadataImage) -> Resul
     )
     if changes and group not in image.group_configs and len(image.group_configs) >= GROUPS_WITH_SETTINGS_MAX:
         raise InvalidConfig(
-            f"{GROUPS_WITH_SETTINGS_MAX} groups have settings of their own, which is the most",
-            hint="unset those of groups that are gone",
+            f"the limit of {GROUPS_WITH_SETTINGS_MAX} groups with custom settings is reached",
+            hint="unset the settings of groups that are no longer used",
         )
     records = tuple(GroupConfigRecord(group=group, key=key, value=value) for key, value in changes.items())
     return Result(records=() if request.validate_only else records, response=None)

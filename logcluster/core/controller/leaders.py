@@ -116,7 +116,7 @@ class Leaders:
             target = None if partition is None else self._target(partition, live)
             if partition is None or target is None:
                 continue
-            record = self._change(partition, live, Wish(preferred=target), "leaderships are evened out")
+            record = self._change(partition, live, Wish(preferred=target), "automatic leader rebalance")
             if record is not None:
                 probe("controller.leadership.evened_out")
                 records.append(record)
@@ -157,22 +157,24 @@ class Leaders:
         topic = self._state.image.topic_by_name(name)
         partition = None if topic is None else topic.partitions.get(index)
         if partition is None:
-            raise UnknownTopicOrPartition(f"there is no partition {name}-{index}", topic=name, partition=index)
+            raise UnknownTopicOrPartition(f"partition {name}-{index} does not exist", topic=name, partition=index)
         return partition
 
     def _elect_preferred(self, partition: PartitionRegistration, live: LiveBrokers) -> PartitionChangeRecord:
         preferred = partition.preferred_leader_id
         if partition.leader_id == preferred:
             raise ElectionNotNeeded(leader_id=preferred)
-        record = self._change(partition, live, Wish(preferred=preferred), "preferred leader asked for")
+        record = self._change(partition, live, Wish(preferred=preferred), "preferred leader election requested")
         if record is None or record.leader_id != preferred:
-            raise PreferredLeaderNotAvailable(f"broker {preferred} is not active and in sync", broker_id=preferred)
+            raise PreferredLeaderNotAvailable(
+                f"the preferred leader, broker {preferred}, is not an active in-sync replica", broker_id=preferred
+            )
         return record
 
     def _elect_unclean(self, partition: PartitionRegistration, live: LiveBrokers) -> PartitionChangeRecord:
         if partition.leader_id is not None:
             raise ElectionNotNeeded(leader_id=partition.leader_id)
-        record = self._change(partition, live, Wish(allow_unclean=True), "unclean election asked for")
+        record = self._change(partition, live, Wish(allow_unclean=True), "unclean leader election requested")
         if record is None or record.leader_id is None:
             raise LeaderNotAvailable("no replica of the partition is active")
         return record

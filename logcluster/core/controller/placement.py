@@ -214,7 +214,7 @@ def place(
     """
     if not 1 <= replication_factor <= len(brokers):
         raise InvalidReplicationFactor(
-            f"replication factor {replication_factor} is not possible: {len(brokers)} usable brokers",
+            f"replication factor {replication_factor} is larger than the number of available brokers ({len(brokers)})",
             usable_brokers=len(brokers),
             replication_factor=replication_factor,
         )

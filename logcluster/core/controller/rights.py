@@ -71,7 +71,7 @@ from logcluster.model.rights_checks import (
 
 NODES_HEARD_WITHIN_MS: Final = 3_000
 """A new active controller waits so long for all nodes before it takes one for away."""
-_HOW_TO_PROVE = "set `security.secret_file` (or `tls.node_subjects`) on every node: docs/security.md"
+_HOW_TO_PROVE = "set `security.secret_file` (or `tls.node_subjects`) on every node; see docs/security.md"
 
 
 class Rights:
@@ -103,8 +103,10 @@ class Rights:
         if not self._rights.is_open and not request.demands_proof_of_nodes:
             probe("controller.register.refused_unproven")
             raise InvalidConfig(
-                f"this cluster has users, and node {request.broker_id} would let anybody act as a node",
-                hint="set `security.secret_file` (or `tls.node_subjects`) as on the other nodes: docs/security.md",
+                f"this cluster has users, but node {request.broker_id} does not authenticate other nodes",
+                hint=(
+                    "set `security.secret_file` (or `tls.node_subjects`) as on the other nodes; see docs/security.md"
+                ),
             )
 
     def handle(self, request: RightsRequest, *, now_ms: int, index: int) -> Result:
@@ -115,7 +117,7 @@ class Rights:
             UserNotFound, UserExists, UnacceptableCredential, UnsupportedSaslMechanism, InvalidRequest, Overloaded,
             NotReady: as the handlers say.
         """
-        self._state.image.check_feature_level(RIGHTS_LEVEL, "users and rights")
+        self._state.image.check_feature_level(RIGHTS_LEVEL, "users and ACLs")
         match request:
             case CreateUser():
                 return self._create_user(request, now_ms=now_ms, index=index)
@@ -145,11 +147,11 @@ class Rights:
             if verifiers and known.verifiers == verifiers:
                 probe("controller.user.created_again")  # salts are random: it is the same request
                 return Result(records=(), response=CreateUserResult(is_super=known.is_super))
-            raise UserExists(f"there is a user {known.name!r} already")
+            raise UserExists(f"user {known.name!r} already exists")
         if self._rights.is_open:
             self._check_nodes(request.voters, now_ms)
         elif len(self._rights.users) >= USERS_MAX:
-            raise Overloaded(f"the cluster has {USERS_MAX} users, the most there can be", limit=USERS_MAX)
+            raise Overloaded(f"the cluster has reached the limit of {USERS_MAX} users", limit=USERS_MAX)
         user = User(
             name=request.name,
             verifiers=verifiers,
@@ -178,20 +180,25 @@ class Rights:
             open_nodes.append("of the active controller")
         if open_nodes:
             raise InvalidRequest(
-                "rights would protect nothing yet: anybody can act as a node towards "
+                "users and ACLs cannot be enforced yet: any client can act as a cluster node, because node "
+                "authentication is disabled on "
                 f"node{'s' if len(open_nodes) > 1 else ''} {', '.join(open_nodes)}",
                 hint=_HOW_TO_PROVE,
             )
         away = ", ".join(str(node_id) for node_id in sorted(answers) if None in answers[node_id])
         if away and now_ms - self._begun_ms < NODES_HEARD_WITHIN_MS:
             probe("controller.user.first_too_soon")
-            raise NotReady(f"the active controller has just begun, and has not heard node {away} yet", hint="try again")
+            raise NotReady(
+                f"the controller has just become active and has not heard from node {away} yet", hint="try again"
+            )
         if away:
             raise InvalidRequest(
-                f"the first user needs all nodes, and the controller does not hear {away}: "
-                "one that lets anybody act as a node would make rights worth nothing",
-                hint="start them, or forget them: `logcluster broker unregister ID` for a broker, "
-                "`logcluster cluster quorum remove ID` for a voter",
+                f"all nodes must be reachable to create the first user, but the controller cannot reach node {away} "
+                "to verify that it authenticates other nodes",
+                hint=(
+                    "start these nodes, or remove them: `logcluster broker unregister ID` for a broker, "
+                    "`logcluster cluster quorum remove ID` for a voter"
+                ),
             )
 
     def _alter_user(self, request: AlterUser, *, index: int) -> Result:
@@ -199,17 +206,17 @@ class Rights:
         verifiers = {verifier.mechanism: verifier for verifier in user.verifiers}
         changed = _checked_verifiers(request.name, request.verifiers, self._state.image.feature_level)
         if {verifier.mechanism for verifier in changed} & {*request.remove_mechanisms}:
-            raise InvalidRequest("a password for one mechanism is set and removed at once")
+            raise InvalidRequest("a request cannot both set and remove the password for the same mechanism")
         verifiers.update((verifier.mechanism, verifier) for verifier in changed)
         for mechanism in request.remove_mechanisms:
             verifiers.pop(mechanism, None)
         if {*request.add_roles} & {*request.remove_roles}:
-            raise InvalidRequest("a role is given and taken at once")
+            raise InvalidRequest("a request cannot both add and remove the same role")
         roles = [role for role in user.roles if role not in request.remove_roles]
         is_super = user.is_super if request.is_super is None else request.is_super
         if user.is_super and not is_super and self._is_last_super(user):
             raise InvalidRequest(
-                f"{user.name!r} is the last super user: nobody could change rights any more",
+                f"{user.name!r} is the last super user and must remain one",
                 hint="make another user a super user first",
             )
         after = replace(
@@ -227,13 +234,13 @@ class Rights:
         if self._is_last_super(user):
             if len(self._rights.users) > 1:
                 raise InvalidRequest(
-                    f"{user.name!r} is the last super user: nobody could change rights any more",
-                    hint="make another user a super user first, or delete all others before",
+                    f"{user.name!r} is the last super user and cannot be deleted while other users exist",
+                    hint="make another user a super user, or delete all other users first",
                 )
             if not request.opens_cluster:
                 raise InvalidRequest(
-                    f"{user.name!r} is the last user: without users, everybody may do everything",
-                    hint="say that you want that: `opens_cluster`, or `--open-cluster`",
+                    f"{user.name!r} is the last user; deleting it gives all clients full access",
+                    hint="to confirm, pass `--open-cluster` (`opens_cluster` in the API)",
                 )
             probe("controller.user.cluster_opened")
         return Result(records=(RemoveUserRecord(name=user.name),), response=None)
@@ -241,7 +248,7 @@ class Rights:
     def _find(self, name: str) -> User:
         user = self._rights.users.get(name)
         if user is None:
-            raise UserNotFound(f"there is no user {name!r}")
+            raise UserNotFound(f"user {name!r} does not exist")
         return user
 
     def _is_last_super(self, user: User) -> bool:
@@ -252,7 +259,7 @@ class Rights:
     # -- rules, quotas, certificates ---------------------------------------------------------------------------------
 
     def _create_acls(self, request: CreateAcls) -> Result:
-        _check_count(len(request.acls), ACLS_PER_REQUEST_MAX, "rules")
+        _check_count(len(request.acls), ACLS_PER_REQUEST_MAX, "ACLs")
         added: dict[Acl, None] = {}
         results: list[LogClusterError | None] = []
         for acl in map(self._rights.resolved_acl, request.acls):
@@ -262,8 +269,8 @@ class Rights:
                 if acl not in self._rights.acls and acl not in added:
                     if len(self._rights.acls) + len(added) >= ACLS_MAX:
                         raise Overloaded(
-                            f"the cluster has {ACLS_MAX} rules, the most there can be",
-                            hint="use prefixes and roles: one rule for many",
+                            f"the cluster has reached the limit of {ACLS_MAX} ACLs",
+                            hint="use prefixes and roles to cover many resources or users with one ACL",
                             limit=ACLS_MAX,
                         )
                     added[acl] = None
@@ -302,9 +309,7 @@ class Rights:
             records[key, name] = QuotaRecord(key=key, name=name, value=value)
             added += value is not None and name not in quotas.get(key, {})
         if added and sum(map(len, quotas.values())) + added > QUOTAS_MAX:
-            raise Overloaded(
-                f"the cluster would have more than {QUOTAS_MAX} quotas, the most there can be", limit=QUOTAS_MAX
-            )
+            raise Overloaded(f"the change would exceed the cluster's limit of {QUOTAS_MAX} quotas", limit=QUOTAS_MAX)
         changed = tuple(
             record for record in records.values() if quotas.get(record.key, {}).get(record.name) != record.value
         )
@@ -327,8 +332,11 @@ class Rights:
         added = sum(record.fingerprint not in blocked for record in changed)
         if added and len(blocked) - len(ended) + added > BLOCKED_CERTIFICATES_MAX:
             raise Overloaded(
-                f"the cluster would shut out more than {BLOCKED_CERTIFICATES_MAX} certificates, the most there can be",
-                hint="say when they end, so that they can be forgotten; or change the authority",
+                f"the change would exceed the cluster's limit of {BLOCKED_CERTIFICATES_MAX} blocked certificates",
+                hint=(
+                    "specify expiry times so that expired certificates are removed from the list, or replace "
+                    "the certificate authority"
+                ),
                 limit=BLOCKED_CERTIFICATES_MAX,
             )
         return Result(records=(*map(_unblocking, ended), *changed), response=None)
@@ -346,21 +354,21 @@ def _unblocking(fingerprint: str) -> BlockedCertificateRecord:
 
 def _check_count(count: int, count_max: int, what: str) -> None:
     if count > count_max:
-        raise InvalidRequest(f"a request has at most {count_max} {what}, not {count}")
+        raise InvalidRequest(f"the request has {count} {what}; the limit is {count_max}")
 
 
 def _checked_verifiers(name: str, verifiers: Iterable[ScramVerifier], feature_level: int) -> tuple[ScramVerifier, ...]:
     by_mechanism: dict[str, ScramVerifier] = {}
     if verifiers and not scram.is_name(name):
         raise UnacceptableCredential(
-            f"{name!r} has characters that cannot be sent with a password",
+            f"user name {name!r} has characters that password authentication does not support",
             hint="SASLprep (RFC 4013) must leave the name unchanged: use Unicode form NFKC (no micro sign, ligatures "
             "or combining accents), characters of Unicode 3.2, and one writing direction. Printable ASCII always works",
         )
     for verifier in verifiers:
         check_verifier(verifier)
         if verifier.mechanism in by_mechanism:
-            raise UnacceptableCredential(f"there are two verifiers for {verifier.mechanism}")
+            raise UnacceptableCredential(f"the request has two verifiers for {verifier.mechanism}")
         by_mechanism[verifier.mechanism] = (
             verifier
             if feature_level >= VERBATIM_PASSWORDS_LEVEL
@@ -374,5 +382,5 @@ def _checked_roles(roles: Iterable[str]) -> tuple[str, ...]:
     for role in different:
         check_role(role)
     if len(different) > ROLES_PER_USER_MAX:
-        raise InvalidRequest(f"a user has at most {ROLES_PER_USER_MAX} roles, not {len(different)}")
+        raise InvalidRequest(f"a user may have at most {ROLES_PER_USER_MAX} roles, not {len(different)}")
     return different

@@ -167,10 +167,10 @@ class BrokerSessions:
             return "no session"
         if session.is_gone:
             probe("controller.session.process_gone")
-            return "its process is gone"
+            return "its process has exited"
         if now_ms - session.last_contact_ms >= self.timeout_ms:
             probe("controller.session.silent")
-            return f"silent for {now_ms - session.last_contact_ms} ms"
+            return f"no heartbeat for {now_ms - session.last_contact_ms} ms"
         if session.dropped_at_ms is not None and now_ms - session.dropped_at_ms >= self._grace_ms:
             probe("controller.session.disconnected")
             return f"disconnected for {now_ms - session.dropped_at_ms} ms"

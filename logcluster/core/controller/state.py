@@ -263,10 +263,12 @@ class ControllerState:
         self.image.check()
         fresh = ControllerState(self.image)
         for name in ("_leaderless", "_misplaced", "_partition_count"):
-            invariant(getattr(self, name) == getattr(fresh, name), "an index follows from the image", index=name)
-        invariant(_sorted(self._hosted) == _sorted(fresh._hosted), "the index of hosted partitions follows")
+            invariant(getattr(self, name) == getattr(fresh, name), "the indexes match the image", index=name)
+        invariant(_sorted(self._hosted) == _sorted(fresh._hosted), "the index of hosted partitions matches the image")
         for name in ("_hosted_counts", "_preferred_counts", "_in_sync_counts", "_led_counts"):
-            invariant(_filled(getattr(self, name)) == _filled(getattr(fresh, name)), "the counts follow", counts=name)
+            invariant(
+                _filled(getattr(self, name)) == _filled(getattr(fresh, name)), "the counts match the image", counts=name
+            )
         for topic in self.image.topics.values():
             for partition in topic.partitions.values():
                 if not may_be_leaving:

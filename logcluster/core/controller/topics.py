@@ -104,7 +104,7 @@ class Topics:
         for topic in request.topics:
             try:
                 if counts[topic.name] > 1:
-                    raise InvalidRequest(f"topic {topic.name!r} stands twice in the request")
+                    raise InvalidRequest(f"duplicate topic name {topic.name!r} in the request")
                 if not request.by_cluster:
                     refuse_internal(topic.name)
                 topic_records, assignments = yield from self._create_one(topic, pending_partitions=created)
@@ -135,11 +135,14 @@ class Topics:
         yield 1
         check_topic_name(topic.name)
         if topic.name in self._state.image.topic_ids:
-            raise TopicAlreadyExists(f"topic {topic.name!r} exists", topic=topic.name)
+            raise TopicAlreadyExists(f"topic {topic.name!r} already exists", topic=topic.name)
         config = self._config_of_new(topic)
         if topic.assignments:
             if topic.partitions or topic.replication_factor:
-                raise InvalidRequest("give either the assignments or the counts, not both")
+                raise InvalidRequest(
+                    "the number of partitions and the replication factor must not be set together with a "
+                    "manual assignment"
+                )
             self._check_count(len(topic.assignments), pending=pending_partitions)
             assignments = list(topic.assignments)
             self._check_assignments(assignments, replication_factor=len(assignments[0]))
@@ -168,18 +171,22 @@ class Topics:
 
     def _check_count(self, count: int, *, pending: int) -> None:
         if not 1 <= count <= PARTITIONS_PER_TOPIC_MAX:
-            raise InvalidPartitions(f"{count} partitions: from 1 to {PARTITIONS_PER_TOPIC_MAX} are possible")
+            raise InvalidPartitions(
+                f"the number of partitions must be from 1 to {PARTITIONS_PER_TOPIC_MAX}, not {count}"
+            )
         total = self._state.partition_count + pending + count
         if total > PARTITIONS_PER_CLUSTER_MAX:
             raise InvalidPartitions(
-                f"the cluster would have {total} partitions, at most {PARTITIONS_PER_CLUSTER_MAX} are allowed"
+                f"the cluster would have {total} partitions; the limit is {PARTITIONS_PER_CLUSTER_MAX}"
             )
 
     def _replication_factor(self, wanted: int) -> int:
         if wanted == 0:
             return max(1, min(REPLICATION_FACTOR_DEFAULT, len(self._state.image.brokers)))
         if not 1 <= wanted <= REPLICATION_FACTOR_MAX:
-            raise InvalidReplicationFactor(f"replication factor {wanted}: from 1 to {REPLICATION_FACTOR_MAX}")
+            raise InvalidReplicationFactor(
+                f"the replication factor must be from 1 to {REPLICATION_FACTOR_MAX}, not {wanted}"
+            )
         return wanted
 
     def _place(self, count: int, replication_factor: int, topic: TopicImage | None = None) -> Iterator[tuple[int, ...]]:
@@ -223,15 +230,15 @@ class Topics:
         for index, replicas in enumerate(assignments):
             if len(replicas) != replication_factor or not 1 <= replication_factor <= REPLICATION_FACTOR_MAX:
                 raise InvalidReplicaAssignment(
-                    f"assignment {index} has {len(replicas)} replicas where {replication_factor} are expected"
+                    f"assignment {index} has {len(replicas)} replicas, but must have {replication_factor}"
                 )
             if len(frozenset(replicas)) != len(replicas):
-                raise InvalidReplicaAssignment(f"assignment {index} names a broker twice")
+                raise InvalidReplicaAssignment(f"assignment {index} contains a duplicate broker")
             unknown = [broker_id for broker_id in replicas if broker_id not in brokers]
             if unknown:
-                raise InvalidReplicaAssignment(f"assignment {index} names unknown brokers {unknown}")
+                raise InvalidReplicaAssignment(f"assignment {index} contains unknown brokers {unknown}")
             if not any(brokers[broker_id].is_active for broker_id in replicas):
-                raise InvalidReplicaAssignment(f"assignment {index} names no broker that is up")
+                raise InvalidReplicaAssignment(f"assignment {index} must contain at least one active broker")
 
     def _partition_records(
         self, topic_id: TopicId, first: int, assignments: list[tuple[int, ...]]
@@ -258,13 +265,15 @@ class Topics:
                 break
             topic = self._state.image.topic_by_name(name)
             if topic is None or name in seen:
-                unknown = UnknownTopicOrPartition(f"there is no topic {name!r}", topic=name)
+                unknown = UnknownTopicOrPartition(f"topic {name!r} does not exist", topic=name)
                 results.append(TopicResult(name=name, error=unknown))
                 continue
             try:
                 refuse_internal(name, hint=INTERNAL_TOPIC_HINT)
                 if request.topic_ids.get(name, topic.topic_id) != topic.topic_id:
-                    raise UnknownTopicId(f"another topic is called {name!r} now", topic=name)
+                    raise UnknownTopicId(
+                        f"the topic id in the request does not match the current id of topic {name!r}", topic=name
+                    )
             except LogClusterError as error:
                 results.append(TopicResult(name=name, error=error))
                 continue
@@ -291,15 +300,20 @@ class Topics:
         present = len(topic.partitions)
         added = request.partitions - present
         if added <= 0:
-            raise InvalidPartitions(f"topic {topic.name!r} has {present} partitions, {request.partitions} is not more")
+            raise InvalidPartitions(
+                f"topic {topic.name!r} already has {present} partitions; the new count must be larger, but is "
+                f"{request.partitions}"
+            )
         self._check_count(added, pending=0)
         if request.partitions > PARTITIONS_PER_TOPIC_MAX or added > METADATA_BATCH_RECORDS_MAX:
-            raise InvalidPartitions(f"at most {PARTITIONS_PER_TOPIC_MAX} partitions are possible")
+            raise InvalidPartitions(f"a topic may have at most {PARTITIONS_PER_TOPIC_MAX} partitions")
         replication_factor = len(topic.partitions[0].replicas)
         if request.assignments:
             assignments = list(request.assignments)
             if len(assignments) != added:
-                raise InvalidReplicaAssignment(f"{len(assignments)} assignments for {added} new partitions")
+                raise InvalidReplicaAssignment(
+                    f"the request adds {added} partitions, but has {len(assignments)} assignments"
+                )
             self._check_assignments(assignments, replication_factor=replication_factor)
         else:
             assignments = list(self._place(min(added, self._changes_max), replication_factor, topic))
@@ -363,7 +377,7 @@ class Topics:
                 live=live,
                 rules=rules,
                 clears_eligible=clears_eligible and partition.leader_id is not None,
-                reason="settings of the topic changed",
+                reason="topic settings changed",
             )
             if record is not None:
                 records.append(record)
@@ -372,5 +386,5 @@ class Topics:
     def _find(self, name: str) -> TopicImage:
         topic = self._state.image.topic_by_name(name)
         if topic is None:
-            raise UnknownTopicOrPartition(f"there is no topic {name!r}", topic=name)
+            raise UnknownTopicOrPartition(f"topic {name!r} does not exist", topic=name)
         return topic

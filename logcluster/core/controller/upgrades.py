@@ -86,9 +86,9 @@ class Upgrades:
         probe("controller.register.refused_too_old")
         error = InconsistentClusterId if request.feature_level_max == FEATURE_LEVEL_MIN else UnsupportedVersion
         raise error(
-            f"node {request.broker_id} runs a version of logcluster that is too old for this cluster: it knows "
-            f"feature level {request.feature_level_max}, and the cluster has been raised to {feature_level}",
-            hint="start the version that the other nodes run; `logcluster broker describe` names it",
+            f"node {request.broker_id} runs a version of logcluster that is too old for this cluster: it supports "
+            f"feature level {request.feature_level_max}, but the cluster is at level {feature_level}",
+            hint="install the version that the other nodes run; `logcluster broker describe` shows it",
             feature_level=feature_level,
         )
 
@@ -173,9 +173,9 @@ class Upgrades:
         old = [str(node.node_id) for node in nodes if node.feature_level_max == present]
         reasons = []
         if old:
-            reasons.append(f"an older version runs on {_named(old)}")
+            reasons.append(f"an older version is running on {_named(old)}")
         if away:
-            reasons.append(f"nobody knows the version of {_named(away)}, which the controller does not hear")
+            reasons.append(f"the version of {_named(away)} is unknown (not reachable from the controller)")
         return f"the cluster stays at feature level {present}: {'; '.join(reasons)}"
 
 

@@ -115,10 +115,10 @@ class MetadataImage:
             UnsupportedVersion: some nodes do not know it.
         """
         if not self.offset:
-            raise CoordinatorNotAvailable("this broker does not know the cluster yet", hint="ask again")
+            raise CoordinatorNotAvailable("this broker has not loaded the cluster metadata yet", hint="try again")
         if self.feature_level < feature_level:
             raise UnsupportedVersion(
-                f"{what} need feature level {feature_level}, the cluster has {self.feature_level}",
+                f"{what} require feature level {feature_level}, but the cluster is at level {self.feature_level}",
                 hint="upgrade every node, then run `logcluster cluster upgrade`",
             )
 
@@ -236,9 +236,9 @@ class MetadataImage:
             invariant(topic_id not in self.deleted_topic_ids, "a deleted topic id is not used again", name=name)
         for topic in self.topics.values():
             for index, partition in topic.partitions.items():
-                invariant(partition.partition == index, "a partition is filed under its index", partition=index)
+                invariant(partition.partition == index, "a partition is stored under its index", partition=index)
                 check_partition(partition)
-        invariant(all(self.group_configs.values()), "a group without settings of its own is not kept")
+        invariant(all(self.group_configs.values()), "a group without custom settings is not stored")
         self.rights.check()
 
 
@@ -415,7 +415,7 @@ class MetadataDraft:
         if draft is None:
             topic = (self._base.topics if self._topics is None else self._topics).get(topic_id)
             if topic is None:
-                raise InvariantViolation("a record speaks of a topic that exists", topic_id=topic_id.hex())
+                raise InvariantViolation("a record refers to an existing topic", topic_id=topic_id.hex())
             draft = _TopicDraft(topic.name, topic_id, ChunkedMapDraft(topic.partitions), dict(topic.config))
             self._drafts[topic_id] = draft
         return draft
@@ -424,7 +424,7 @@ class MetadataDraft:
         partitions = self._draft(record.topic_id).partitions
         before = partitions.get(record.partition)
         if before is None:
-            raise InvariantViolation("a change speaks of a partition that exists", record=record)
+            raise InvariantViolation("a change refers to an existing partition", record=record)
         if record.partition_epoch <= before.partition_epoch or record.leader_epoch < before.leader_epoch:
             raise InvariantViolation("partition and leader epochs grow", record=record, before=before)
         after = PartitionRegistration(
@@ -533,7 +533,7 @@ class MetadataDraft:
         brokers = self._writable_brokers()
         before = brokers.get(record.broker_id)
         if before is None or before.broker_epoch != record.broker_epoch:
-            raise InvariantViolation("a change speaks of the current registration", record=record, before=before)
+            raise InvariantViolation("a change refers to the current registration", record=record, before=before)
         shutting_down = record.in_controlled_shutdown
         is_draining = before.is_draining if record.draining is None else record.draining
         until_restart = (

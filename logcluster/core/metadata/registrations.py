@@ -86,4 +86,6 @@ def check_partition(partition: PartitionRegistration) -> None:
     invariant(all(member in replicas for member in eligible), "eligible leader replicas are replicas", **facts)
     invariant(not any(member in in_sync for member in eligible), "a replica is in sync or eligible, not both", **facts)
     invariant(partition.leader_id is None or partition.leader_id in in_sync, "a leader is in sync", **facts)
-    invariant(not partition.is_recovering or len(in_sync) <= 1, "a recovering leader is alone", **facts)
+    invariant(
+        not partition.is_recovering or len(in_sync) <= 1, "a recovering leader is the only in-sync replica", **facts
+    )

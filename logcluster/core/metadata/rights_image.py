@@ -62,11 +62,12 @@ class RightsImage:
         Raises:
             InvariantViolation: something does not.
         """
-        invariant(all(name == user.name for name, user in self.users.items()), "a user is filed under its name")
+        invariant(all(name == user.name for name, user in self.users.items()), "a user is stored under its name")
         invariant(
-            not self.users or any(user.is_super for user in self.users.values()), "somebody may change the rights"
+            not self.users or any(user.is_super for user in self.users.values()),
+            "a cluster with users has a super user",
         )
-        invariant(all(self.quotas.values()), "what has no quota is not kept")
+        invariant(all(self.quotas.values()), "an entity without quotas is not stored")
 
 
 class RightsDraft:
@@ -103,7 +104,7 @@ class RightsDraft:
                 else:
                     self._blocked[record.fingerprint] = record.expires_ms
             case _:
-                raise InvariantViolation("the record is about users and rights", record=record)
+                raise InvariantViolation("the record concerns users, ACLs, quotas or certificates", record=record)
 
     def build(self) -> RightsImage:
         """The image after the batch; once."""

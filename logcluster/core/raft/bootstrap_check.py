@@ -16,12 +16,12 @@ from logcluster.core.raft.messages import ANY_DIRECTORY, PersistedState, Voter, 
 class Obstacle(StrEnum):
     """Why another voter's answer keeps this one from the first election."""
 
-    NOT_A_VOTER = "its cluster has a history, and this disk is none of its voters"
-    NOT_ADDED = "its cluster has a history, and this node is none of its voters"
-    LOST_STORE = "its cluster has a history in which this disk took part, but the quorum's store here is empty"
-    OTHER_VOTERS = "its disk has accepted other first voters"
-    OTHER_DISK = "its disk is not the one that was accepted as first voter"
-    NOT_ACCEPTED = "it does not accept these first voters; its `quorum.voters` may differ"
+    NOT_A_VOTER = "its cluster is already bootstrapped, and this disk is not one of the voters"
+    NOT_ADDED = "its cluster is already bootstrapped, and this node is not one of the voters"
+    LOST_STORE = "this disk is a voter of its cluster, but the local quorum store is empty"
+    OTHER_VOTERS = "it has accepted a different initial voter set"
+    OTHER_DISK = "its disk differs from the one in the initial voter set"
+    NOT_ACCEPTED = "it rejects this initial voter set; its `quorum.voters` may differ"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

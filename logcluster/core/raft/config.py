@@ -69,7 +69,7 @@ class RaftConfig:
 
     def __post_init__(self) -> None:
         invariant(len(self.directory_id) == 16, "a directory id has 16 bytes", size=len(self.directory_id))
-        invariant(self.directory_id != ANY_DIRECTORY, "a disk has an id of its own")
+        invariant(self.directory_id != ANY_DIRECTORY, "a disk has its own directory id")
         invariant(0 < self.heartbeat_ms < self.stickiness_ms, "a live leader is heard within the stickiness")
         invariant(self.stickiness_ms <= self.election_timeout_ms_min, "stickiness ends before elections begin")
         invariant(self.election_timeout_ms_min < self.election_timeout_ms_max, "election timeouts differ")

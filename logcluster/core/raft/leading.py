@@ -293,7 +293,7 @@ def _send_heartbeat(state: ReplicaState, progress: Progress) -> None:
 
 def _send_snapshot(state: ReplicaState, progress: Progress) -> None:
     snapshot = state.snapshot
-    assert snapshot is not None, "what was cut from the log is in a snapshot"
+    assert snapshot is not None, "compacted entries must be in a snapshot"
     probe("raft.snapshot.sent")
     progress.mode = Mode.SNAPSHOT
     progress.snapshot_index = snapshot.index

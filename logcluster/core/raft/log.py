@@ -46,7 +46,7 @@ class RaftLog:
         for entry in entries:
             if entry.index != last_index + 1 or entry.term < last_term:
                 raise InvariantViolation(
-                    "entries follow one another", index=entry.index, term=entry.term, after=(last_index, last_term)
+                    "entries are consecutive", index=entry.index, term=entry.term, after=(last_index, last_term)
                 )
             self._entries.append(entry)
             last_index, last_term = entry.index, entry.term

@@ -178,7 +178,7 @@ class RaftNode:
             InvariantViolation: a bug, here or in a peer; the node must stop.
         """
         state = self._state
-        invariant(now_ms >= state.now_ms, "time does not go back", now_ms=now_ms, before_ms=state.now_ms)
+        invariant(now_ms >= state.now_ms, "time is monotonic", now_ms=now_ms, before_ms=state.now_ms)
         state.now_ms = now_ms
         former = state.role
         self._dispatch(event)

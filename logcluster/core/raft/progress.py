@@ -95,8 +95,10 @@ class Progress:
 
     def check(self, last_index: int) -> None:
         """Check the invariants against the end of the leader's log."""
-        invariant(self.match_index < self.next_index, "a match is below what is sent next", peer=self.peer.node_id)
-        invariant(self.match_index <= last_index, "a peer matches no more than there is", peer=self.peer.node_id)
+        invariant(self.match_index < self.next_index, "the match index is below the next index", peer=self.peer.node_id)
+        invariant(
+            self.match_index <= last_index, "the match index does not exceed the last log index", peer=self.peer.node_id
+        )
 
     def describe(self) -> str:
         """One readable word group for transcripts."""

@@ -56,15 +56,15 @@ def decode_voters(payload: bytes) -> tuple[Voter, ...]:
             position += _VOTER.size
             host = payload[position : position + host_size]
             if len(host) != host_size:
-                raise ValueError("a voter's host is cut off")
+                raise ValueError("the host of a voter is truncated")
             position += host_size
             voters.append(Voter(node_id, directory_id, host.decode(), port))
     except struct.error as error:
-        raise ValueError("a voter set is cut off") from error
+        raise ValueError("the voter set is truncated") from error
     if version != _FORMAT_VERSION or position != len(payload) or count > VOTERS_MAX:
-        raise ValueError(f"not a voter set: version {version}, {count} voters, {len(payload)} bytes")
+        raise ValueError(f"invalid voter set: version {version}, {count} voters, {len(payload)} bytes")
     if len({voter.node_id for voter in voters}) != len(voters):
-        raise ValueError("a voter set names a node twice")
+        raise ValueError("the voter set contains a duplicate node")
     return tuple(voters)
 
 

@@ -218,7 +218,9 @@ class ReplicaState:
 
     def truncate_from(self, index: int) -> None:
         """Cut the log before `index`, above everything committed."""
-        invariant(index > self.commit_index, "a committed entry stays", index=index, commit=self.commit_index)
+        invariant(
+            index > self.commit_index, "a committed entry is never truncated", index=index, commit=self.commit_index
+        )
         self.log.truncate_from(index)
         self.voters.truncate_from(index)
         self.durability.truncated_from(index)
@@ -267,7 +269,7 @@ class ReplicaState:
         """Take note that everything up to `index` is committed; an older index changes nothing."""
         if index <= self.commit_index:
             return
-        invariant(index <= self.log.last_index, "what is committed is in the log", index=index)
+        invariant(index <= self.log.last_index, "committed entries are in the log", index=index)
         self.commit_index = index
 
     # Effects.
@@ -350,20 +352,27 @@ class ReplicaState:
         """Check what must hold between two steps."""
         log = self.log
         invariant(self.applied_index <= self.commit_index, "only committed entries are applied")
-        invariant(self.commit_index <= log.last_index, "what is committed is in the log", commit=self.commit_index)
+        invariant(self.commit_index <= log.last_index, "committed entries are in the log", commit=self.commit_index)
         invariant(log.last_term <= self.term, "no entry is of a later term", last=log.last_term, term=self.term)
-        invariant(self.durability.durable_index <= log.last_index, "no more is durable than there is")
-        invariant(not self._dirty, "a step leaves nothing to persist behind")
-        invariant(self.census is None or (self.term == 0 and log.last_index == 0), "a census precedes all history")
+        invariant(
+            self.durability.durable_index <= log.last_index, "the durable index does not exceed the last log index"
+        )
+        invariant(not self._dirty, "a step emits all pending writes")
+        invariant(
+            self.census is None or (self.term == 0 and log.last_index == 0),
+            "the bootstrap check runs only on an empty log",
+        )
         if log.base_index > 0:
             snapshot = self.snapshot
-            invariant(snapshot is not None and snapshot.index >= log.base_index, "a snapshot covers what was cut")
+            invariant(
+                snapshot is not None and snapshot.index >= log.base_index, "a snapshot covers the compacted entries"
+            )
         if isinstance(self.role, Leader):
             for progress in self.role.peers.values():
                 progress.check(log.last_index)
         if isinstance(self.role, Candidate | Leader):
             voted_for = self.hard_state.voted_for
-            invariant(voted_for is not None and voted_for == self.own_id, "who campaigns voted for itself")
+            invariant(voted_for is not None and voted_for == self.own_id, "a candidate has voted for itself")
 
     def describe(self) -> str:
         """One line for transcripts and logs."""

@@ -72,7 +72,7 @@ def _parsed(text: str) -> Iterable[_Rule]:
         return _kafka_rules(f"RULE:{text}", text)
     pattern, separator, name = text.rpartition("/")
     if not separator or not pattern or not name:
-        raise InvalidConfig(f"{KEY}: {text!r} is not PATTERN/NAME", hint='for example "CN=([^,]+),.*/$1"')
+        raise InvalidConfig(f"{KEY}: {text!r} must have the form PATTERN/NAME", hint='for example "CN=([^,]+),.*/$1"')
     if re.search(r"/\$\d", pattern):
         raise _not_kafkas(text)
     return [_Rule(_compiled(pattern, name, text), name)]
@@ -88,7 +88,7 @@ def _kafka_rules(rules: str, text: str) -> Iterator[_Rule]:
         if _JAVA_ONLY.search(pattern):
             raise InvalidConfig(
                 f"{KEY}: the pattern of {text!r} has nested character classes, which only Java supports",
-                hint="write them as one class",
+                hint="combine them into one character class",
             )
         yield _Rule(_compiled(pattern, name, text), name, case, is_kafka=True) if pattern else _DEFAULT
         position = found.end()
@@ -96,8 +96,8 @@ def _kafka_rules(rules: str, text: str) -> Iterator[_Rule]:
 
 def _not_kafkas(text: str) -> InvalidConfig:
     return InvalidConfig(
-        f"{KEY}: {text!r} is not RULE:PATTERN/NAME/ with an optional L or U",
-        hint='groups are $1, $2; a slash is \\/; in an environment variable write a list: ["RULE:…"]',
+        f"{KEY}: {text!r} must have the form RULE:PATTERN/NAME/ with an optional L or U",
+        hint=('refer to groups as $1, $2; escape a slash as \\/; in an environment variable, use a list: ["RULE:…"]'),
     )
 
 
@@ -106,13 +106,13 @@ def _compiled(pattern: str, name: str, text: str) -> re.Pattern[str]:
         compiled = re.compile(pattern)
     except re.error as error:
         raise InvalidConfig(
-            f"{KEY}: the pattern of {text!r} is no regular expression: {error}",
-            hint="try it with Python's re.fullmatch",
+            f"{KEY}: the pattern of {text!r} is not a valid regular expression: {error}",
+            hint="test it with Python's re.fullmatch",
         ) from error
     beyond = [group for group in map(int, _GROUP.findall(name)) if group > compiled.groups]
     if beyond:
         raise InvalidConfig(
-            f"{KEY}: {text!r} names group ${beyond[0]}, and its pattern has {compiled.groups}",
-            hint="a group stands between parentheses",
+            f"{KEY}: {text!r} refers to group ${beyond[0]}, but its pattern has only {compiled.groups}",
+            hint="enclose each group in parentheses",
         )
     return compiled

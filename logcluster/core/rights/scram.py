@@ -65,7 +65,7 @@ def verifier_of(password: str, mechanism: str, *, salt: bytes, iterations: int =
     """
     prepared = _prepared(password)
     if not (password if prepared is None else prepared).strip():
-        raise UnacceptableCredential("the password is empty")
+        raise UnacceptableCredential("the password must not be empty")
     if prepared is None:
         raise UnacceptableCredential(
             "the password has characters that SCRAM does not allow",
@@ -74,7 +74,7 @@ def verifier_of(password: str, mechanism: str, *, salt: bytes, iterations: int =
             "left-to-right letters. Printable ASCII always works",
         )
     if len(password.encode()) > PASSWORD_SIZE_BYTES_MAX:
-        raise UnacceptableCredential(f"a password has at most {PASSWORD_SIZE_BYTES_MAX:,} bytes")
+        raise UnacceptableCredential(f"a password may have at most {PASSWORD_SIZE_BYTES_MAX:,} bytes")
     parameters = SaltedPassword(mechanism, salt, iterations)
     stored_key, server_key = _verifier_keys(prepared.encode(), parameters)
     verbatim = (b"", b"") if prepared == password else _verifier_keys(password.encode(), parameters)
@@ -161,7 +161,7 @@ class RememberingClient:
         """
         found = _SERVER_FIRST.fullmatch(message.decode())
         if found is None or not found[1].startswith(self._nonce) or found[1] == self._nonce:
-            raise ValueError("not the server's first message of this exchange")
+            raise ValueError("invalid server-first message")
         if int(found[3]) < SCRAM_ITERATIONS_MIN:
             raise ValueError("too few iterations")
         self._server_first, self._nonce = found[0], found[1]
@@ -199,11 +199,11 @@ class Server:
     def __init__(self, client_first: bytes, *, nonce: str) -> None:
         found = _CLIENT_FIRST.fullmatch(client_first.decode())
         if found is None:
-            raise ValueError("not the client's first message")
+            raise ValueError("invalid client-first message")
         self._header, acting_as, self._client_first, name, self._client_nonce = found.groups()
         self.user = _user_name(name)
         if acting_as and _user_name(acting_as) != self.user:
-            raise ValueError("the authorization identity is not the user")
+            raise ValueError("the authorization identity differs from the user name")
         self._nonce = self._client_nonce + nonce
         self._first = ""
 
@@ -221,9 +221,9 @@ class Server:
         found = _CLIENT_FINAL.fullmatch(client_final.decode())
         # librdkafka up to 2.6.0 repeats its own nonce in front of the combined one.
         if found is None or found[3] not in (self._nonce, self._client_nonce + self._nonce):
-            raise ValueError("not the client's final message of this exchange")
+            raise ValueError("invalid client-final message")
         if b64decode(found[2], validate=True) != self._header.encode():
-            raise ValueError("the header differs from that of the first message")
+            raise ValueError("the channel binding does not match the client-first message")
         signed = f"{self._client_first},{self._first},{found[1]}".encode()
         proof = b64decode(found[4], validate=True)
         for verifier in verifiers:
@@ -232,7 +232,7 @@ class Server:
                 client_key = _xor(proof, hmac.digest(stored_key, signed, name))
                 if hmac.compare_digest(hashlib.new(name, client_key).digest(), stored_key):
                     return b"v=" + b64encode(hmac.digest(server_key, signed, name))
-        raise ValueError("wrong proof")
+        raise ValueError("invalid client proof")
 
 
 def _prepared(text: str) -> str | None:

@@ -141,7 +141,7 @@ def test_a_password_that_some_client_cannot_send_is_refused(password):
 def test_the_client_refuses_a_replayed_or_weak_challenge(challenge):
     client = scram.RememberingClient("alice", "secret", mechanism=scram.SHA_256, nonce="abc", known={})
     assert not client.is_proof(b"v=")
-    with pytest.raises(ValueError, match=r"this exchange|too few"):
+    with pytest.raises(ValueError, match=r"invalid server-first|too few"):
         client.challenged(challenge.encode())
 
 

@@ -126,7 +126,7 @@ def test_clients_that_say_who_they_are_may_connect_and_others_by_a_rule() -> Non
     image = rights()
     access = Access(rights=lambda: image)
     access.check(ALICE, Operation.CONNECT)
-    with pytest.raises(ClusterAuthorizationFailed, match="nothing says who is calling"):
+    with pytest.raises(ClusterAuthorizationFailed, match="sent no credentials"):
         access.check(NOBODY, Operation.CONNECT)
     image = rights(allow(AclOperation.READ, ResourceType.TOPIC, "news", principal="User:*"))
     access.check(NOBODY, Operation.CONNECT)
@@ -136,9 +136,9 @@ def test_no_rule_makes_a_node() -> None:
     everything = [allow(AclOperation.ALL, kind, "*", principal="User:*") for kind in ResourceType]
     image = rights(*everything)
     for caller in (ALICE, BOSS, NOBODY):
-        with pytest.raises(ClusterAuthorizationFailed, match="only nodes may call this"):
+        with pytest.raises(ClusterAuthorizationFailed, match="only cluster nodes may make this call"):
             Access(rights=lambda: image).check(caller, Operation.ACT_AS_NODE)
-        with pytest.raises(ClusterAuthorizationFailed, match="only nodes may call this"):
+        with pytest.raises(ClusterAuthorizationFailed, match="only cluster nodes may make this call"):
             Access(demands_proof_of_nodes=True).check(caller, Operation.ACT_AS_NODE)
     Access(rights=lambda: image).check(NODE, Operation.ACT_AS_NODE)
 

@@ -27,7 +27,7 @@ def test_an_anonymous_caller_may_only_authenticate(rights):
         if operation is Operation.AUTHENTICATE:
             access.check(STRANGER, operation)
         else:
-            with pytest.raises(LogClusterError, match=r"requires authentication|only nodes|does not know yet"):
+            with pytest.raises(LogClusterError, match=r"requires authentication|only cluster nodes|has not loaded"):
                 access.check(STRANGER, operation, "orders")
 
 

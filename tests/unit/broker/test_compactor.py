@@ -264,7 +264,7 @@ def test_a_compacted_topic_takes_no_record_without_a_key_unless_it_has_it_alread
         check_keys(replica(holds=holds), read_header(batch), keys)
 
     mixed = build_batch([(1, b"key", b"v", []), (1, None, b"v", [])])
-    with pytest.raises(InvalidRecord, match="has no key"):
+    with pytest.raises(InvalidRecord, match="without a key"):
         check(mixed, holds=False)
     check(mixed, holds=True)
     check(build_batch([(1, b"key", b"v", []), (1, b"", None, [])]), holds=False)

@@ -176,14 +176,14 @@ def test_rules_are_found_by_filter() -> None:
 @pytest.mark.parametrize(
     ("caller", "principal", "name", "answer"),
     [
-        (ALICE, "", "orders.new", (True, READ, "a rule for User:alice allows it")),
-        (ALICE, "", "orders.secret", (False, DENIED, "a rule for Role:guests denies it")),
-        (ALICE, "", "bills", (False, None, "no rule allows it")),
-        (ROOT, "User:alice", "orders.new", (True, READ, "a rule for User:alice allows it")),
-        (ROOT, "Role:guests", "orders.secret", (False, DENIED, "a rule for Role:guests denies it")),
-        (ROOT, "Role:guests", "orders.new", (False, None, "no rule allows it")),
+        (ALICE, "", "orders.new", (True, READ, "an ACL for User:alice allows it")),
+        (ALICE, "", "orders.secret", (False, DENIED, "an ACL for Role:guests denies it")),
+        (ALICE, "", "bills", (False, None, "no ACL allows it")),
+        (ROOT, "User:alice", "orders.new", (True, READ, "an ACL for User:alice allows it")),
+        (ROOT, "Role:guests", "orders.secret", (False, DENIED, "an ACL for Role:guests denies it")),
+        (ROOT, "Role:guests", "orders.new", (False, None, "no ACL allows it")),
         (ROOT, "User:root", "bills", (True, None, "root is a super user")),
-        (NOBODY, "", "bills", (False, None, "no rule allows it to those who have not said who they are")),
+        (NOBODY, "", "bills", (False, None, "no ACL allows it to those who have not said who they are")),
         (ALICE._replace(is_node=True), "", "bills", (True, None, "it is a node: nodes may do everything")),
     ],
 )
@@ -207,7 +207,7 @@ def test_without_users_everybody_may_do_everything() -> None:
 
 @pytest.mark.parametrize("principal", ["alice", "User:", "Role:"])
 def test_a_principal_that_is_none(principal: str) -> None:
-    with pytest.raises(InvalidRequest, match="no principal"):
+    with pytest.raises(InvalidRequest, match="not a valid principal"):
         asked().explain(ROOT, AclOperation.READ, ResourceType.TOPIC, "x", principal=principal)
 
 

@@ -300,7 +300,7 @@ def test_an_operators_drain_is_stronger_than_one_until_the_restart():
 def test_a_broker_is_forgotten_only_when_dead_and_empty():
     bench = Bench(3)
     bench.topic(assignments=((0, 1),))
-    with pytest.raises(InvalidRequest, match="alive"):
+    with pytest.raises(InvalidRequest, match="still running"):
         bench.do(UnregisterBroker(broker_id=2))
     bench.crash(1)
     with pytest.raises(InvalidRequest, match="hosts 1"):

@@ -202,7 +202,7 @@ def test_the_last_super_user_stays_while_there_are_others(ruled):
 
 
 def test_the_last_user_goes_only_where_the_cluster_is_to_be_open(ruled):
-    with pytest.raises(InvalidRequest, match="everybody may do everything"):
+    with pytest.raises(InvalidRequest, match="gives all clients full access"):
         ruled.do(DeleteUser(name="root"))
     ruled.do(DeleteUser(name="root", opens_cluster=True))
     assert ruled.image.rights.is_open
@@ -254,13 +254,13 @@ def test_of_a_broker_that_is_away_nobody_knows(bench):
     join(bench, 0, is_proven=True)
     bench.crash(0)
     bench.now_ms = NODES_HEARD_WITHIN_MS
-    with pytest.raises(InvalidRequest, match="does not hear 0"):
+    with pytest.raises(InvalidRequest, match="cannot reach node 0"):
         bench.do(CreateUser(name="root"))
 
 
 @pytest.mark.parametrize(
     ("voters", "said"),
-    [({1: True, 2: False}, "towards node 2"), ({1: None, 2: True}, "does not hear 1"), ({1: None, 2: False}, "node 2")],
+    [({1: True, 2: False}, "disabled on node 2"), ({1: None, 2: True}, "cannot reach node 1"), ({1: None, 2: False}, "node 2")],
 )
 def test_voters_that_are_no_brokers_have_to_tell_nodes_apart_too(bench, voters, said):
     bench.now_ms = NODES_HEARD_WITHIN_MS
@@ -280,7 +280,7 @@ def test_a_new_controller_waits_until_it_has_heard_every_broker(bench):
 
 
 def test_a_broker_that_takes_anybody_for_a_node_cannot_join_a_cluster_with_users(ruled):
-    with pytest.raises(InvalidConfig, match="node 3 would let anybody act as a node"):
+    with pytest.raises(InvalidConfig, match="node 3 does not authenticate other nodes"):
         ruled.register(3, feature_level_max=2)
     ruled.register(3, feature_level_max=2, demands_proof_of_nodes=True)
 

@@ -102,7 +102,7 @@ def test_the_refusal_of_a_replication_factor_says_how_many_brokers_there_are(ben
     (result,) = create(bench, NewTopic(name="t", replication_factor=4))
     assert isinstance(result.error, InvalidReplicationFactor)
     assert result.error.facts["usable_brokers"] == 3
-    assert "3 usable brokers" in result.error.message
+    assert "available brokers (3)" in result.error.message
 
 
 def test_a_broker_that_is_away_gets_its_replica_where_the_others_are_too_few(bench):

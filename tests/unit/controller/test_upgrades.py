@@ -108,7 +108,7 @@ def test_by_hand_means_by_hand():
 def test_who_stands_in_the_way_is_named():
     bench = bench_of(2, 1, 2, auto_upgrade=False)
     voters = {0: 2, 1: 1, 7: None}
-    with pytest.raises(InvalidRequest, match=r"older version runs on node 1; .* version of node 7") as caught:
+    with pytest.raises(InvalidRequest, match=r"older version is running on node 1; .* version of node 7") as caught:
         bench.do(UpgradeCluster(voters=voters))
     assert caught.value.definite
     told = bench.do(UpgradeCluster(voters=voters, validate_only=True))
@@ -141,7 +141,7 @@ def test_a_program_that_is_too_old_is_refused_and_changes_nothing(level, error):
     bench = bench_of(3, 3)
     bench.do_records([FeatureLevelRecord(feature_level=3)])
     before = bench.image
-    with pytest.raises(error, match=f"too old .* feature level {level}, .* raised to 3") as caught:
+    with pytest.raises(error, match=f"too old .* feature level {level}, .* is at level 3") as caught:
         bench.do(registration(1, level))
     assert "the version that the other nodes run" in caught.value.hint
     assert bench.image is before

@@ -42,9 +42,9 @@ def test_a_node_without_a_complaint_is_alive_started_ready_and_serves() -> None:
         ({"log_failure": "disk gone"}, "the log directory has failed: disk gone", "failed"),
         ({"is_registered": False}, "not registered", "starting"),
         ({"is_fenced": True}, "fenced by the active controller", "fenced"),
-        ({"silence_ms": None}, "no heartbeat was answered yet", "active"),
-        ({"silence_ms": 1_501}, "no heartbeat was answered for 1.5 s", "active"),
-        ({"standstill_ms": 5_000}, "stood still for 5.0 s", "active"),
+        ({"silence_ms": None}, "no heartbeat response yet", "active"),
+        ({"silence_ms": 1_501}, "no heartbeat response for 1.5 s", "active"),
+        ({"standstill_ms": 5_000}, "was paused for 5.0 s", "active"),
         ({"is_shutting_down": True}, "shutting down", "shutting-down"),
     ],
 )
@@ -61,7 +61,7 @@ def test_whatever_keeps_a_node_from_working_closes_it_and_is_no_reason_to_kill_i
 
 def test_only_what_is_fatal_is_a_reason_to_kill() -> None:
     seen = replace(FINE, fatal="another process is broker 1")
-    assert not_live(seen) == ["the node cannot go on: another process is broker 1"]
+    assert not_live(seen) == ["the node has failed: another process is broker 1"]
     assert state_of(seen) == "failed"
     assert not_ready(seen)
 

@@ -110,7 +110,7 @@ def test_a_cluster_is_open_until_it_has_a_user():
 
 
 def test_somebody_may_always_change_the_rights():
-    with pytest.raises(InvariantViolation, match="change the rights"):
+    with pytest.raises(InvariantViolation, match="has a super user"):
         image_of(UserRecord(user=User(name="bob"))).check()
 
 

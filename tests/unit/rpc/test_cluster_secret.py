@@ -85,7 +85,7 @@ def test_a_node_with_a_secret_demands_proof_of_others(settings, is_demanded):
         ("security.accept_unproven_nodes=true", "nothing says how nodes prove"),
         ("tls.accept_plain=true", "tls.cert_file, tls.key_file and tls.ca_file are empty"),
         ("tls.http=true", "tls.http is set, and tls.cert_file"),
-        ('security.principal_rules=["CN=(/x"]', "no regular expression"),
+        ('security.principal_rules=["CN=(/x"]', "not a valid regular expression"),
         ("security.oidc_issuer=https://issuer.example", "oidc_audience is not"),
         ("security.oidc_jwks=keys.json", "oidc_issuer is not"),
     ],

@@ -30,11 +30,11 @@ def test_the_first_rule_that_fits_the_whole_subject_names_it(rules, name):
 @pytest.mark.parametrize(
     ("rule", "told"),
     [
-        ("billing", "is not PATTERN/NAME"),
-        ("/billing", "is not PATTERN/NAME"),
-        ("CN=.*/", "is not PATTERN/NAME"),
-        ("CN=(.*/x", "no regular expression"),
-        ("CN=(.*)/$2", r"names group \$2, and its pattern has 1"),
+        ("billing", "must have the form PATTERN/NAME"),
+        ("/billing", "must have the form PATTERN/NAME"),
+        ("CN=.*/", "must have the form PATTERN/NAME"),
+        ("CN=(.*/x", "not a valid regular expression"),
+        ("CN=(.*)/$2", r"refers to group \$2, but its pattern has only 1"),
     ],
 )
 def test_what_is_no_rule_is_refused_and_named(rule, told):

@@ -95,22 +95,22 @@ async def two_disks_lost(world: World) -> None:
     await world.sleep_ms(LONG_MS)
     for node_id in (0, 1):
         assert term_and_leader(world.nodes[node_id]) == (0, None)
-        assert f"{NO_LEADER}: waiting for voter 2 to appear for the first election" in reasons(world.nodes[node_id])
+        assert f"{NO_LEADER}: waiting for voter 2 to respond before the first election" in reasons(world.nodes[node_id])
     world.nodes[2].start()
     await world.sleep_ms(LONG_MS)
     for node_id in (0, 1):
         assert term_and_leader(world.nodes[node_id]) == (0, None)
-        assert any("voter 2: its cluster has a history" in reason for reason in reasons(world.nodes[node_id]))
+        assert any("voter 2: its cluster is already bootstrapped" in reason for reason in reasons(world.nodes[node_id]))
     assert term_and_leader(world.nodes[2])[1] is None
-    assert f"{NO_LEADER}: voters 0, 1 came back with empty disks and cannot vote" in reasons(world.nodes[2])
+    assert f"{NO_LEADER}: voters 0, 1 restarted with an empty disk and cannot vote" in reasons(world.nodes[2])
 
 
 def test_a_majority_with_empty_disks_begins_no_new_history() -> None:
     findings, log = run(two_disks_lost)
     assert not findings
     for node_id in (0, 1):
-        assert any(f"node-{node_id} " in line and "reason=voter 2: its cluster has a history" in line for line in log)
-        assert any("node-2 " in line and f"voter {node_id} came back with an empty disk" in line for line in log)
+        assert any(f"node-{node_id} " in line and "reason=voter 2: its cluster is already bootstrapped" in line for line in log)
+        assert any("node-2 " in line and f"voter {node_id} restarted with an empty disk" in line for line in log)
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -146,17 +146,17 @@ def test_a_lost_minority_is_no_voter_and_hinders_nobody(seed: int) -> None:
 
     findings, log = run(main, seed=seed)
     assert not findings
-    assert any("voter 1 came back with an empty disk" in line for line in log)
+    assert any("voter 1 restarted with an empty disk" in line for line in log)
 
 
 def test_a_node_that_starts_late_is_waited_for_by_name() -> None:
     async def main(world: World) -> None:
         world.nodes[0].start()
         await world.sleep_ms(LONG_MS)
-        assert f"{NO_LEADER}: waiting for voters 1, 2 to appear for the first election" in reasons(world.nodes[0])
+        assert f"{NO_LEADER}: waiting for voters 1, 2 to respond before the first election" in reasons(world.nodes[0])
         world.nodes[2].start()
         await world.sleep_ms(LONG_MS)
-        assert f"{NO_LEADER}: waiting for voter 1 to appear for the first election" in reasons(world.nodes[0])
+        assert f"{NO_LEADER}: waiting for voter 1 to respond before the first election" in reasons(world.nodes[0])
         world.nodes[1].start()
         before_ms = world.now_ms
         await world.wait(

@@ -126,7 +126,7 @@ def test_a_new_node_is_added_and_an_old_one_removed() -> None:
         assert await ask(world, lambda client: client.admin.add_voter(3))
         leaving = leader_of(world)
         await ask(world, lambda client: client.admin.remove_voter(leaving))
-        with pytest.raises(NotFound, match="is no voter"):
+        with pytest.raises(NotFound, match="is not a voter"):
             await ask(world, lambda client: client.admin.remove_voter(leaving))
         for node_id in range(4):
             world.nodes[node_id].crash(power_loss=True)
@@ -151,10 +151,10 @@ def test_what_makes_no_sense_is_refused_with_the_next_step() -> None:
     async def main(world: World) -> None:
         await world.start()
         for change, error, words in (
-            (lambda client: client.admin.remove_voter(7), NotFound, "node 7 is no voter"),
-            (lambda client: client.admin.replace_voter(7), NotFound, "node 7 is no voter"),
-            (lambda client: client.admin.add_voter(7), NotFound, "nobody knows where node 7 listens"),
-            (lambda client: client.admin.add_voter(7, address="node-2:7071"), InvalidRequest, "runs node 2"),
+            (lambda client: client.admin.remove_voter(7), NotFound, "node 7 is not a voter"),
+            (lambda client: client.admin.replace_voter(7), NotFound, "node 7 is not a voter"),
+            (lambda client: client.admin.add_voter(7), NotFound, "address of node 7 is unknown"),
+            (lambda client: client.admin.add_voter(7, address="node-2:7071"), InvalidRequest, "is node 2"),
             (lambda client: client.admin.replace_voter(2, address="node-1:7071"), InvalidRequest, "`quorum.voters`"),
             (lambda client: client.admin.add_voter(7, address="nowhere"), InvalidRequest, "not HOST:PORT"),
             (lambda client: client.admin.add_voter(-1), InvalidRequest, "the node id must be from 0 to"),
@@ -166,7 +166,7 @@ def test_what_makes_no_sense_is_refused_with_the_next_step() -> None:
         await world.sleep_ms(2_000)
         with pytest.raises(InvalidRequest, match="too few of the voters that would be left"):
             await ask(world, lambda client: client.admin.remove_voter(1))
-        with pytest.raises(InvalidRequest, match="node 2 does not answer"):
+        with pytest.raises(InvalidRequest, match="node 2 does not respond"):
             await ask(world, lambda client: client.admin.replace_voter(2))
         await ask(world, lambda client: client.admin.remove_voter(2))
 
@@ -176,7 +176,7 @@ def test_what_makes_no_sense_is_refused_with_the_next_step() -> None:
 def test_nobody_is_added_while_older_nodes_would_stop_at_it() -> None:
     async def main(world: World) -> None:
         await world.start()
-        with pytest.raises(InvalidRequest, match="needs feature level 2"):
+        with pytest.raises(InvalidRequest, match="requires feature level 2"):
             await ask(world, lambda client: client.admin.add_voter(3, address="node-3:7071"))
         await lose_disk(world, 1)
         assert await ask(world, lambda client: client.admin.replace_voter(1)), "they understand this"

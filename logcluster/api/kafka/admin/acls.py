@@ -174,4 +174,4 @@ def _number(kind: type[Number], number: int) -> Number:
     try:
         return kind(number)
     except ValueError:
-        raise InvalidRequest(f"there is no {kind.__name__} {number} here") from None
+        raise InvalidRequest(f"unknown or unsupported {kind.__name__} code {number}") from None

@@ -71,7 +71,12 @@ def broker_settings(config: NodeConfig) -> list[ConfigEntry]:
         entries += [entry._replace(name=name) for entry in OF_TOPICS.entries([default])]
     entries += [
         ConfigEntry(
-            name, _text(value), _text(value), ConfigSource.DEFAULT, _type(name, value), "The same in every cluster."
+            name,
+            _text(value),
+            _text(value),
+            ConfigSource.DEFAULT,
+            _type(name, value),
+            "This value is fixed and cannot be configured.",
         )
         for name, value in _FIXED.items()
     ]
@@ -92,7 +97,7 @@ def _listeners(config: NodeConfig) -> list[ConfigEntry]:
             default="",
             source=ConfigSource.STATIC_BROKER,
             type=ConfigType.LIST,
-            documentation=f"{setting} and listeners.kafka_port in the configuration of the node.",
+            documentation=f"Set by {setting} and listeners.kafka_port in the node's configuration.",
         )
         for name, (host, setting) in hosts.items()
     ]
@@ -110,7 +115,7 @@ def _of_node(name: str, setting: str, config: NodeConfig) -> ConfigEntry:
         default="" if default is msgspec.NODEFAULT else _text(default),
         source=ConfigSource.DEFAULT if is_default else ConfigSource.STATIC_BROKER,
         type=_type(name, value),
-        documentation=f"{setting} in the configuration of the node.",
+        documentation=f"Set by {setting} in the node's configuration.",
     )
 
 

@@ -85,7 +85,9 @@ def key_of(entity: Sequence[tuple[str, str | None]]) -> QuotaKey:
     fields: dict[str, str] = {}
     for kind, name in entity:
         if kind not in TYPES or TYPES[kind] in fields or name == "":
-            raise InvalidRequest(f"{kind} {name!r}: a quota is for a user, a client-id, both, or an ip")
+            raise InvalidRequest(
+                f"invalid quota entity {kind} {name!r}: the entity must be a user, a client-id, both, or an ip"
+            )
         fields[TYPES[kind]] = "" if name is None else name_from_kafka(name) if kind == USER else name
     return QuotaKey(**fields)
 
@@ -114,9 +116,9 @@ def _filter(components: Sequence[Any]) -> dict[str, tuple[int, str | None]]:
     wanted: dict[str, tuple[int, str | None]] = {}
     for one in components:
         if one.entity_type not in TYPES or one.entity_type in wanted:
-            raise InvalidRequest(f"{one.entity_type!r} is no type, or stands twice")
+            raise InvalidRequest(f"unknown or duplicate entity type {one.entity_type!r} in the filter")
         if one.match_type not in (EXACTLY, DEFAULT, SPECIFIED) or (one.match is None) is (one.match_type == EXACTLY):
-            raise InvalidRequest(f"{one.entity_type}: this is no way to match a name")
+            raise InvalidRequest(f"invalid match type or name for entity type {one.entity_type}")
         wanted[one.entity_type] = one.match_type, one.match
     return wanted
 

@@ -41,7 +41,7 @@ class ClusterRequests:
         """Where the brokers are; from version 2 on also those that are away, if they are asked for."""
         self._metadata.connect(caller)
         if request.endpoint_type != BROKERS:
-            raise InvalidRequest("only brokers have endpoints for these clients")
+            raise InvalidRequest("unsupported endpoint type: only broker endpoints can be described")
         fenced = self._brokers.fenced() if request.include_fenced_brokers else []
         broker = DESCRIBE_CLUSTER.response.DescribeClusterBroker
         return DESCRIBE_CLUSTER.response(

@@ -50,19 +50,19 @@ def changes_of(edits: Iterable[Edit], names: SettingNames, overrides: Mapping[st
     for edit in edits:
         key = names.key_of(edit.name)
         if key in seen:
-            raise InvalidRequest(f"{edit.name} stands twice in the request")
+            raise InvalidRequest(f"duplicate config key {edit.name} in the request")
         seen.add(key)
         if edit.change == Change.DELETE:
             if key in overrides:
                 unset_keys.append(key)
             continue  # to take back what is not set changes nothing, whatever it is
         if edit.value is None:
-            raise InvalidRequest(f"{edit.name} has no value")
+            raise InvalidRequest(f"null value not supported for config {edit.name}")
         value = edit.value
         if edit.change in (Change.APPEND, Change.SUBTRACT):
             value = _changed_list(edit, value, names, overrides)
         elif edit.change != Change.SET:
-            raise InvalidRequest(f"there is no operation {edit.change} on settings")
+            raise InvalidRequest(f"unknown config operation {edit.change}")
         taken = names.take(edit.name, value)
         if taken is not None:
             set_values[taken[0]] = taken[1]
@@ -72,7 +72,9 @@ def changes_of(edits: Iterable[Edit], names: SettingNames, overrides: Mapping[st
 def _changed_list(edit: Edit, value: str, names: SettingNames, overrides: Mapping[str, str]) -> str:
     known = names.keys.get(names.key_of(edit.name))
     if known is None or type_of(known) is not ConfigType.LIST:
-        raise InvalidConfig(f"{edit.name} is no list: nothing can be added to it or taken from it", key=edit.name)
+        raise InvalidConfig(
+            f"config {edit.name} is not a list, so it does not support APPEND or SUBTRACT", key=edit.name
+        )
     present = [part for part in overrides.get(known.name, known.default).split(",") if part]
     named = [part.strip() for part in value.split(",") if part.strip()]
     if edit.change == Change.APPEND:

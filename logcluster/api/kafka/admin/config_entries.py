@@ -75,7 +75,9 @@ class SettingNames(NamedTuple):
             return None
         if name in self.fixed:
             if value != self.fixed[name]:
-                raise InvalidConfig(f"{name} is always {self.fixed[name]!r} here", key=name, value=value)
+                raise InvalidConfig(
+                    f"config {name} supports only the value {self.fixed[name]!r}", key=name, value=value
+                )
             return None
         key = self.key_of(name)
         return key, self.values.get((key, value), value)

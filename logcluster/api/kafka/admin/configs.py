@@ -114,7 +114,7 @@ class ConfigRequests:
                     caller, lambda: self._broker_settings() if self._is_this_broker(name) else []
                 )
             case _:
-                raise InvalidRequest(f"there are no settings of kind {kind} here")
+                raise InvalidRequest(f"unsupported config resource type {kind}")
 
     def _is_this_broker(self, name: str) -> bool:
         """Or, if the name is empty, all brokers, which have no settings in common.
@@ -123,7 +123,7 @@ class ConfigRequests:
             InvalidRequest: it is another one.
         """
         if name and name != str(self._brokers.broker_id):
-            raise InvalidRequest(f"this is broker {self._brokers.broker_id}, it does not know how {name!r} is set")
+            raise InvalidRequest(f"unexpected broker id: expected {self._brokers.broker_id}, but received {name!r}")
         return bool(name)
 
     async def list_resources(self, request: Any, caller: Caller) -> Any:
@@ -163,7 +163,7 @@ class ConfigRequests:
             names = OF_GROUPS if asked.resource_type == Resource.GROUP else OF_TOPICS
             values = {entry.name: entry.value for entry in asked.configs}
             if len(values) < len(asked.configs):
-                raise InvalidRequest("a config appears more than once in the request")
+                raise InvalidRequest("duplicate config keys in the request")
             return replacing(values, names, overrides)
 
         answers = await self._alter(request, caller, edits, ALTER_CONFIGS.response.AlterConfigsResourceResponse)
@@ -178,7 +178,7 @@ class ConfigRequests:
             error: LogClusterError | None = None
             try:
                 if counts[kind, name] > 1:
-                    raise InvalidRequest(f"{name!r} stands twice in the request")
+                    raise InvalidRequest(f"duplicate resource {name!r} in the request")
                 change = self._change(caller, kind, name, edits, asked, validate_only=request.validate_only)
                 if change is not None:
                     await self._changes.change(caller, change)
@@ -214,10 +214,12 @@ class ConfigRequests:
                 self._metadata.check_alter_broker_config(caller)
                 self._is_this_broker(name)
                 if any(edit.change != Change.DELETE for edit in edits(asked, {})):
-                    raise InvalidConfig("settings of a broker are changed in its node.toml, and read when it starts")
+                    raise InvalidConfig(
+                        "broker configs cannot be updated dynamically; edit the broker's node.toml and restart it"
+                    )
                 return None
             case _:
-                raise InvalidRequest(f"there are no settings of kind {kind} here")
+                raise InvalidRequest(f"unsupported config resource type {kind}")
 
 
 @lru_cache(maxsize=4096)  # most settings of most topics are the same

@@ -92,7 +92,7 @@ class PartitionRequests:
     async def elect_leaders(self, request: Any, caller: Caller) -> Any:
         """Have preferred replicas lead, or any replica where nobody does."""
         if request.election_type not in (PREFERRED, UNCLEAN):
-            raise InvalidRequest(f"there is no election of kind {request.election_type}")
+            raise InvalidRequest(f"unknown election type {request.election_type}")
         partitions = None
         if request.topic_partitions is not None:
             partitions = tuple((topic.topic, index) for topic in request.topic_partitions for index in topic.partitions)

@@ -48,7 +48,7 @@ class KafkaQuorumRequests:
 
     def _partition(self, topic: str, asked: Any, quorum: pb.DescribeQuorumResponse) -> Any:
         if topic != METADATA_TOPIC or asked.partition_index:
-            error = UnknownTopicOrPartition(f"only {METADATA_TOPIC}-0 has a quorum")
+            error = UnknownTopicOrPartition(f"DescribeQuorum supports only the partition {METADATA_TOPIC}-0")
             return _Partition(partition_index=asked.partition_index, **error_fields(error))
         log_end_offset = max((voter.match_index + 1 for voter in quorum.voters), default=0)
         return _Partition(

@@ -52,9 +52,9 @@ class ScramUserRequests:
             user = users.get(name)
             error: LogClusterError | None = None
             if count > 1:
-                error = UserExists(f"{name!r} stands twice in the request")
+                error = UserExists(f"duplicate user {name!r} in the request")
             elif user is None or not user.verifiers:
-                error = UserNotFound(f"no user {name!r} has a password")
+                error = UserNotFound(f"user {name!r} has no SCRAM credentials")
             infos = [
                 result.CredentialInfo(mechanism=NUMBERS[one.mechanism], iterations=one.iterations)
                 for one in (user.verifiers if user is not None and error is None else ())
@@ -87,10 +87,10 @@ class ScramUserRequests:
         verifiers = tuple(verifier_of(_mechanism(one.mechanism), one) for one in upsertions)
         mechanisms = [*removed, *(one.mechanism for one in verifiers)]
         if len(set(mechanisms)) < len(mechanisms):
-            raise UserExists(f"{name!r} stands twice in the request with the same mechanism")
+            raise UserExists(f"the same credential of user {name!r} cannot be altered twice in one request")
         user = users.get(name)
         if not set(removed) <= _mechanisms_of(user):
-            raise UserNotFound(f"{name!r} has no password for {', '.join(removed)}")
+            raise UserNotFound(f"user {name!r} has no credential for {', '.join(removed)}")
         if user is None:
             await self._changes.change(caller, CreateUser(name=name, verifiers=verifiers))
         else:
@@ -112,7 +112,7 @@ def verifier_of(mechanism: str, asked: Any) -> ScramVerifier:
 
 def _mechanism(number: int) -> str:
     if number not in MECHANISMS:
-        raise UnsupportedSaslMechanism(f"there is no mechanism {number}")
+        raise UnsupportedSaslMechanism(f"unknown SCRAM mechanism {number}")
     return MECHANISMS[number]
 
 

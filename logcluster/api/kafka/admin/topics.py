@@ -115,7 +115,7 @@ class TopicRequests:
         for key, topic in {(topic.name, topic.topic_id): topic for topic in topics}.items():
             try:
                 if counts[key] > 1:
-                    raise InvalidRequest("the topic appears more than once in the request")
+                    raise InvalidRequest("duplicate topic in the request")
                 name, topic_id = self._find(topic)
                 self._changes.check(request.caller, DeleteTopics(names=(name,)))
             except LogClusterError as error:
@@ -142,12 +142,12 @@ class TopicRequests:
         """
         topic_id = TopicId(from_uuid(asked.topic_id))
         if any(topic_id) == (asked.name is not None):
-            raise InvalidRequest("give either the name of a topic or its id")
+            raise InvalidRequest("exactly one of topic name and topic id must be specified")
         if asked.name is not None:
             return asked.name, None
         topic = self._brokers.image.topics.get(topic_id)
         if topic is None:
-            raise UnknownTopicId("no topic has this id")
+            raise UnknownTopicId("unknown topic id")
         return topic.name, topic_id
 
     async def _change_topics(
@@ -213,7 +213,7 @@ def _each_once(topics: Sequence[Any]) -> list[tuple[Any, LogClusterError | None]
     """Every topic of a request, once; with an error if it stands there more often."""
     counts = Counter(topic.name for topic in topics)
     return [
-        (topic, InvalidRequest(f"topic {name!r} stands twice in the request") if counts[name] > 1 else None)
+        (topic, InvalidRequest(f"duplicate topic name {name!r} in the request") if counts[name] > 1 else None)
         for name, topic in {topic.name: topic for topic in topics}.items()
     ]
 
@@ -222,21 +222,29 @@ def _new_topic(asked: Any, partitions_default: int) -> NewTopic:
     """Raises: InvalidPartitions, InvalidReplicationFactor, InvalidReplicaAssignment, InvalidRequest, InvalidConfig."""
     without_value = [entry.name for entry in asked.configs if entry.value is None]
     if without_value:
-        raise InvalidConfig(f"{', '.join(without_value)}: a setting needs a value")
+        raise InvalidConfig(f"null value not supported for topic configs: {', '.join(without_value)}")
     config = dict(filter(None, (OF_TOPICS.take(entry.name, entry.value) for entry in asked.configs)))
     if asked.assignments:
         if asked.num_partitions != UNSET or asked.replication_factor != UNSET:
-            raise InvalidRequest("with assignments, partitions and replication factor must be -1")
+            raise InvalidRequest(
+                "the number of partitions and the replication factor must be -1 when a manual assignment is specified"
+            )
         assignments = {entry.partition_index: tuple(entry.broker_ids) for entry in asked.assignments}
         if sorted(assignments) != list(range(len(asked.assignments))):
-            raise InvalidReplicaAssignment("assigned partitions must be numbered from 0, each once")
+            raise InvalidReplicaAssignment(
+                "the partitions of a manual assignment must be a consecutive sequence that starts at 0"
+            )
         return NewTopic(
             name=asked.name, config=config, assignments=tuple(assignments[index] for index in sorted(assignments))
         )
     if asked.num_partitions != UNSET and asked.num_partitions < 1:
-        raise InvalidPartitions(f"{asked.num_partitions} partitions: from 1, or -1 for the default")
+        raise InvalidPartitions(
+            f"the number of partitions must be larger than 0, or -1 for the default, but is {asked.num_partitions}"
+        )
     if asked.replication_factor != UNSET and asked.replication_factor < 1:
-        raise InvalidReplicationFactor(f"replication factor {asked.replication_factor}: from 1, or -1 for the default")
+        raise InvalidReplicationFactor(
+            f"the replication factor must be larger than 0, or -1 for the default, but is {asked.replication_factor}"
+        )
     return NewTopic(
         name=asked.name,
         partitions=partitions_default if asked.num_partitions == UNSET else asked.num_partitions,

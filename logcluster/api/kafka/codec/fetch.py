@@ -103,7 +103,7 @@ def read_fetch(request: Request, name_of: TopicNames) -> Steps[FetchRequest]:
         session_id, session_epoch = reader.fields(_SESSION) if version >= WITH_SESSIONS else (0, -1)
         partitions = yield from read_partitions(reader, version, name_of, partial(_read_position, version=version))
     except READ_ERRORS as error:
-        raise FrameError(f"a fetch request cannot be read: {error}") from error
+        raise FrameError(f"malformed Fetch request: {error}") from error
     is_committed_only = isolation == READ_COMMITTED
     return FetchRequest(
         wait_ms_max, size_bytes_min, size_bytes_max, is_committed_only, session_id, session_epoch, partitions

@@ -22,11 +22,14 @@ FRAME_SIZE_BYTES_MAX: Final = 100 * MIB
 Frame = bytes | bytearray
 
 _FOREIGN: Final = (
-    (b"\x16\x03", "the client speaks TLS, and this listener does not"),
-    (b"\x15\x03", "the client speaks TLS, and this listener does not"),
-    (b"\x93LC", "the client speaks the lane protocol: it belongs to `listeners.lane_port`"),
-    (b"PRI ", "the client speaks gRPC: it belongs to `listeners.grpc_port`"),
-    *((method, "the client speaks HTTP") for method in (b"GET ", b"POST", b"PUT ", b"HEAD", b"DELE", b"OPTI", b"CONN")),
+    (b"\x16\x03", "the client uses TLS, but this listener is plaintext"),
+    (b"\x15\x03", "the client uses TLS, but this listener is plaintext"),
+    (b"\x93LC", "the client uses the lane protocol and must connect to `listeners.lane_port`"),
+    (b"PRI ", "the client uses gRPC and must connect to `listeners.grpc_port`"),
+    *(
+        (method, "the client uses HTTP instead of the Kafka protocol")
+        for method in (b"GET ", b"POST", b"PUT ", b"HEAD", b"DELE", b"OPTI", b"CONN")
+    ),
 )
 """How other protocols begin. Each is the size of an impossible frame."""
 
@@ -98,7 +101,10 @@ class FrameReader:
             if not 0 < size <= FRAME_SIZE_BYTES_MAX:
                 raise FrameError(_why_impossible(size, data[position : position + SIZE.size].tobytes()))
             if size > UNAUTHENTICATED_REQUEST_BYTES_MAX and not self._is_let_in():
-                raise FrameError(f"a request of {size:,} bytes, and the client has not said who it is")
+                raise FrameError(
+                    f"a request of {size:,} bytes exceeds the limit of {UNAUTHENTICATED_REQUEST_BYTES_MAX:,} "
+                    "bytes before authentication"
+                )
             start = position + SIZE.size
             stop = start + size
             if stop > end:
@@ -122,4 +128,4 @@ def _why_impossible(size_bytes: int, start: bytes) -> str:
     for beginning, reason in _FOREIGN:
         if start.startswith(beginning):
             return reason
-    return f"a request of {size_bytes:,} bytes is impossible"
+    return f"invalid request size of {size_bytes:,} bytes; the size must be from 1 to {FRAME_SIZE_BYTES_MAX:,}"

@@ -32,7 +32,7 @@ def read_in_steps(message_class: Any, data: memoryview, version: int) -> Steps[A
     reader = _Reader(data, version, is_flexible=message_class.flexible_version_q(version))
     message = yield from reader.structure(message_class._struct, message_class)
     if reader.position > len(data):
-        raise ValueError("its last field is cut off")
+        raise ValueError("the last field is truncated")
     return message
 
 
@@ -62,7 +62,7 @@ class _Reader:
         if self._part_count % PARTS_PER_STEP:
             return False
         if self._part_count > PARTS_MAX:
-            raise ValueError(f"it has more than {PARTS_MAX:,} parts")
+            raise ValueError(f"the message has more than {PARTS_MAX:,} elements")
         return True
 
     def structure(self, struct: Any, data_class: Any) -> Steps[Any]:
@@ -90,7 +90,7 @@ class _Reader:
         if length == -1:
             return None
         if length > len(self._data) - self.position:
-            raise ValueError("a list is longer than the message")
+            raise ValueError("an array length exceeds the size of the message")
         entries: list[Any] = []
         inner = field.array_of
         for _ in range(length):
@@ -105,7 +105,7 @@ class _Reader:
     def _tags(self, struct: Any, part: Any) -> Steps[None]:
         count = self._unsigned()
         if count > TAGS_MAX:
-            raise ValueError(f"a structure has {count:,} tagged fields")
+            raise ValueError(f"a structure has too many tagged fields ({count:,})")
         known = {field.tag: field for field in struct.tagged_fields(self._version)._fields} if count else {}
         for _ in range(count):
             tag = self._unsigned()

@@ -43,7 +43,7 @@ def _message_class(name: str) -> Any:
     for module in _MODULES:
         if hasattr(module, name):
             return getattr(module, name)
-    raise LookupError(f"kafka-python knows no {name}")
+    raise LookupError(f"kafka-python does not define {name}")
 
 
 def to_uuid(topic_id: bytes) -> UUID:
@@ -82,7 +82,7 @@ class MessageApi:
         self.response = _message_class(f"{name}Response")
         version_min, version_max = versions
         if version_max > self.request.max_version or version_max > self.response.max_version:
-            raise LookupError(f"kafka-python knows {name} only up to version {self.request.max_version}")
+            raise LookupError(f"kafka-python supports {name} only up to version {self.request.max_version}")
         flexible_from = next(
             (version for version in range(version_max + 1) if self.request.flexible_version_q(version)),
             version_max + 1,
@@ -108,9 +108,9 @@ class MessageApi:
             )
             message, end = decode(memoryview(frame), request.start)
         except _READ_ERRORS as error:
-            raise FrameError(f"this is no {self.api.name} of version {version}: {error!r}") from error
+            raise FrameError(f"malformed {self.api.name} request of version {version}: {error!r}") from error
         if end > len(frame):
-            raise FrameError(f"this is no {self.api.name} of version {version}: its last field is cut off")
+            raise FrameError(f"malformed {self.api.name} request of version {version}: the last field is truncated")
         return message
 
     async def write(self, answer: Any, version: int, turns: LoopBudget) -> bytes | bytearray:

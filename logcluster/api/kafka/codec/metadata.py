@@ -70,7 +70,7 @@ def read_metadata(request: Request) -> Steps[MetadataRequest]:
         reader = Reader(request.frame, request.start, is_flexible=request.is_flexible)
         count = reader.nullable_size()
         if count is not None and count > PARTITIONS_PER_REQUEST_MAX:
-            raise ValueError(f"{count} topics are too many")
+            raise ValueError(f"too many topics ({count})")
         topics: list[AskedTopic] = []
         for number in range(count or 0):
             if number % PARTS_PER_STEP == PARTS_PER_STEP - 1:
@@ -82,7 +82,7 @@ def read_metadata(request: Request) -> Steps[MetadataRequest]:
         wants_cluster = version in WITH_CLUSTER_OPERATIONS and bool(reader.fields(_FLAG)[0])
         wants_topics = version >= WITH_OPERATIONS and bool(reader.fields(_FLAG)[0])
     except (IndexError, ValueError, struct_error) as error:
-        raise FrameError(f"a metadata request cannot be read: {error}") from error
+        raise FrameError(f"malformed Metadata request: {error}") from error
     is_for_all = count is None or (version == 0 and not count)
     return MetadataRequest(None if is_for_all else topics, may_create, wants_cluster, wants_topics)
 

@@ -71,7 +71,7 @@ def read_partitions(
             count += 1
             if not count % PARTS_PER_STEP:
                 if count > 2 * PARTITIONS_PER_REQUEST_MAX:
-                    raise ValueError(f"it names more than {PARTITIONS_PER_REQUEST_MAX:,} partitions")
+                    raise ValueError(f"the request has more than {PARTITIONS_PER_REQUEST_MAX:,} partitions")
                 yield STEP_COST
     return partitions
 

@@ -40,7 +40,7 @@ def read_unsigned(data: Buffer, position: int) -> tuple[int, int]:
         value |= (byte & 0x7F) << (7 * index)
         if byte < 0x80:
             return value, position + index + 1
-    raise ValueError("a number is too long")
+    raise ValueError("a varint is too long")
 
 
 def unsigned(value: int) -> bytes:
@@ -63,7 +63,7 @@ def after_tags(data: Buffer, position: int) -> int:
     """
     count, position = read_unsigned(data, position)
     if count > TAGS_MAX:
-        raise ValueError(f"a structure has {count:,} tagged fields")
+        raise ValueError(f"a structure has too many tagged fields ({count:,})")
     for _ in range(count):
         _, position = read_unsigned(data, position)
         size_bytes, position = read_unsigned(data, position)
@@ -108,7 +108,7 @@ class Reader:
     def _take(self, size_bytes: int) -> memoryview:
         end = self.position + size_bytes
         if end > len(self.data):
-            raise IndexError("a field is cut off")
+            raise IndexError("a field is truncated")
         taken = self.data[self.position : end]
         self.position = end
         return taken
@@ -122,14 +122,14 @@ class Reader:
         """A string that cannot be null."""
         text = self.text()
         if text is None:
-            raise ValueError("a name is missing")
+            raise ValueError("a required name is null")
         return text
 
     def nullable_size(self) -> int | None:
         """The length of an array; None: null. Each element takes at least one byte."""
         length = self._length(INT32)
         if length > len(self.data) - self.position:
-            raise ValueError("a list is longer than the message")
+            raise ValueError("an array length exceeds the size of the message")
         return None if length < 0 else length
 
     def size(self) -> int:

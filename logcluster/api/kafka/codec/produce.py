@@ -98,7 +98,7 @@ def read_produce(request: Request, name_of: TopicNames) -> Steps[ProduceRequest]
         acks, timeout_ms = reader.fields(_HEAD)
         partitions = yield from read_partitions(reader, request.version, name_of, _read_records)
     except READ_ERRORS as error:
-        raise FrameError(f"a produce request cannot be read: {error}") from error
+        raise FrameError(f"malformed Produce request: {error}") from error
     return ProduceRequest(transactional_id, acks, timeout_ms, partitions)
 
 

@@ -62,10 +62,10 @@ class ShareFetchRequests:
         if message.is_renew_ack and (
             message.max_wait_ms or message.min_bytes or message.max_bytes or message.max_records
         ):
-            raise InvalidRequest("a request that renews locks asks for no records")
+            raise InvalidRequest("a ShareFetch request that renews locks must not fetch records")
         if epoch == OPENING_EPOCH:
             if batches:
-                raise InvalidRequest("nothing can be acknowledged in a session that begins")
+                raise InvalidRequest("the request that opens a share session must not contain acknowledgements")
             session = self._sessions.open(group, member_id, request.presence)
         else:
             session = self._sessions.next(group, member_id, epoch)
@@ -89,7 +89,7 @@ class ShareFetchRequests:
         worker, epoch = self._member(message, request)
         group, member_id = worker.group, worker.session_id
         if epoch == OPENING_EPOCH:
-            raise InvalidQueueSessionEpoch("a session begins with ShareFetch", session_id=member_id)
+            raise InvalidQueueSessionEpoch("a share session must be opened with ShareFetch", session_id=member_id)
         session, batches = self._sessions.next(group, member_id, epoch), acknowledged(message)
         if epoch == FINAL_EPOCH:
             errors = await self._end(session, worker, message, batches)
@@ -115,7 +115,9 @@ class ShareFetchRequests:
             LogClusterError: the request names no member, or as `QueueRequests.worker`.
         """
         if not message.group_id or not message.member_id or message.share_session_epoch < FINAL_EPOCH:
-            raise InvalidRequest("a share consumer has a group, a member id, and an epoch from -1 on")
+            raise InvalidRequest(
+                "the request must have a group id, a member id and a share session epoch of at least -1"
+            )
         return self._queues.worker(request.caller, message.group_id, message.member_id), message.share_session_epoch
 
     def _change(self, session: ShareSession, worker: QueueWorker, message: Any) -> None:
@@ -144,7 +146,7 @@ class ShareFetchRequests:
         """Raises UnknownTopicId."""
         topic = self._brokers.image.topics.get(key.topic_id)
         if topic is None:
-            raise UnknownTopicId("no topic has this id")
+            raise UnknownTopicId("unknown topic id")
         return FetchPartition(topic.name, key.partition, 0, topic_id=key.topic_id)
 
     def _refused(self, session: ShareSession, worker: QueueWorker) -> Errors:
@@ -260,5 +262,5 @@ def _told(error: LogClusterError | None, prefix: str = "") -> dict[str, Any]:
     if error is None:
         return {}
     # The member named the topic by its id, so a refusal must not reveal the name.
-    message = "the member may not read this topic" if isinstance(error, TopicAuthorizationFailed) else error.message
+    message = "not authorized to read this topic" if isinstance(error, TopicAuthorizationFailed) else error.message
     return {f"{prefix}error_code": error_code(error), f"{prefix}error_message": message}

@@ -81,13 +81,18 @@ def settlements(
         offsets, types = range(batch.first_offset, batch.last_offset + 1), batch.acknowledge_types
         left_count -= len(offsets)
         if not offsets or offsets[0] < next_offset:
-            raise InvalidRequest("ranges of offsets are in order, and have at least one")
+            raise InvalidRequest("acknowledgement batches must be non-empty, in ascending order, and must not overlap")
         if left_count < 0:
-            raise InvalidRequest(f"a member has at most {QUEUE_IN_FLIGHT_COUNT_MAX} records of a partition")
+            raise InvalidRequest(f"a request may acknowledge at most {QUEUE_IN_FLIGHT_COUNT_MAX} records per partition")
         if len(types) not in (1, len(offsets)):
-            raise InvalidRequest("a range has one type for all of its offsets, or one for each")
+            raise InvalidRequest(
+                "an acknowledgement batch must have either one acknowledge type, or one for each offset"
+            )
         if any(kind not in _KINDS or (_KINDS[kind] == "renew" and not may_renew) for kind in types):
-            raise InvalidRequest("an acknowledgement says gap, accept, release or reject; or renew, if the request may")
+            raise InvalidRequest(
+                "the acknowledge type must be gap, accept, release or reject, or renew in a request that sets "
+                "IsRenewAck"
+            )
         next_offset = offsets[-1] + 1
         if len(types) == 1:
             by_kind.setdefault(_KINDS[types[0]], []).extend(offsets)

@@ -68,7 +68,7 @@ class ShareSessions:
                 present = self._present[presence] = {}
                 presence.on_end += (partial(self._on_connection_end, presence),)
             if key not in present and len(present) >= SESSIONS_PER_CONNECTION_MAX:
-                raise Overloaded(f"a connection has at most {SESSIONS_PER_CONNECTION_MAX} share sessions")
+                raise Overloaded(f"the limit of {SESSIONS_PER_CONNECTION_MAX} share sessions per connection is reached")
             present[key] = session
         self._sessions[key] = session
         return session

@@ -99,7 +99,7 @@ class KafkaTransactionRequests:
 
     def _init(self, request: Any) -> InitTransactions:
         if request.transaction_timeout_ms <= 0:
-            raise InvalidTransactionTimeout("a transaction needs time")
+            raise InvalidTransactionTimeout("the transaction timeout must be larger than 0")
         resumes = request.producer_id >= 0
         return InitTransactions(
             transactional_id=request.transactional_id,
@@ -170,7 +170,7 @@ class KafkaTransactionRequests:
                 timeout_ms=REQUEST_TIMEOUT_MS,
             )
             if keeps_epoch and not following.is_of(ProducerKey(request.producer_id, request.producer_epoch)):
-                raise ProducerFenced("the coordinator had aborted the transaction, and used up the producer's epoch")
+                raise ProducerFenced("the coordinator aborted the transaction and bumped the producer epoch")
         except LogClusterError as error:
             return response(error_code=_code(END_TXN, request.version, error))
         return response(error_code=0, producer_id=following.producer_id, producer_epoch=following.producer_epoch)
@@ -182,7 +182,7 @@ def _code(api: MessageApi, version: int, error: LogClusterError) -> int:
     if isinstance(error, TransactionalIdNotFound):
         return INVALID_PRODUCER_ID_MAPPING
     if isinstance(error, TransactionAborted) and (known.aborted is None or version < known.aborted):
-        error = ProducerFenced("the producer's epoch is used up")
+        error = ProducerFenced("the producer epoch is no longer current")
     if isinstance(error, ProducerFenced) and version < known.fenced:
         return InvalidProducerEpoch.code
     return coordinator_error_code(error)

@@ -155,7 +155,7 @@ class AdminRequests:
         self._access.check(caller, Operation.DESCRIBE_TOPIC_CONFIG, name)
         topic = self._loader.image.topic_by_name(name)
         if topic is None:
-            raise UnknownTopicOrPartition(f"there is no topic {name!r}", topic=name)
+            raise UnknownTopicOrPartition(f"topic {name!r} does not exist", topic=name)
         return _config_values(CONFIG_KEYS, topic.config)
 
     def new_topic_config(self, config: Mapping[str, str]) -> list[ConfigValue]:

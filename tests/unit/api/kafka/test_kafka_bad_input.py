@@ -18,20 +18,20 @@ from logcluster.runtime.event_log import Event
 
 METADATA = MessageApi("Metadata", (0, 12))
 BAD = {
-    "unknown API": (frame(999, 0, 1), "there is no API 999"),
-    "negative API": (frame(-1, 0, 1), "there is no API -1"),
+    "unknown API": (frame(999, 0, 1), "unsupported API key 999"),
+    "negative API": (frame(-1, 0, 1), "unsupported API key -1"),
     "version too new": (frame(DIRECT.key, 2, 1), "only 0 to 1"),
-    "version below zero": (frame(DIRECT.key, -1, 1), "Direct of version -1 is not served"),
-    "empty frame": (SIZE.pack(0), "a request of 0 bytes is impossible"),
-    "negative frame": (SIZE.pack(-5), "a request of -5 bytes is impossible"),
-    "oversized frame": (SIZE.pack(FRAME_SIZE_BYTES_MAX + 1), "a request of 104,857,601 bytes is impossible"),
+    "version below zero": (frame(DIRECT.key, -1, 1), "unsupported version -1 of Direct"),
+    "empty frame": (SIZE.pack(0), "invalid request size of 0 bytes"),
+    "negative frame": (SIZE.pack(-5), "invalid request size of -5 bytes"),
+    "oversized frame": (SIZE.pack(FRAME_SIZE_BYTES_MAX + 1), "invalid request size of 104,857,601 bytes"),
     "no header": (SIZE.pack(3) + b"abc", "has no header"),
-    "name without end": (SIZE.pack(12) + b"\x00\x00\x00\x00\x00\x00\x00\x01\x7f\xffab", "is cut off"),
-    "tags without end": (frame(DIRECT.key, 1, 1, b"\xff\xff\xff\xff\x0f"), "is cut off"),
-    "no tags": (frame(DIRECT.key, 1, 1), "is cut off"),
-    "HTTP": (b"GET /metrics HTTP/1.1\r\nHost: broker\r\n\r\n", "speaks HTTP"),
-    "gRPC": (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "speaks gRPC"),
-    "lane": (lane.encode_preface(stream_credit_bytes=1_000, frame_size_bytes_max=10_000), "speaks the lane protocol"),
+    "name without end": (SIZE.pack(12) + b"\x00\x00\x00\x00\x00\x00\x00\x01\x7f\xffab", "is truncated"),
+    "tags without end": (frame(DIRECT.key, 1, 1, b"\xff\xff\xff\xff\x0f"), "is truncated"),
+    "no tags": (frame(DIRECT.key, 1, 1), "is truncated"),
+    "HTTP": (b"GET /metrics HTTP/1.1\r\nHost: broker\r\n\r\n", "uses HTTP"),
+    "gRPC": (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "uses gRPC"),
+    "lane": (lane.encode_preface(stream_credit_bytes=1_000, frame_size_bytes_max=10_000), "uses the lane protocol"),
     "half a message": (frame(METADATA.api.key, 4, 1, b"\x00\x00\x00\x05\x00\x01a"), "this is no Metadata of version 4"),
     "list without end": (frame(METADATA.api.key, 4, 1, b"\x7f\xff\xff\xff"), "this is no Metadata of version 4"),
 }
@@ -69,7 +69,7 @@ async def test_tls_on_a_plain_port_is_told_as_such(caplog: pytest.LogCaptureFixt
         with pytest.raises((ssl.SSLError, ConnectionError)):
             await wire.connect(ssl=ssl.create_default_context(), server_hostname="localhost")
         await until(lambda: told(caplog))
-        assert told(caplog) == ["the client speaks TLS, and this listener does not"]
+        assert told(caplog) == ["the client uses TLS, but this listener is plaintext"]
 
 
 async def test_garbage_is_survived() -> None:

@@ -253,7 +253,7 @@ def test_texts_come_back(value: str | None, is_flexible: bool) -> None:
 
 @pytest.mark.parametrize("is_flexible", [False, True])
 def test_a_list_longer_than_its_message_is_refused(is_flexible: bool) -> None:
-    with pytest.raises(ValueError, match="longer than the message"):
+    with pytest.raises(ValueError, match="exceeds the size of the message"):
         Reader(size(2**31 - 2, is_flexible=is_flexible) + b"ab", 0, is_flexible=is_flexible).size()
 
 

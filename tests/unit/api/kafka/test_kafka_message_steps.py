@@ -118,7 +118,7 @@ async def test_a_large_request_and_its_answer_leave_turns_to_others() -> None:
 async def test_a_request_of_too_many_parts_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(message_steps, "PARTS_MAX", 1_000)
     request = Request(OFFSETS.api, 7, 1, NOBODY, offsets_request(2_000), 0)
-    with pytest.raises(FrameError, match="more than 1,000 parts"):
+    with pytest.raises(FrameError, match="more than 1,000 elements"):
         await OFFSETS.read(request)
 
 

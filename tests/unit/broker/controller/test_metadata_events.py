@@ -75,13 +75,13 @@ def moved(index: int, *, leader_id: int | None = 1, recovering: bool = False) ->
     return PartitionChangeRecord(
         topic_id=TOPIC_ID, partition=index, in_sync_replicas=() if leader_id is None else (leader_id,),
         eligible_leader_replicas=(), last_known_leaders=(), leader_id=leader_id, leader_epoch=1, partition_epoch=1,
-        recovering=recovering, reason="broker 0 fenced: silent for 1500 ms",
+        recovering=recovering, reason="broker 0 fenced: no heartbeat for 1500 ms",
     )  # fmt: skip
 
 
 def commit(image: MetadataImage, records: Sequence[MetadataRecord]) -> MetadataImage:
     after, delta = image.apply(records, offset=2, term=1)
-    tell(image, after, delta, Commit(tuple(records), "silent for 1500 ms", 7))
+    tell(image, after, delta, Commit(tuple(records), "no heartbeat for 1500 ms", 7))
     return after
 
 
@@ -91,15 +91,15 @@ FENCE = BrokerChangeRecord(broker_id=0, broker_epoch=10, fenced=True)
 def test_a_failover_is_told_with_its_reason_and_each_partition(told: Told) -> None:
     commit(cluster(2), [FENCE, moved(0), moved(1)])
     fenced, sums, *elected = told.look()
-    assert fenced == ("broker_fenced", {"broker_id": 0, "broker_epoch": 10, "reason": "silent for 1500 ms"})
+    assert fenced == ("broker_fenced", {"broker_id": 0, "broker_epoch": 10, "reason": "no heartbeat for 1500 ms"})
     assert sums[0] == "leaders_elected"
     assert sums[1] == {
-        "partitions": 2, "without_leader": 0, "reason": "broker 0 fenced: silent for 1500 ms", "duration_ms": 7,
+        "partitions": 2, "without_leader": 0, "reason": "broker 0 fenced: no heartbeat for 1500 ms", "duration_ms": 7,
     }  # fmt: skip
     assert [name for name, _ in elected] == ["leader_elected"] * 2
     assert elected[0][1] == {
         "partition": "orders-0", "leader_id": 1, "leader_epoch": 1, "in_sync_replicas": (1,), "previous_leader_id": 0,
-        "reason": "broker 0 fenced: silent for 1500 ms",
+        "reason": "broker 0 fenced: no heartbeat for 1500 ms",
     }  # fmt: skip
 
 
@@ -124,7 +124,7 @@ def test_an_unclean_election_is_a_warning_however_many_there_are(told: Told) -> 
     assert told.look(logging.WARNING) == [
         ("leader_elected_uncleanly", {
             "partition": "orders-0", "leader_id": 1, "leader_epoch": 1, "in_sync_replicas": (1,),
-            "previous_leader_id": 0, "reason": "broker 0 fenced: silent for 1500 ms",
+            "previous_leader_id": 0, "reason": "broker 0 fenced: no heartbeat for 1500 ms",
         })
     ]  # fmt: skip
 
@@ -185,7 +185,7 @@ async def test_a_broker_that_lapsed_is_fenced_with_the_time_it_was_silent(told: 
         world.quorum.commit()
         (name, facts), *_ = told.look()
         assert (name, facts["broker_id"]) == ("broker_fenced", 1)
-        assert facts["reason"] == "silent for 2000 ms"
+        assert facts["reason"] == "no heartbeat for 2000 ms"
 
 
 # -- what a broker tells ---------------------------------------------------------------------------------------------

@@ -367,7 +367,7 @@ async def test_a_voter_that_starts_late_is_waited_for(unknown_disks: Cluster, ca
     caplog.set_level("INFO", logger="logcluster.raft")
     for node_id in (1, 2):
         await unknown_disks.start(node_id)
-    reason = "waiting for voter 3 to appear for the first election"
+    reason = "waiting for voter 3 to respond before the first election"
     async with asyncio.timeout(10):
         while [driver.hindrance for driver in unknown_disks.drivers.values()] != [reason, reason]:
             await asyncio.sleep(0)
@@ -392,7 +392,7 @@ async def test_empty_stores_beside_a_history_are_reported_and_elect_nobody(
         await unknown_disks.start(node_id)
     drivers = [unknown_disks.drivers[node_id] for node_id in (1, 2)]
     async with asyncio.timeout(10):
-        while not all("the quorum's store here is empty" in (driver.hindrance or "") for driver in drivers):
+        while not all("the local quorum store is empty" in (driver.hindrance or "") for driver in drivers):
             await asyncio.sleep(0)
     assert [driver.term for driver in drivers] == [0, 0]
     warnings = [line for line in caplog.messages if line.startswith("quorum_not_founded reason=voter 3: its cluster")]
