@@ -194,7 +194,7 @@ def test_a_full_limit_is_an_immediate_error(monkeypatch: pytest.MonkeyPatch) -> 
     async def script(world: World, client: Client, broker: JudgedBroker) -> None:
         monkeypatch.setattr("logcluster.core.controller.rights.QUOTAS_MAX", 0)
         began_ms = world.now_ms
-        with pytest.raises(Overloaded, match="more than 0 quotas") as caught:
+        with pytest.raises(Overloaded, match="limit of 0 quotas") as caught:
             await client.admin.set_quotas({QuotaKey(user=""): {"producer_byte_rate": 1_000_000}})
         assert caught.value.definite
         assert world.now_ms - began_ms < 1_000

@@ -101,11 +101,11 @@ class AlterQuotas:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BlockCertificates:
-    """Shut out certificates, or let them in again.
+    """Block or unblock certificates.
 
     Args:
-        certificates: when each one ends, by its fingerprint; 0: unknown.
-        time_ms: by the wall clock; those that had ended by then are forgotten.
+        certificates: the expiry time of each certificate, by fingerprint; 0 if unknown.
+        time_ms: the wall clock; certificates that have expired by then are removed from the list.
     """
 
     certificates: Mapping[str, int]

@@ -134,4 +134,4 @@ async def test_a_client_that_does_not_comes_again(cluster: SyncCluster, files: P
             await asyncio.sleep(0.2)
     finally:
         await producer.stop()
-    assert "the session has ended" in cluster.logs(0)
+    assert "the SASL session has expired" in cluster.logs(0)

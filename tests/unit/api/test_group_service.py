@@ -243,7 +243,7 @@ async def test_more_offsets_than_one_call_may_have_never_reach_the_host(
         await getattr(servicer, method)(request, call())
         assert len(host.asked) == 1
         return
-    with pytest.raises(InvalidRequest, match="at most 3"):
+    with pytest.raises(InvalidRequest, match="the limit is 3"):
         await getattr(servicer, method)(request, call())
     assert host.asked == []
 
@@ -286,7 +286,7 @@ async def test_groups_are_deleted_each_with_its_own_error(host: Host, servicer: 
 async def test_more_groups_than_one_call_may_have_never_reach_the_host(
     host: Host, servicer: GroupServicer, method: str
 ) -> None:
-    with pytest.raises(InvalidRequest, match=f"at most {GROUPS_PER_REQUEST_MAX}"):
+    with pytest.raises(InvalidRequest, match=f"the limit is {GROUPS_PER_REQUEST_MAX}"):
         await getattr(servicer, method)(getattr(pb, f"{method}Request")(groups=TOO_MANY_GROUPS), call())
     assert host.asked == []
 

@@ -183,8 +183,8 @@ def test_rules_are_found_by_filter() -> None:
         (ROOT, "Role:guests", "orders.secret", (False, DENIED, "an ACL for Role:guests denies it")),
         (ROOT, "Role:guests", "orders.new", (False, None, "no ACL allows it")),
         (ROOT, "User:root", "bills", (True, None, "root is a super user")),
-        (NOBODY, "", "bills", (False, None, "no ACL allows it to those who have not said who they are")),
-        (ALICE._replace(is_node=True), "", "bills", (True, None, "it is a node: nodes may do everything")),
+        (NOBODY, "", "bills", (False, None, "no ACL allows it for anonymous clients")),
+        (ALICE._replace(is_node=True), "", "bills", (True, None, "the caller is a cluster node, and nodes have full access")),
     ],
 )
 def test_it_says_who_may_do_what_and_why(caller: Caller, principal: str, name: str, answer: Any) -> None:

@@ -137,4 +137,4 @@ def test_a_partition_that_stands_twice_is_refused_the_second_time(bench):
     )
     results = bench.do(AlterPartitions(broker_id=0, broker_epoch=bench.epoch(0), partitions=(item, item)))
     assert len(results) == 2
-    assert "twice" in results[1].error.message
+    assert "duplicate partition" in results[1].error.message

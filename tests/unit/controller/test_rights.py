@@ -138,10 +138,10 @@ def test_verifiers_that_cannot_be_right_or_are_weak(bench, verifiers, error):
 
 def test_a_name_that_cannot_be_sent_with_a_password_is_for_certificates_only(bench):
     name = "CN=\u2460"  # SASL makes "CN=1" of it
-    with pytest.raises(UnacceptableCredential, match="with a password"):
+    with pytest.raises(UnacceptableCredential, match="password authentication"):
         bench.do(CreateUser(name=name, verifiers=(verifier(),)))
     bench.do(CreateUser(name=name))
-    with pytest.raises(UnacceptableCredential, match="with a password"):
+    with pytest.raises(UnacceptableCredential, match="password authentication"):
         bench.do(AlterUser(name=name, verifiers=(verifier(),)))
 
 
@@ -221,7 +221,7 @@ def test_users_are_bounded(ruled, monkeypatch):
 
 
 def test_a_cluster_on_a_lower_level_has_no_rights():
-    with pytest.raises(UnsupportedVersion, match="users and rights need feature level 2"):
+    with pytest.raises(UnsupportedVersion, match="users and ACLs require feature level 2"):
         Bench(1, demands_proof_of_nodes=True).do(CreateUser(name="root"))
 
 
@@ -237,7 +237,7 @@ def test_there_is_no_first_user_while_anybody_can_act_as_a_node():
     bench = Bench(image=LEVEL_2, demands_proof_of_nodes=True)
     for broker_id in range(3):
         join(bench, broker_id, is_proven=broker_id == 1)
-    with pytest.raises(InvalidRequest, match="towards nodes 0, 2") as caught:
+    with pytest.raises(InvalidRequest, match="disabled on nodes 0, 2") as caught:
         bench.do(CreateUser(name="root"))
     assert "security.secret_file" in caught.value.hint and "tls.node_subjects" in caught.value.hint
     for broker_id in (0, 2):
@@ -341,7 +341,7 @@ def test_rules_are_bounded(bench, monkeypatch):
     ]
     monkeypatch.setattr(LIMITS + "ACLS_PER_REQUEST_MAX", 1)
     for request in (CreateAcls(acls=(READ, READ)), DeleteAcls(filters=(AclFilter(), AclFilter()))):
-        with pytest.raises(InvalidRequest, match="at most 1"):
+        with pytest.raises(InvalidRequest, match="the limit is 1"):
             bench.do(request)
 
 
@@ -414,7 +414,7 @@ def test_quotas_are_bounded(bench, monkeypatch):
     with pytest.raises(Overloaded):
         bench.do(quotas(second))
     monkeypatch.setattr(LIMITS + "QUOTAS_PER_REQUEST_MAX", 1)
-    with pytest.raises(InvalidRequest, match="at most 1"):
+    with pytest.raises(InvalidRequest, match="the limit is 1"):
         bench.do(quotas(first, second))
 
 
@@ -442,12 +442,12 @@ def test_a_fingerprint_has_one_form(bench, fingerprint):
 def test_blocked_certificates_are_bounded(bench, monkeypatch):
     monkeypatch.setattr(LIMITS + "BLOCKED_CERTIFICATES_MAX", 1)
     bench.do(BlockCertificates(certificates={ONE: 1_000}))
-    with pytest.raises(Overloaded, match="more than 1"):
+    with pytest.raises(Overloaded, match="limit of 1 "):
         bench.do(BlockCertificates(certificates={OTHER: 0}, time_ms=500))
     bench.do(BlockCertificates(certificates={OTHER: 0}, time_ms=1_500))
     assert bench.image.rights.blocked_certificates == {OTHER: 0}
     monkeypatch.setattr(LIMITS + "CERTIFICATES_PER_REQUEST_MAX", 1)
-    with pytest.raises(InvalidRequest, match="at most 1"):
+    with pytest.raises(InvalidRequest, match="the limit is 1"):
         bench.do(BlockCertificates(certificates={ONE: 0, OTHER: 0}, unblock=True))
 
 

@@ -143,7 +143,7 @@ def test_no_setting_needs_a_level_that_does_not_exist() -> None:
 def test_a_service_that_some_nodes_do_not_know_is_refused_for_certain() -> None:
     known = replace(EMPTY, offset=1, feature_level=2)
     known.check_feature_level(2, "queues")
-    with pytest.raises(UnsupportedVersion, match="queues need feature level 3, the cluster has 2"):
+    with pytest.raises(UnsupportedVersion, match="queues require feature level 3, but the cluster is at level 2"):
         known.check_feature_level(3, "queues")
 
 

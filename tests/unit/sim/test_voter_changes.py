@@ -164,7 +164,7 @@ def test_what_makes_no_sense_is_refused_with_the_next_step() -> None:
             assert caught.value.hint or words.startswith(("runs", "the node id"))
         down(world, 2)
         await world.sleep_ms(2_000)
-        with pytest.raises(InvalidRequest, match="too few of the voters that would be left"):
+        with pytest.raises(InvalidRequest, match="a majority of the voters would not be reachable"):
             await ask(world, lambda client: client.admin.remove_voter(1))
         with pytest.raises(InvalidRequest, match="node 2 does not respond"):
             await ask(world, lambda client: client.admin.replace_voter(2))

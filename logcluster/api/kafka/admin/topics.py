@@ -1,4 +1,4 @@
-"""CreateTopics, DeleteTopics, CreatePartitions and DeleteRecords; one bad topic of a request harms no other."""
+"""CreateTopics, DeleteTopics, CreatePartitions and DeleteRecords. Each topic succeeds or fails separately."""
 
 from __future__ import annotations
 

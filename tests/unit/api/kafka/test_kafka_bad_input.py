@@ -20,7 +20,7 @@ METADATA = MessageApi("Metadata", (0, 12))
 BAD = {
     "unknown API": (frame(999, 0, 1), "unsupported API key 999"),
     "negative API": (frame(-1, 0, 1), "unsupported API key -1"),
-    "version too new": (frame(DIRECT.key, 2, 1), "only 0 to 1"),
+    "version too new": (frame(DIRECT.key, 2, 1), "versions are 0 to 1"),
     "version below zero": (frame(DIRECT.key, -1, 1), "unsupported version -1 of Direct"),
     "empty frame": (SIZE.pack(0), "invalid request size of 0 bytes"),
     "negative frame": (SIZE.pack(-5), "invalid request size of -5 bytes"),
@@ -32,8 +32,8 @@ BAD = {
     "HTTP": (b"GET /metrics HTTP/1.1\r\nHost: broker\r\n\r\n", "uses HTTP"),
     "gRPC": (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "uses gRPC"),
     "lane": (lane.encode_preface(stream_credit_bytes=1_000, frame_size_bytes_max=10_000), "uses the lane protocol"),
-    "half a message": (frame(METADATA.api.key, 4, 1, b"\x00\x00\x00\x05\x00\x01a"), "this is no Metadata of version 4"),
-    "list without end": (frame(METADATA.api.key, 4, 1, b"\x7f\xff\xff\xff"), "this is no Metadata of version 4"),
+    "half a message": (frame(METADATA.api.key, 4, 1, b"\x00\x00\x00\x05\x00\x01a"), "malformed Metadata request of version 4"),
+    "list without end": (frame(METADATA.api.key, 4, 1, b"\x7f\xff\xff\xff"), "malformed Metadata request of version 4"),
 }
 
 
