@@ -1,11 +1,18 @@
-"""logcluster: a distributed, replicated commit log.
+"""logcluster: a distributed, replicated commit log and queue.
 
-    import logcluster
-    async with logcluster.connect("127.0.0.1:7070") as client: ...
+```python
+import logcluster
 
-The client's names and all errors are here; the server is not. Everything is loaded when it is first used, so that
-importing costs next to nothing. `logcluster.sync` is the blocking client, `logcluster.testing` starts test clusters,
-`logcluster.tracing` joins what is done with records to the traces they belong to.
+async with logcluster.connect("127.0.0.1:7070") as client:
+    ...
+```
+
+This package exports the asynchronous client, its result types and all errors. Each name is imported on first use, so
+`import logcluster` is fast and loads no server code.
+
+- `logcluster.sync` is the blocking client.
+- `logcluster.testing` starts clusters for tests.
+- `logcluster.tracing` links the processing of records to OpenTelemetry traces.
 """
 
 from __future__ import annotations

@@ -1,12 +1,13 @@
-"""`Cluster`: real brokers for anybody's tests, in processes of their own, on free ports and temporary directories.
+"""Clusters of real broker processes for tests. Requires `pip install 'logcluster[server]'`.
 
-    async with Cluster(brokers=3) as cluster:
-        async with cluster.client() as client:
-            await client.admin.create_topic("orders", partitions=6, replication_factor=3)
-        await cluster.kill(await cluster.leader_of("orders", 0))
+```python
+async with Cluster(brokers=3) as cluster:
+    async with cluster.client() as client:
+        await client.admin.create_topic("orders", partitions=6, replication_factor=3)
+    await cluster.kill(await cluster.leader_of("orders", 0))
+```
 
-Everything is gone when the block is left: processes, directories, ports. The brokers also end when the thread that
-started them does, so an aborted test run leaves nothing behind. `Cluster.sync` is the same with blocking methods.
+`Cluster.sync` creates a cluster with blocking methods.
 """
 
 from __future__ import annotations
@@ -37,14 +38,17 @@ STOP_TIMEOUT_MS: Final = 5_000
 
 
 class Cluster:
-    """A cluster of real broker processes; `async with`.
+    """A cluster of broker processes on free local ports. Start it with `async with`.
+
+    Leaving the block stops the brokers and deletes their temporary files. The brokers also exit when the thread that
+    started them does, so an aborted test run leaves no processes behind.
 
     Args:
-        brokers: how many; the first three are controllers too.
-        settings: additions to every node.toml, section -> key -> value.
-        tls: how its clients connect, where `settings` have a section `tls`; as of `logcluster.connect`.
-        directory: where to keep the files; they are then not deleted. Default: a temporary directory.
-        ready_timeout_ms: how long the start may take.
+        brokers: The number of brokers. The first three are also controllers.
+        settings: Settings to add to every `node.toml`, as `{section: {key: value}}`.
+        tls: The `tls` option for the cluster's clients, if `settings` has a `tls` section.
+        directory: The directory for the brokers' files, which is then kept. Defaults to a temporary directory.
+        ready_timeout_ms: How long to wait for brokers to become ready, in milliseconds.
     """
 
     def __init__(
@@ -68,6 +72,7 @@ class Cluster:
         self._processes: NodeProcesses | None = None
         self._process_id = os.getpid()
         self.cluster_id = SystemEntropy().random_id().hex()
+        """The randomly generated cluster id."""
 
     async def __aenter__(self) -> Self:
         self._process_id = os.getpid()
@@ -101,10 +106,10 @@ class Cluster:
 
     @property
     def processes(self) -> NodeProcesses:
-        """The processes, for what the methods here do not offer.
+        """The low-level process manager, for operations that this class does not offer.
 
         Raises:
-            RuntimeError: the block was not entered.
+            RuntimeError: The cluster has not been started.
         """
         if self._processes is None:
             raise RuntimeError("the cluster is not started; use `async with Cluster() as cluster`")
@@ -112,86 +117,127 @@ class Cluster:
 
     @property
     def directory(self) -> Path:
-        """Where the nodes keep their files."""
+        """The directory that contains the brokers' files."""
         if self._directory is None:
             raise RuntimeError("the cluster is not started; use `async with Cluster() as cluster`")
         return self._directory
 
     @property
     def bootstrap(self) -> str:
-        """gRPC addresses of all brokers, separated by commas."""
+        """The gRPC addresses of all brokers, separated by commas."""
         return ",".join(plan.grpc_endpoint for plan in self.processes.plans.values())
 
     @property
     def kafka_bootstrap(self) -> str:
-        """Addresses of all brokers for clients of Apache Kafka, separated by commas."""
+        """The addresses of all Kafka listeners, separated by commas."""
         return ",".join(plan.kafka_endpoint for plan in self.processes.plans.values())
 
     @property
     def broker_ids(self) -> list[int]:
-        """Every broker, running or not."""
+        """The ids of all brokers, including stopped ones."""
         return list(self.processes.plans)
 
     def node(self, broker_id: int) -> NodePlan:
-        """Addresses and files of one broker."""
+        """Return the addresses and file paths of a broker.
+
+        Args:
+            broker_id: The broker id.
+        """
         return self.processes.plan(broker_id)
 
     def pid(self, broker_id: int) -> int | None:
-        """Process id; None when it does not run."""
+        """Return the process id of a broker, or `None` if it is not running.
+
+        Args:
+            broker_id: The broker id.
+        """
         return self.processes.pid(broker_id)
 
     def state(self, broker_id: int) -> ProcessState:
-        """Running, paused or stopped."""
+        """Return whether the process of a broker is running, paused or stopped.
+
+        Args:
+            broker_id: The broker id.
+        """
         return self.processes.state(broker_id)
 
     def client(self, **options: Any) -> Client:
-        """A client of this cluster, not yet connected; `options` go to `logcluster.connect`."""
+        """Create a client for this cluster. It connects when its block is entered.
+
+        Args:
+            **options: Options for `logcluster.connect`.
+        """
         import logcluster
 
         return logcluster.connect(self.bootstrap, **{"tls": self._tls, **options})
 
     async def kill(self, broker_id: int) -> None:
-        """kill -9."""
+        """Kill a broker with SIGKILL.
+
+        Args:
+            broker_id: The broker id.
+        """
         await self.processes.kill(broker_id)
 
     async def pause(self, broker_id: int) -> None:
-        """SIGSTOP: it keeps its connections and answers nothing."""
+        """Freeze a broker with SIGSTOP. Its connections stay open, but it does not respond.
+
+        Args:
+            broker_id: The broker id.
+        """
         await self.processes.pause(broker_id)
 
     async def resume(self, broker_id: int) -> None:
-        """SIGCONT."""
+        """Resume a paused broker with SIGCONT.
+
+        Args:
+            broker_id: The broker id.
+        """
         await self.processes.resume(broker_id)
 
     async def stop(self, broker_id: int) -> None:
-        """SIGTERM, a clean shutdown, and wait until it is gone."""
+        """Shut down a broker cleanly with SIGTERM, and wait until it has exited.
+
+        Args:
+            broker_id: The broker id.
+        """
         self.processes.plan(broker_id)
         await self.processes.stop([broker_id])
 
     async def start(self, broker_id: int, *, wait: bool = True) -> None:
-        """Start a broker that was killed or stopped, on its old data.
+        """Restart a killed or stopped broker with its existing data.
 
         Args:
-            wait: until it is ready.
+            broker_id: The broker id.
+            wait: Wait until the broker is ready.
         """
         self.processes.spawn(broker_id)
         if wait:
             await self.wait_ready([broker_id])
 
     async def wait_ready(self, broker_ids: list[int] | None = None) -> None:
-        """Wait until the brokers (default: all) say that they are ready.
+        """Wait until brokers report that they are ready.
+
+        Args:
+            broker_ids: The brokers to wait for. Defaults to all brokers.
 
         Raises:
-            NotReady: one ended; the message holds the end of its log.
-            RequestTimedOut: not in time.
+            NotReady: A broker has exited. The message contains the end of its log.
+            RequestTimedOut: A broker was not ready within `ready_timeout_ms`.
         """
         await self.processes.wait_ready(broker_ids, timeout_ms=self._ready_timeout_ms)
 
     async def leader_of(self, topic: str, partition: int, *, timeout_ms: int = 10_000) -> int:
-        """Id of the broker that leads the partition now; waits while there is none.
+        """Return the broker id of the current leader of a partition, waiting for an election if necessary.
+
+        Args:
+            topic: The topic name.
+            partition: The partition number.
+            timeout_ms: How long to wait for a leader, in milliseconds.
 
         Raises:
-            UnknownTopicOrPartition: there is no such partition.
-            LeaderNotAvailable: still none after the timeout.
+            UnknownTopicOrPartition: The topic does not exist.
+            LeaderNotAvailable: The partition still has no leader after the timeout.
         """
         async with self.client(**self._as_node()) as client:
             deadline_ms = self._clock.monotonic_ms() + timeout_ms
@@ -205,22 +251,31 @@ class Cluster:
                 await self._clock.sleep_ms(20)
 
     def _as_node(self) -> dict[str, str]:
-        """How a client comes in that may ask for anything, whatever users the test has made."""
+        """Credentials with full access, regardless of the users that the test has created."""
         secret_file = self._settings.get("security", {}).get("secret_file", self.node(0).secret_path)
         return {"user": NODE_USER, "password_file": str(secret_file)} if secret_file else {}
 
     def logs(self, broker_id: int) -> str:
-        """Everything the broker has written to its log."""
+        """Return the full log output of a broker.
+
+        Args:
+            broker_id: The broker id.
+        """
         return self.processes.plan(broker_id).log_path.read_text(errors="replace")
 
     @classmethod
     def sync(cls, brokers: int = 3, **options: Any) -> SyncCluster:
-        """The same with blocking methods: `with Cluster.sync(brokers=3) as cluster`."""
+        """Create a cluster with blocking methods: `with Cluster.sync(brokers=3) as cluster`.
+
+        Args:
+            brokers: The number of brokers.
+            **options: The other arguments of `Cluster`.
+        """
         return SyncCluster(cls(brokers, **options))
 
 
 class SyncCluster:
-    """A `Cluster` whose methods block; `with`. Not for use inside a running event loop."""
+    """A `Cluster` with blocking methods. Create it with `Cluster.sync`, outside a running event loop."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
@@ -244,51 +299,89 @@ class SyncCluster:
 
     @property
     def bootstrap(self) -> str:
-        """gRPC addresses of all brokers, separated by commas."""
+        """The gRPC addresses of all brokers, separated by commas."""
         return self._cluster.bootstrap
 
     @property
     def kafka_bootstrap(self) -> str:
-        """Addresses of all brokers for clients of Apache Kafka, separated by commas."""
+        """The addresses of all Kafka listeners, separated by commas."""
         return self._cluster.kafka_bootstrap
 
     @property
     def broker_ids(self) -> list[int]:
-        """Every broker, running or not."""
+        """The ids of all brokers, including stopped ones."""
         return self._cluster.broker_ids
 
     def node(self, broker_id: int) -> NodePlan:
-        """Addresses and files of one broker."""
+        """Return the addresses and file paths of a broker.
+
+        Args:
+            broker_id: The broker id.
+        """
         return self._cluster.node(broker_id)
 
     def pid(self, broker_id: int) -> int | None:
-        """Process id; None when it does not run."""
+        """Return the process id of a broker, or `None` if it is not running.
+
+        Args:
+            broker_id: The broker id.
+        """
         return self._cluster.pid(broker_id)
 
     def kill(self, broker_id: int) -> None:
-        """kill -9."""
+        """Kill a broker with SIGKILL.
+
+        Args:
+            broker_id: The broker id.
+        """
         self._run(self._cluster.kill(broker_id))
 
     def pause(self, broker_id: int) -> None:
-        """SIGSTOP."""
+        """Freeze a broker with SIGSTOP. Its connections stay open, but it does not respond.
+
+        Args:
+            broker_id: The broker id.
+        """
         self._run(self._cluster.pause(broker_id))
 
     def resume(self, broker_id: int) -> None:
-        """SIGCONT."""
+        """Resume a paused broker with SIGCONT.
+
+        Args:
+            broker_id: The broker id.
+        """
         self._run(self._cluster.resume(broker_id))
 
     def stop(self, broker_id: int) -> None:
-        """SIGTERM, and wait until it is gone."""
+        """Shut down a broker cleanly with SIGTERM, and wait until it has exited.
+
+        Args:
+            broker_id: The broker id.
+        """
         self._run(self._cluster.stop(broker_id))
 
     def start(self, broker_id: int, *, wait: bool = True) -> None:
-        """Start a broker that was killed or stopped."""
+        """Restart a killed or stopped broker with its existing data.
+
+        Args:
+            broker_id: The broker id.
+            wait: Wait until the broker is ready.
+        """
         self._run(self._cluster.start(broker_id, wait=wait))
 
     def leader_of(self, topic: str, partition: int) -> int:
-        """Id of the broker that leads the partition now."""
+        """Return the broker id of the current leader of a partition, waiting up to 10 seconds for an election.
+
+        Args:
+            topic: The topic name.
+            partition: The partition number.
+        """
         return self._run(self._cluster.leader_of(topic, partition))
 
     def logs(self, broker_id: int) -> str:
-        """Everything the broker has written to its log."""
+        """Return the full log output of a broker.
+
+        Args:
+            broker_id: The broker id.
+        """
         return self._cluster.logs(broker_id)

@@ -1,11 +1,13 @@
-"""Traces by OpenTelemetry on the consumer's side; needs `pip install 'logcluster[traces]'`.
+"""OpenTelemetry tracing for consumers. Requires `pip install 'logcluster[traces]'`.
 
-    async for record in consumer:
-        with logcluster.tracing.processing(record):
-            ...  # belongs to the trace in which the record was sent
+```python
+async for record in consumer:
+    with logcluster.tracing.processing(record):
+        ...  # part of the trace in which the record was sent
+```
 
-Producers put the context into records by themselves with `logcluster.connect(..., traces=True)`, and
-`GroupConsumer.process` takes it out again. See docs/tracing.md.
+With `logcluster.connect(..., traces=True)`, producers add the trace context to records, and the `process` methods of
+consumers and queues create these spans automatically.
 """
 
 from logcluster.client.tracing import context_of, processing

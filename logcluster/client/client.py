@@ -1,6 +1,6 @@
-"""`connect` and what it returns: one object for admin calls, producers and consumers.
+"""`connect` and the `Client` that it returns, which creates producers, consumers and queues.
 
-Invariant: leaving the client's block flushes and closes its open producers, then ends its calls and connections.
+Invariant: closing the client flushes and closes its open producers, then cancels its calls and closes its connections.
 """
 
 from __future__ import annotations
@@ -58,9 +58,9 @@ from logcluster.wire.gen.logcluster.v1 import data_pb2
 
 DEFAULT_PORT = 7070
 FETCH_SIZE_BYTES = 16 * 1024 * 1024
-"""Asked of a broker at a time, over all partitions."""
+"""The size limit of one fetch from a broker, over all partitions."""
 WAIT_MS_DEFAULT: dict[Carrier, int] = {"lane": 60_000, "grpc": 500}
-"""How long a fetch waits at a broker. Over gRPC one that fell silent would not be noticed until its end."""
+"""How long a fetch waits at a broker. Over gRPC, a silent broker is noticed only when the fetch times out."""
 _ACKS: dict[object, int] = {
     "all": data_pb2.ACKS_ALL,
     -1: data_pb2.ACKS_ALL,
@@ -87,27 +87,35 @@ def connect(  # noqa: PLR0913 - what a client can be told
     token_file: str | Path | None = None,
     traces: bool = False,
 ) -> Client:
-    """Make a client of the cluster that is reachable at these addresses; it connects when its block is entered.
+    """Create a client for the cluster at the given addresses. The client connects when its block is entered.
 
     Args:
-        bootstrap: gRPC addresses of some brokers, `host:port`; several may stand in a list, or in one text with commas.
-            By default 127.0.0.1:7070.
-        transport: "lane" for speed, "grpc" where only HTTP/2 passes.
-        connect_timeout_ms: how long to look for a first broker.
-        request_timeout_ms: for admin calls and look-ups, retries included.
-        topic_wait_ms: how long a topic that nobody knows (yet) is waited for.
-        metadata_age_ms_max: how often a consumer looks for new partitions.
-        tls: True trusts the authorities that this system trusts; a `Tls` names files. Host names are always verified.
-        user: who this is to the cluster, with its `password`, which is never sent; only where a cluster has users.
-        password_file: a file whose first line is the password; read for each new connection, so that it may change.
-        token: an OIDC bearer token, in place of user and password.
-        token_file: a file with the token; read for each new connection, and before the token expires.
-        traces: make OpenTelemetry spans of what is sent and processed, and let records carry their context; see
-            docs/tracing.md. Needs `pip install 'logcluster[traces]'`.
+        *bootstrap: The gRPC addresses of one or more brokers, as `HOST:PORT`. Each argument is an address, a
+            comma-separated string or a list. One reachable broker is enough. Defaults to `127.0.0.1:7070`.
+        transport: `"lane"` is the fastest. Use `"grpc"` on networks that allow only HTTP/2. gRPC cannot be used under
+            gevent, or in a process that was forked while a gRPC client was open.
+        connect_timeout_ms: How long to wait for the first connection to a broker, in milliseconds.
+        request_timeout_ms: The timeout of admin calls and lookups in milliseconds, including retries.
+        topic_wait_ms: How long to wait for an unknown topic to appear, in milliseconds.
+        metadata_age_ms_max: How often consumers refresh the metadata to find new partitions, in milliseconds.
+        tls: `True` enables TLS and trusts the system's certificate authorities. A `Tls` object names certificate files.
+            Host names are always verified.
+        user: The user name, for a cluster that has users. Requires `password` or `password_file`.
+        password: The password. The client authenticates with SCRAM, so the password itself is never sent.
+        password_file: A file whose first line is the password. It is read for each new connection, so the password can
+            be rotated.
+        token: An OIDC bearer token, instead of a user name and password.
+        token_file: A file that contains the token. It is read for each new connection, and again before the token
+            expires.
+        traces: Create OpenTelemetry spans for sending and processing, and propagate the trace context in record
+            headers. Requires `pip install 'logcluster[traces]'`.
+
+    Returns:
+        A client that is not connected yet.
 
     Raises:
-        InvalidConfig: an address or the transport is malformed, `user`, `password` and `token` do not fit together, or
-            traces are wanted and OpenTelemetry is missing.
+        InvalidConfig: An address or the transport is invalid, the credential options conflict, or `traces` is set and
+            OpenTelemetry is not installed.
     """
     try:
         endpoints = [Endpoint.parse(text) for text in addresses_of(bootstrap)] or [Endpoint("127.0.0.1", DEFAULT_PORT)]
@@ -130,17 +138,15 @@ def connect(  # noqa: PLR0913 - what a client can be told
 
 
 class Client:
-    """A connection to a cluster; `async with`. Made by `connect`.
+    """A connection to a cluster. Create it with `connect`.
 
-    Args:
-        sources: channels by carrier; by default real ones. Closed with the client.
-        tls: for real channels; None: plain text.
-        identity: with what real channels prove who this is; see `rpc.credentials`.
-        clock, generator: by default the system's.
-        standby: for members of groups; by default a thread, where channels are real.
+    ```python
+    async with logcluster.connect("broker-0:7070", "broker-1:7070") as client:
+        ...
+    ```
 
-    Raises:
-        InvalidConfig: `bootstrap` is a text, or the options want traces and OpenTelemetry is missing.
+    Entering the block connects to the cluster, and leaving it calls `close`. Open one client per process, and share it
+    among all producers, consumers and queues. A forked child process must open its own client.
     """
 
     def __init__(
@@ -156,6 +162,11 @@ class Client:
         generator: random.Random | None = None,
         standby: Standby | None = None,
     ) -> None:
+        """Applications call `connect` instead. The remaining arguments let the simulator replace the environment.
+
+        `sources` are the channels for each transport, which the client closes; `tls` and `identity` apply only to the
+        default channels. `standby` runs heartbeats while the event loop is blocked, by default in a thread.
+        """
         given: object = bootstrap
         if isinstance(given, str):
             raise InvalidConfig(
@@ -179,14 +190,14 @@ class Client:
         self._admin: Admin | None = None
 
     async def __aenter__(self) -> Self:
-        """Connect.
+        """Connect to the cluster.
 
         Raises:
-            BrokerNotAvailable: nobody answers at any address.
-            AuthenticationFailed: user and password, or the token, are not right.
-            ClusterAuthorizationFailed: the cluster has users, and none is given.
-            TlsHandshakeFailed: one side has TLS and the other has not, or a certificate was refused.
-            InvalidConfig: a file that TLS needs cannot be used.
+            BrokerNotAvailable: No broker is reachable at any bootstrap address.
+            AuthenticationFailed: The user name, password or token is wrong.
+            ClusterAuthorizationFailed: The cluster requires authentication, and no credentials were given.
+            TlsHandshakeFailed: Only one side uses TLS, or a certificate was rejected.
+            InvalidConfig: A TLS file cannot be used.
         """
         if self._context is not None:
             self._context.origin.check()
@@ -264,10 +275,12 @@ class Client:
         await self._close(error)
 
     async def close(self) -> None:
-        """Flush and close open producers, then disconnect. Does nothing if called again, or in a forked child.
+        """Flush and close all open producers, then disconnect. An open transaction is aborted.
+
+        Does nothing if the client is already closed, or in a forked child process.
 
         Raises:
-            RecordsLost: records that were never awaited were not written.
+            RecordsLost: Records whose results were never checked could not be written.
         """
         await self._close(None)
 
@@ -289,19 +302,19 @@ class Client:
 
     @property
     def admin(self) -> Admin:
-        """Topics, brokers and configuration."""
+        """The admin client, for topics, groups, queues, brokers, users and ACLs."""
         if self._admin is None:
             self._refuse()
         return self._admin
 
     @property
     def dead_letters(self) -> DeadLetters:
-        """What groups could not process: list, read, send back, purge."""
+        """The interface to list, read, redrive and purge dead letters."""
         return DeadLetters(self, self._open())
 
     @property
     def cluster_id(self) -> str | None:
-        """The cluster's id as the brokers say it."""
+        """The id of the cluster, as reported by the brokers."""
         if self._context is None:
             self._refuse()
         return self._context.cache.cluster_id
@@ -321,26 +334,32 @@ class Client:
         transactional_id: str | None = None,
         transaction_timeout_ms: int = 60_000,
     ) -> Producer:
-        """Make a producer; `async with`.
+        """Create a producer. It must be opened with `async with` before it can send.
 
         Args:
-            acks: "all" in-sync replicas, 1 for the leader alone, 0 for nobody.
-            linger_ms: how long a batch may wait for more records while earlier ones are in flight; a record with
-                nothing before it never waits.
-            batch_size_bytes: of a batch before compression; a larger record gets a batch of its own. The topic's
-                `max.message.bytes` bounds what is sent.
-            compression: "zstd", "lz4", "snappy", "gzip" or "none"; small batches go as they are.
-            buffer_size_bytes: of all records without an outcome.
-            delivery_timeout_ms: from taking a record to giving it up, retries included.
-            idempotent: retries never write twice; by default with `acks="all"`, and only possible then.
-            max_in_flight: batches on their way per partition, 1 to 5.
-            transactional_id: a name that this producer and its successors share, each one's own among those that run
-                at the same time. The producer then sends in transactions, see `Producer.transaction`; entering its
-                block ends whoever had the name before.
-            transaction_timeout_ms: the cluster aborts a transaction that is open for longer.
+            acks: When a record is acknowledged: `"all"` when all in-sync replicas have it, `1` when the leader has it,
+                `0` without waiting for the broker. `-1`, `"leader"` and `"none"` are the respective aliases.
+            linger_ms: How long a batch may wait for more records while earlier batches are in flight, in milliseconds
+                (up to 60,000). A record is sent immediately if nothing is in flight.
+            batch_size_bytes: The maximum size of a batch before compression. A larger record gets its own batch. The
+                topic's `max.message.bytes` limits the size that is sent.
+            compression: `"zstd"`, `"lz4"`, `"snappy"`, `"gzip"` or `"none"`. Small batches are not compressed.
+            buffer_size_bytes: The maximum total size of unacknowledged records. When the buffer is full, `send` and
+                `send_many` wait, and `send_nowait` raises `BufferFull`.
+            delivery_timeout_ms: How long the producer tries to deliver a record, in milliseconds and including retries
+                (up to 24 hours).
+            idempotent: Prevent retries from writing duplicates. Requires `acks="all"`, and is then on by default.
+            max_in_flight: The maximum number of unacknowledged batches per partition, from 1 to 5. It is always 1 with
+                `transport="grpc"`.
+            transactional_id: Makes the producer transactional; see `Producer.transaction`. The id must be unique among
+                running producers and stay the same across restarts. Opening the producer fences the previous producer
+                with this id and aborts its open transaction.
+            transaction_timeout_ms: How long a transaction may stay open before the cluster aborts it, in milliseconds.
 
         Raises:
-            InvalidConfig, InvalidRequiredAcks, UnsupportedCompression: an argument is out of range.
+            InvalidConfig: An argument is out of range, or two arguments conflict.
+            InvalidRequiredAcks: `acks` is invalid.
+            UnsupportedCompression: `compression` is unknown.
         """
         context = self._open()
         if acks not in _ACKS or isinstance(acks, bool):
@@ -427,28 +446,38 @@ class Client:
         buffer_size_bytes: int = 64 * 1024 * 1024,
         **group_options: Unpack[ConsumerGroupOptions],
     ) -> Consumer:
-        """Make a consumer of one or more topics; `async with`, then `async for`.
+        """Create a consumer. Open it with `async with`, and read with `async for`.
 
         Args:
-            start: "earliest", "latest" (the default), an offset, a datetime or `Timestamp`; or a mapping from partition
-                to these, which then also says which partitions are read.
-            until: the same, exclusive: iteration ends there. "end" is the end of the log when the block is entered.
-            partitions: numbers, or pairs of topic and number; by default all, also those added later.
-            max_records: iteration ends after so many.
-            isolation: "read_committed" leaves out records of open and aborted transactions.
-            with_expired: read also records whose time to live is over.
-            on_out_of_range: what to do when the position is no longer in the log, or when the topic was deleted and
-                created again: raise, or go on at one end of the log. With `until` the latter is always an error.
-            max_wait_ms: how long a broker holds a fetch that finds nothing, at most. By default as long as it is heard,
-                up to a minute; over gRPC, which does not tell, half a second.
-            partition_size_bytes_max: asked of a partition at a time.
-            buffer_size_bytes: fetched ahead of the user, in all.
-            group_options: `group="billing"` makes a member of that group; see `ConsumerGroupOptions`. `start` is then
-                where to begin where nothing is committed, "earliest" by default; `until` and `partitions` cannot be
-                given.
+            *topics: The topics to read. At least one is required, unless a group consumer has a `pattern`.
+            start: Where to start: `"earliest"`, `"latest"`, an offset, a `datetime` or a `Timestamp`. Defaults to
+                `"latest"`. A mapping from partition to position also selects the partitions to read. In a group,
+                `start` applies to partitions without a committed offset, defaults to `"earliest"` and cannot be a
+                mapping.
+            until: Where to stop, exclusive, in the same forms as `start`. `"end"` is the end of the log at the time the
+                consumer is opened. By default, the consumer waits for new records. Not allowed in a group.
+            partitions: The partitions to read, as numbers or `(topic, number)` pairs. Defaults to all partitions,
+                including those added later. Not allowed in a group.
+            max_records: Stop after this many records. By default, there is no limit.
+            isolation: `"read_committed"` hides the records of open and aborted transactions. `"read_uncommitted"`
+                returns all records.
+            with_expired: Also return records whose time to live has expired.
+            on_out_of_range: What to do when the position is no longer in the log, or the topic was deleted and
+                recreated: `"error"` raises, and `"earliest"` or `"latest"` continues from there. With `until`, a
+                recreated topic is always an error.
+            max_wait_ms: How long a broker holds a fetch that finds no records, in milliseconds. The broker responds as
+                soon as records arrive. Defaults to 60,000, which is the maximum, or 500 with `transport="grpc"`.
+            partition_size_bytes_max: The maximum number of bytes to fetch from one partition per request.
+            buffer_size_bytes: The maximum number of bytes to prefetch, over all partitions.
+            **group_options: `group="billing"` makes the consumer a member of that group. `ConsumerGroupOptions`
+                describes the other options.
+
+        Returns:
+            A `GroupConsumer` if `group` is given, otherwise a `Consumer`.
 
         Raises:
-            InvalidRequest: no topic is named, or an argument is out of range.
+            InvalidRequest: No topic is given, or an argument is invalid.
+            InvalidConfig: A size or time limit is out of range.
         """
         context = self._open()
         if group_options:
@@ -545,22 +574,27 @@ class Client:
         )
 
     def resume(self, token: str) -> PreparedTransaction:
-        """The prepared transaction with this token, to be committed or aborted.
+        """Return the prepared transaction with this token, so that it can be committed or aborted.
 
         Args:
-            token: as `Transaction.prepare` gave it, to this process or another one.
+            token: The token that `Transaction.prepare` returned, in this process or another one.
 
         Raises:
-            InvalidRequest: this is no token.
+            InvalidRequest: The token is malformed.
         """
         return PreparedTransaction(token, context=self._open())
 
     def check_back(self, name: str, decide: Decide) -> CheckBack:
-        """Answer when the cluster asks what has become of transactions prepared under a name; `async with`.
+        """Create a listener that resolves undecided prepared transactions. Open it with `async with`.
 
         Args:
-            decide: given a token, says whether it is to be committed (True) or aborted (False), which is then done;
-                None: nobody knows yet, ask again. A coroutine function, or a function, which runs in a thread.
+            name: The name that was passed to `Transaction.prepare`.
+            decide: A function that takes a token and returns `True` to commit, `False` to abort, or `None` to be called
+                again later. `False` must be final. A coroutine function runs on the event loop, and a plain function
+                runs in a thread.
+
+        Raises:
+            InvalidRequest: `name` is empty, or `decide` is not callable.
         """
         return CheckBack(name, decide, context=self._open())
 
@@ -574,17 +608,22 @@ class Client:
         prefetch: int | None = None,
         processing_timeout_ms: int | None = None,
     ) -> Queue:
-        """Make a worker of a queue, whose records are settled one by one; `async with`, then `async for`.
+        """Create a queue worker. Open it with `async with`, and read with `async for`.
 
         Args:
-            group: the workers that share the records; has to be named.
-            ordered: "key": a record comes when all earlier ones with its key are settled. All workers want the same.
-            prefetch: how many records may wait in this program, at least one from each broker. By default few while the
-                application is slow, so that other workers have them, and more as it gets quicker.
-            processing_timeout_ms: a record that the application has for so long is released, as failed; None: never.
+            topic: The topic to read. Required.
+            *topics: Additional topics to read.
+            group: The name of the group whose workers share the records. Required.
+            ordered: With `"key"`, a record is delivered only after all earlier records with the same key are settled.
+                All workers of a group must use the same value. By default, there is no ordering.
+            prefetch: The maximum number of records to buffer in this worker, up to 10,000; each broker may send at
+                least one. By default, the number adapts to the processing speed, and prefetched records that wait
+                longer than one second are returned to the queue, which does not count as a failure.
+            processing_timeout_ms: How long the application may hold a record, in milliseconds, before it is released as
+                failed. By default, there is no limit, and locks are renewed as long as the process runs.
 
         Raises:
-            InvalidRequest: no topic or no group is named, or an argument is out of range.
+            InvalidRequest: The topic or group is missing, or an argument is out of range.
         """
         context = self._open()
         options = queue_options(

@@ -42,16 +42,20 @@ Taken = TypeVar("Taken", list[ConsumerRecord], RecordColumns)
 
 
 class Consumer:
-    """Reads records; made by `Client.consumer`, used with `async with` and `async for`.
+    """Reads records from topics. Create it with `Client.consumer`.
 
-    A service that is told to end finishes its current record and leaves:
+    ```python
+    async with client.consumer("orders") as consumer:
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, consumer.stop)
+        async for record in consumer:
+            print(record.value)
+    ```
 
-        async with client.consumer("orders") as consumer:
-            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, consumer.stop)
-            async for record in consumer: ...
+    The records of each partition arrive in offset order. Leaving a loop and starting another one neither skips nor
+    repeats records. After an error, the application can read again from the same consumer.
 
-    An exception that leaves the block has a note that names the current record. Once left, a consumer can be entered
-    again, and is as if newly made.
+    An exception that leaves the block gets a note that identifies the current record. A closed consumer can be opened
+    again, and then starts over.
     """
 
     def __init__(
@@ -112,12 +116,12 @@ class Consumer:
             add_note(error, f"while processing {place_of(records)}")
 
     def stop(self) -> None:
-        """Take no more records: iterating, reading or processing ends, as at the end, behind what was delivered.
+        """Stop delivering records. Iteration, `read` and `process` then end normally.
 
-        In a group, what is done is committed then, and handlers that run are waited for. A record that lies before one
-        that a handler has begun is handled, too, so that none is handled twice.
+        A group consumer waits for running handlers and commits the processed records. It also handles any record that
+        precedes one whose handler has started, so that no record is handled twice.
 
-        May be called at any time, also by a signal handler of the event loop; calling again does nothing.
+        This method can be called at any time, including from a signal handler. Calling it again has no effect.
         """
         if is_handler_thread(loop := self._context.origin.loop):
             call_and_wait(loop, self.stop)
@@ -129,7 +133,7 @@ class Consumer:
             self._fetcher.tell()
 
     async def close(self) -> None:
-        """Stop fetching; calling again does nothing."""
+        """Stop fetching and release the consumer's resources. Does nothing if it is already closed."""
         if self._fetcher is not None:
             self._fetcher.close()
         await self._scope.close()
@@ -137,7 +141,7 @@ class Consumer:
     # Reading.
 
     def __aiter__(self) -> Resumable[ConsumerRecord]:
-        """Iterate over records; `anext` may be cancelled, or raise, and be called again: the next record comes then."""
+        """Iterate over records. After a cancellation or an error, the iterator continues with the next record."""
         return Resumable(self._records)
 
     async def _records(self, renew: Renew) -> AsyncGenerator[ConsumerRecord, None]:
@@ -157,23 +161,37 @@ class Consumer:
     def batches(
         self, *, max_records: int | None = None, max_wait_ms: int | None = None
     ) -> Resumable[list[ConsumerRecord]]:
-        """Iterate over lists of records of one partition each, as fetched; much cheaper per record than one by one.
+        """Iterate over lists of records. This uses much less CPU time per record than iterating over single records.
 
         Args:
-            max_records: of a list; by default what a batch in the log holds.
-            max_wait_ms: yield an empty list when nothing came for so long; by default wait.
-        Cancellation: of `anext`: nothing was taken; call it again.
+            max_records: The maximum length of a list. Defaults to the size of a batch in the log.
+            max_wait_ms: Yield an empty list if no record arrives for this many milliseconds. By default, wait
+                indefinitely.
+
+        Returns:
+            An iterator of lists. The records of one list are from the same partition.
+
+        Cancellation:
+            No records are consumed, and iteration can continue.
         """
         check_batch_bound(max_records)
         return Resumable(lambda renew: self._batches(renew, Deliveries.take, max_records, max_wait_ms))
 
     def columns(self, *, max_records: int | None = None, max_wait_ms: int | None = None) -> Resumable[RecordColumns]:
-        """Iterate as `batches` does, over columns of values, keys and so on: the cheapest way to read much.
+        """Iterate over batches in columnar form. This is the fastest way to read, because it creates no record objects.
+
+        Positions and commits work as they do for `batches`.
 
         Args:
-            max_records: of which columns are yielded together; by default what a batch in the log holds.
-            max_wait_ms: yield columns of no records when nothing came for so long; by default wait.
-        Cancellation: of `anext`: nothing was taken; call it again.
+            max_records: The maximum number of records per item. Defaults to the size of a batch in the log.
+            max_wait_ms: Yield empty columns if no record arrives for this many milliseconds. By default, wait
+                indefinitely.
+
+        Returns:
+            An iterator of `RecordColumns`, each from one partition.
+
+        Cancellation:
+            No records are consumed, and iteration can continue.
         """
         check_batch_bound(max_records)
         return Resumable(lambda renew: self._batches(renew, Deliveries.take_columns, max_records, max_wait_ms))
@@ -205,9 +223,10 @@ class Consumer:
             raise
 
     async def take_loop(self, max_records: int) -> Iterator[ConsumerRecord] | None:
-        """The next records of one partition, for a loop in another thread; None at the end.
+        """Return the next records of one partition for a loop in another thread, or `None` at the end.
 
-        How far that loop is, the consumer knows at any time. It may end the iterator: then other records come next.
+        Used by the client itself; not for applications. The consumer tracks the progress of that loop, and may end the
+        iterator early.
         """
         await self._ask_for_more()
         if not self._deliveries.has_ready and not await self._load():
@@ -215,11 +234,17 @@ class Consumer:
         return self._deliveries.loop_elsewhere(max_records, self._pace.looked_ms)
 
     def seen(self, count: int) -> None:
-        """So many records of `take_loop` the other thread has seen when its loop was interrupted."""
+        """Record how many records of `take_loop` the other thread saw before it was interrupted.
+
+        Used by the client itself; not for applications.
+        """
         self._deliveries.seen_elsewhere(count)
 
     async def take_batch(self, max_records: int) -> list[ConsumerRecord] | None:
-        """The next records of one partition, at least one; None at the end. See `take_loop` for loops."""
+        """Return at least one record of one partition, or `None` at the end.
+
+        Used by the client itself; not for applications.
+        """
         await self._ask_for_more()
         while not (records := self._deliveries.take(max_records)):
             if not await self._load():
@@ -228,32 +253,43 @@ class Consumer:
         return records
 
     def give_back(self, records: Sequence[ConsumerRecord] | RecordColumns) -> None:
-        """Take back records of one partition that were taken last and nobody has looked at."""
+        """Return the most recently taken records of one partition, which the application has not seen.
+
+        Used by the client itself; not for applications.
+        """
         if records:
             self._deliveries.give_back(records)
             if self._fetcher is not None:
                 self._fetcher.pump()
 
     def is_at(self, record: ConsumerRecord) -> None:
-        """Of the records that `take_batch` gave last the application works on this one; those before are done."""
+        """Mark a record of the last `take_batch` as current, and the records before it as processed.
+
+        Used by the client itself; not for applications.
+        """
         self._deliveries.is_at(record, self._clock.monotonic_ms())
 
     async def read(self, max_records: int, *, timeout_ms: int | None = None) -> list[ConsumerRecord]:
-        """Read up to `max_records`; fewer when the consumer's end, the time or an error comes first.
+        """Read up to `max_records` records.
 
-        In a group it also ends where a partition of it is lost: what is read of that one afterwards may begin further
-        back, and belongs to the next call.
-
-        An error that comes after some records is raised by the next call, once these have been returned.
+        The call returns fewer records if the timeout expires, the consumer reaches its end, or a group consumer loses a
+        partition. If an error occurs after some records were read, they are returned, and the next call raises the
+        error.
 
         Args:
-            timeout_ms: how long to wait for all of them; None: as long as it takes; 0: what is there already.
+            max_records: The number of records to wait for.
+            timeout_ms: How long to wait for all of them, in milliseconds. `0` returns only records that are already
+                fetched. By default, wait indefinitely.
+
+        Returns:
+            The records, possibly from several partitions.
 
         Raises:
-            LogClusterError: a partition cannot be read on.
-            UnknownServerError: the consumer has failed for good, for a bug.
-        Cancellation: nothing was taken; the records come again with the next call. To get what came within some time,
-            give `timeout_ms`.
+            UnknownServerError: The consumer has failed permanently because of a bug.
+            LogClusterError: A partition cannot be read. The other partitions continue.
+
+        Cancellation:
+            No records are consumed; the next call returns them. To read with a time limit, use `timeout_ms`.
         """
         await self._ask_for_more()
         deadline_ms = None if timeout_ms is None else self._clock.monotonic_ms() + timeout_ms
@@ -392,36 +428,48 @@ class Consumer:
 
     @property
     def assignment(self) -> list[TopicPartition]:
-        """The partitions that are read."""
+        """The partitions that the consumer currently reads."""
         return [state.name for state in self._subscription.states]
 
     def positions(self) -> dict[TopicPartition, int]:
-        """The offset of the next record to come, for each partition whose position is known."""
+        """Return the offset of the next record for each partition whose position is known."""
         if is_handler_thread(loop := self._context.origin.loop):
             return call_and_wait(loop, self.positions)
         self._deliveries.settle()
         return {state.name: state.position for state in self._subscription.states if state.position is not None}
 
     def position(self, partition: PartitionKey) -> int | None:
-        """The offset of the next record to come; None while it is not known yet."""
+        """Return the offset of the next record of a partition, or `None` if it is not known yet.
+
+        Args:
+            partition: A `(topic, number)` pair, or only the number if the consumer reads one topic.
+
+        Raises:
+            InvalidRequest: The consumer does not read the partition.
+        """
         if is_handler_thread(loop := self._context.origin.loop):
             return call_and_wait(loop, lambda: self.position(partition))
         self._deliveries.settle()
         return self._state(partition).position
 
     def lag(self) -> dict[TopicPartition, int]:
-        """Records between position and end, by what the last answers said."""
+        """Return the number of unread records for each partition, as of the latest fetch responses."""
         if is_handler_thread(loop := self._context.origin.loop):
             return call_and_wait(loop, self.lag)
         self._deliveries.settle()
         return {state.name: lag for state in self._subscription.states if (lag := state.lag) is not None}
 
     async def seek(self, point: Points, *, partition: PartitionKey | None = None) -> None:
-        """Go on from another place: of all partitions, of one, or with a mapping of several.
+        """Move the position of one, several or all partitions.
+
+        Args:
+            point: `"earliest"`, `"latest"`, an offset, a `datetime` or a `Timestamp`, or a mapping from partition to
+                one of these.
+            partition: The partition to move, if `point` is not a mapping. Defaults to all partitions.
 
         Raises:
-            InvalidRequest: the consumer does not read a partition that is named.
-            LogClusterError: a leader could not be asked for an offset.
+            InvalidRequest: The consumer does not read a given partition.
+            LogClusterError: The offset could not be looked up.
         """
         if isinstance(point, Mapping):
             targets = [(self._state(key), place) for key, place in point.items()]
@@ -443,7 +491,11 @@ class Consumer:
         self._fetcher.pump()
 
     def pause(self, *partitions: PartitionKey) -> None:
-        """Hand out nothing more of these partitions (all, if none is named) until `resume`."""
+        """Stop delivering records from some partitions until `resume` is called.
+
+        Args:
+            *partitions: Partition numbers or `(topic, number)` pairs. Defaults to all partitions.
+        """
         if is_handler_thread(loop := self._context.origin.loop):
             call_and_wait(loop, lambda: self.pause(*partitions))
             return
@@ -452,7 +504,11 @@ class Consumer:
             state.is_paused = True
 
     def resume(self, *partitions: PartitionKey) -> None:
-        """Go on where `pause` stopped."""
+        """Continue delivering records from paused partitions.
+
+        Args:
+            *partitions: Partition numbers or `(topic, number)` pairs. Defaults to all partitions.
+        """
         if is_handler_thread(loop := self._context.origin.loop):
             call_and_wait(loop, lambda: self.resume(*partitions))
             return

@@ -1,8 +1,8 @@
-"""Dead letters: which there are, and what becomes of them; `client.dead_letters`.
+"""`client.dead_letters`: lists, reads, redrives and purges dead letters.
 
-A letter is settled when a mark in its own partition says so. The mark is written in the transaction that sends the
-record back, so both are there or neither is. One command at a time settles letters of a topic: it has the topic's
-transactional id, and whoever comes next takes that away and sees all that was settled before.
+A dead letter is settled when a marker in its own partition says so. The marker is written in the transaction that
+redrives the record, so either both exist or neither does. One call at a time settles the dead letters of a topic: it
+holds the topic's transactional id, and the next call fences it and sees everything that it settled.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ WHERE: Final = ("reason", "error", "topic", "key")
 _TOPIC_SETTING: Final = "queue.dead.letter.topic"
 
 Where = Mapping[str, str]
-"""What letters must have: `reason`, `topic` and `key` exactly, and `error` somewhere in what was said."""
+"""Filters for dead letters: `reason`, `topic` and `key` match exactly, and `error` matches a substring."""
 Settled = Literal["redriven", "purged"]
 
 
@@ -52,62 +52,67 @@ class DeadLetter:
     """A record that a group could not process."""
 
     record: ConsumerRecord
-    """The letter as it is in the topic of the dead letters; the record's own key, value and headers are in it."""
+    """The record in the dead-letter topic, with the original key, value and headers."""
     history: LetterHistory
-    """Where the record was, and what happened to it."""
+    """The origin of the record and the reason for its failure."""
     redrive_count: int
-    """How often it was sent back before."""
+    """How many times the record has been redriven before."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeadLetterListing:
-    """The dead letters of a group in one topic."""
+    """A summary of the dead letters of one group in one dead-letter topic."""
 
     group: str
+    """The group name."""
     topic: str
+    """The dead-letter topic."""
     undecided_count: int
+    """The number of dead letters that have been neither redriven nor purged."""
     settled_count: int
-    """Sent back, or purged."""
+    """The number of dead letters that have been redriven or purged."""
     oldest_ms: int | None
-    """When the oldest undecided one was made, since 1970; None: there is none."""
+    """When the oldest undecided dead letter was written, in milliseconds since 1970, or `None` if there is none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeadLetterReceipt:
-    """What has become of letters; while it goes on, of those until now."""
+    """The result of a redrive or purge, or its progress so far."""
 
     group: str
+    """The group name."""
     topic: str
-    """Of the dead letters."""
+    """The dead-letter topic."""
     count: int = 0
-    """How many were settled; with `dry_run`, how many would be."""
+    """The number of dead letters that were settled, or that would be in a dry run."""
     topics: Mapping[str, int] = field(default_factory=dict)
-    """Where they went, or, if they were purged, came from; with how many."""
+    """The counts by destination topic, or by original topic for a purge."""
     left: Mapping[str, int] = field(default_factory=dict)
-    """Why others could not be sent back, with how many; they stay undecided."""
+    """The number of dead letters that could not be redriven, by reason. They remain undecided."""
     is_dry_run: bool = False
+    """Whether this is the result of a dry run."""
     other_groups: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    """Of a redrive with `dry_run`: by topic, the other groups that would receive the records, too."""
+    """For the dry run of a redrive, the other groups that would also receive the records, by topic."""
 
 
 OnProgress = Callable[[DeadLetterReceipt], object]
 
 
 class DeadLetters:
-    """List, read, send back and purge what groups could not process."""
+    """Operations on the records that groups could not process. Available as `Client.dead_letters`."""
 
     def __init__(self, client: Client, context: Context) -> None:
         self._client = client
         self._context = context
 
     async def groups(self) -> builtins.list[DeadLetterListing]:
-        """Who has dead letters, and how many; all of them are read for that.
+        """Return the dead-letter counts of every group, sorted by group and topic.
 
-        Looks into topics called `dlq.…`, and into those that the settings of queues name.
+        This reads all topics whose names start with `dlq.`, and all dead-letter topics that are configured for queues.
 
         Raises:
-            TopicAuthorizationFailed: the caller may see a queue, but not its dead letters.
-            LogClusterError: some broker did not answer within the client's request timeout.
+            TopicAuthorizationFailed: The caller has access to a queue, but not to its dead-letter topic.
+            LogClusterError: A broker did not respond within the client's request timeout.
         """
         topics = await self._client.admin.list_topics()
         names = {name for name in topics if name.startswith(DEAD_LETTER_TOPICS)}
@@ -125,16 +130,17 @@ class DeadLetters:
     async def read(
         self, group: str, *, where: Where | None = None, topic: str | None = None
     ) -> AsyncIterator[DeadLetter]:
-        """The undecided letters of a group, partition by partition in the order in which they were made.
+        """Iterate over the undecided dead letters of a group, oldest first within each partition.
 
         Args:
-            where: only letters with this `reason`, `topic` (where they come from) or `key`, or with this in their
-                `error`; all that is given must hold.
-            topic: of the dead letters; by default the one that the group's settings name.
+            group: The consumer group or queue group.
+            where: Filters, all of which must match. `reason`, `topic` (the original topic) and `key` match exactly;
+                `error` matches a substring. Defaults to all dead letters of the group.
+            topic: The dead-letter topic. Defaults to the group's `queue.dead.letter.topic` setting.
 
         Raises:
-            InvalidRequest: `where` has other names.
-            LogClusterError: the letters cannot be read.
+            InvalidRequest: `where` has an unknown key.
+            LogClusterError: The dead-letter topic cannot be read.
         """
         is_wanted = _filter(group, where)
         name = topic or await self._topic_of(group)
@@ -156,25 +162,36 @@ class DeadLetters:
         dry_run: bool = False,
         on_progress: OnProgress | None = None,
     ) -> DeadLetterReceipt:
-        """Send undecided letters back to the partitions that they come from, each once.
+        """Send undecided dead letters back to their original partitions, each exactly once.
 
-        They go without their history, with a header `dlq.redrive-count`, and every group that reads the topic gets
-        them; `dry_run` names these groups. A letter only returns to a topic that its group reads, or that `where`
-        names. Letters that are made meanwhile stay. Called again after it was interrupted, it goes on.
+        The copies have no history headers, but get a `dlq.redrive-count` header. Every group that reads the topic
+        receives them. A dead letter is sent only to a topic that its group reads or that `where` names.
+
+        Dead letters that are written during the call are not included. After an interruption, call this method again to
+        continue.
 
         Args:
-            where, topic: as `read`.
-            only_group: write no copy; the group's queue delivers the original record again, if it is still in the
-                log. After an interruption, the last 500 records at most may be delivered twice.
-            to: write the records to this existing topic instead, for example one that only this group reads.
-            rate: letters a second, at most.
-            dry_run: only count them.
-            on_progress: told what has been done after each transaction.
+            group: The consumer group or queue group.
+            where: Filters, all of which must match. `reason`, `topic` (the original topic) and `key` match exactly;
+                `error` matches a substring. Defaults to all dead letters of the group.
+            topic: The dead-letter topic. Defaults to the group's `queue.dead.letter.topic` setting.
+            only_group: For a queue, redeliver the original record to this group only, without writing a copy. The
+                original must still be in the log. After an interruption, up to 500 records may be delivered twice.
+            to: An existing topic to write to instead of the original one. Cannot be combined with `only_group`.
+            rate: The maximum number of dead letters per second. By default, there is no limit.
+            dry_run: Only count the dead letters, and list the other groups that would receive them.
+            on_progress: A function that receives the receipt so far after each transaction.
+
+        Returns:
+            The numbers of dead letters that were redriven and that were left.
 
         Raises:
-            ProducerFenced: somebody else has begun to settle letters of this topic; what was done until then stays.
-            LogClusterError: as `Transaction.commit`; what was done before stays.
-        Cancellation: the last transaction may be committed.
+            ProducerFenced: Another redrive or purge of the same dead-letter topic has started. Earlier progress is
+                kept.
+            LogClusterError: A transaction failed; see `Transaction.commit`. Earlier progress is kept.
+
+        Cancellation:
+            The last transaction may or may not have been committed.
         """
         if only_group and to is not None:
             raise InvalidRequest("`only_group` and `to` cannot be combined")
@@ -200,12 +217,29 @@ class DeadLetters:
         dry_run: bool = False,
         on_progress: OnProgress | None = None,
     ) -> DeadLetterReceipt:
-        """Give undecided letters up: nobody sees them again.
+        """Discard undecided dead letters.
 
-        Settled letters at the beginning of a partition are also deleted from it; other records never are.
+        Settled dead letters at the start of each partition are also deleted from the log. Other records are never
+        deleted.
 
-        Args and Raises: as `redrive`.
-        Cancellation: the last transaction may be committed.
+        Args:
+            group: The consumer group or queue group.
+            where: Filters, all of which must match. `reason`, `topic` (the original topic) and `key` match exactly;
+                `error` matches a substring. Defaults to all dead letters of the group.
+            topic: The dead-letter topic. Defaults to the group's `queue.dead.letter.topic` setting.
+            dry_run: Only count the dead letters.
+            on_progress: A function that receives the receipt so far after each transaction.
+
+        Returns:
+            The number of dead letters that were purged.
+
+        Raises:
+            ProducerFenced: Another redrive or purge of the same dead-letter topic has started. Earlier progress is
+                kept.
+            LogClusterError: A transaction failed; see `Transaction.commit`. Earlier progress is kept.
+
+        Cancellation:
+            The last transaction may or may not have been committed.
         """
         work = _Work("purged", rate=None, on_progress=on_progress)
         return await self._settle(group, work, where=where, topic=topic, dry_run=dry_run)

@@ -26,7 +26,11 @@ def _no_outcome() -> asyncio.InvalidStateError:
 
 
 class RecordFuture:
-    """The outcome of one record; await it, any number of times, from any number of tasks."""
+    """The pending result of `Producer.send_nowait`. Awaiting it returns the `RecordAck` or raises the error.
+
+    Any number of tasks can await it. Cancelling a waiting task does not affect the record. Once the application has
+    seen a failure through this future, the producer no longer reports it as `RecordsLost`.
+    """
 
     __slots__ = ("_batch", "_index", "_timestamp_ms")
 
@@ -44,15 +48,15 @@ class RecordFuture:
         return batch
 
     def done(self) -> bool:
-        """Whether the outcome is known."""
+        """Return whether the record has been acknowledged or has failed."""
         return self._leaf().is_done
 
     def result(self) -> RecordAck:
-        """The acknowledgement.
+        """Return the acknowledgement without waiting.
 
         Raises:
-            LogClusterError: the record was not written, or (`definite` false) may not have been.
-            asyncio.InvalidStateError: the outcome is not known yet.
+            LogClusterError: The record failed. If `definite` is false, it may have been written.
+            asyncio.InvalidStateError: The result is not available yet.
         """
         batch = self._leaf()
         if not batch.is_done:
@@ -74,10 +78,10 @@ class RecordFuture:
         )
 
     def exception(self) -> LogClusterError | None:
-        """Why the record was not written, or None.
+        """Return the error of a failed record, or `None` if the record was acknowledged.
 
         Raises:
-            asyncio.InvalidStateError: the outcome is not known yet.
+            asyncio.InvalidStateError: The result is not available yet.
         """
         batch = self._leaf()
         if not batch.is_done:
@@ -87,7 +91,11 @@ class RecordFuture:
         return batch.error
 
     def add_done_callback(self, callback: Callable[[RecordFuture], object]) -> None:
-        """Have the event loop call `callback` with this future once the outcome is known; at once, if it is."""
+        """Register a function to call on the event loop when the result is available.
+
+        Args:
+            callback: A function that takes this future. It is called immediately if the future is already done.
+        """
         origin = self._batch.origin
         if origin is not None and is_handler_thread(origin.loop):
             call_and_wait(origin.loop, partial(self.add_done_callback, callback))
@@ -112,9 +120,9 @@ class RecordFuture:
 
 
 class SentRecords(Sequence[RecordAck]):
-    """The acknowledgements of many records, in the order they were sent; made when looked at.
+    """The acknowledgements of `Producer.send_many`: a sequence of `RecordAck` in the order of the records.
 
-    Holds runs of records that lie side by side in a batch, so that a million records cost a few hundred entries.
+    Each acknowledgement is created when it is accessed, so a million records need only a few hundred entries.
     """
 
     def __init__(self) -> None:
@@ -126,21 +134,25 @@ class SentRecords(Sequence[RecordAck]):
         """So many runs, from the first on, are known to have found their partitions."""
 
     def add(self, batch: Batch, index: int, count: int, timestamp_ms: int) -> None:
-        """`count` records from place `index` of the batch on; they share a timestamp."""
+        """Add `count` records with one timestamp, starting at `index` in the batch.
+
+        Used by the client itself; not for applications.
+        """
         self._runs.append((batch, index, timestamp_ms))
         self._starts.append(self._count)
         self._count += count
 
     def add_held(self, future: RecordFuture, timestamp_ms: int) -> None:
-        """One record more, which may have no partition yet; see `find_held`."""
+        """Add one record that may not have a partition yet; see `find_held`.
+
+        Used by the client itself; not for applications.
+        """
         self.add(future._batch, future._index, 1, timestamp_ms)
 
     async def find_held(self) -> None:
-        """Wait until all of these have partitions.
+        """Wait until all records have partitions, and raise the error of the first that cannot get one.
 
-        Raises:
-            LogClusterError: why one of them has none, and was not written.
-        Cancellation: the records are still written.
+        Used by the client itself; not for applications.
         """
         new, self._found_count = self._runs[self._found_count :], len(self._runs)
         failure: LogClusterError | None = None
@@ -157,11 +169,17 @@ class SentRecords(Sequence[RecordAck]):
 
     @property
     def batches(self) -> list[Batch]:
-        """The batches that hold the records, each once, in order."""
+        """The batches that contain the records, in order.
+
+        Used by the client itself; not for applications.
+        """
         return list(dict.fromkeys(batch for batch, _, _ in self._runs))
 
     def losses(self) -> list[tuple[Batch, int]]:
-        """Batches and how many of these records each holds; whoever asks has asked for the outcome of all."""
+        """Return each batch with its number of these records, and mark their results as checked.
+
+        Used by the client itself; not for applications.
+        """
         ends = [*self._starts[1:], self._count]
         found = []
         for (batch, first, _), start, end in zip(self._runs, self._starts, ends, strict=True):
@@ -190,7 +208,11 @@ class SentRecords(Sequence[RecordAck]):
         return self.future(index).result()
 
     def future(self, index: int) -> RecordFuture:
-        """One record; negative numbers count from the end."""
+        """Return the future of one record.
+
+        Args:
+            index: The position of the record. A negative index counts from the end.
+        """
         number = range(self._count)[index]
         run = bisect_right(self._starts, number) - 1
         batch, first, timestamp_ms = self._runs[run]

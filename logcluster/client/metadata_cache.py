@@ -28,63 +28,85 @@ class Leader(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BrokerFacts:
-    """One broker of an answer."""
+    """The description of a registered broker."""
 
     broker_id: int
+    """The broker id."""
     host: str
+    """The advertised host name or address."""
     grpc_port: int
+    """The port of the gRPC listener."""
     lane_port: int
+    """The port of the lane listener."""
     http_port: int = 0
+    """The port of the HTTP listener for metrics and health checks."""
     kafka_port: int = 0
-    """0: it does not listen for clients of Apache Kafka."""
+    """The port of the Kafka listener, or 0 if it is disabled."""
     rack: str = ""
+    """The rack of the broker. Empty if none is configured."""
     broker_epoch: int = 0
+    """The epoch of the broker's current registration."""
     state: str = "active"
-    """"active", "fenced", "shutting-down" or "unknown"."""
+    """One of `"active"`, `"fenced"`, `"shutting-down"` and `"unknown"`."""
     is_disk_full: bool = False
-    """Whether it takes no records before there is room again."""
+    """Whether the broker rejects records because its disk is full."""
     machine: str = ""
-    """The same for brokers that fail together; empty: the cluster's version does not say."""
+    """The machine of the broker; brokers on one machine fail together. Empty if the cluster does not report it."""
 
     @property
     def is_active(self) -> bool:
+        """Whether `state` is `"active"`."""
         return self.state == "active"
 
     @property
     def grpc_endpoint(self) -> Endpoint:
+        """The address of the gRPC listener."""
         return Endpoint(self.host, self.grpc_port)
 
     @property
     def lane_endpoint(self) -> Endpoint:
+        """The address of the lane listener."""
         return Endpoint(self.host, self.lane_port)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PartitionFacts:
-    """One partition of an answer."""
+    """The leader and replicas of a partition."""
 
     partition: int
+    """The partition number."""
     leader_id: int | None
+    """The broker id of the leader, or `None` if there is no leader."""
     leader_epoch: int
+    """The leader epoch, which increases with every change of leader."""
     partition_epoch: int = 0
+    """The partition epoch, which increases with every change of the partition's metadata."""
     replicas: tuple[int, ...] = ()
+    """The broker ids of all replicas, with the preferred leader first."""
     in_sync_replicas: tuple[int, ...] = ()
+    """The broker ids of the in-sync replicas."""
     eligible_leader_replicas: tuple[int, ...] = ()
+    """The broker ids of replicas outside the ISR that have all committed records and may become leader."""
     offline_replicas: tuple[int, ...] = ()
+    """The broker ids of the replicas that are offline."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopicFacts:
-    """One topic of an answer; `partitions` ordered by number."""
+    """The description of a topic."""
 
     name: str
+    """The topic name."""
     topic_id: bytes
+    """The unique id of the topic. A recreated topic gets a new id."""
     is_internal: bool = False
+    """Whether the brokers manage the topic."""
     partitions: tuple[PartitionFacts, ...] = ()
+    """The partitions, ordered by number."""
 
     @property
     def replication_factor(self) -> int:
-        """Of its best replicated partition."""
+        """The highest number of replicas of any partition."""
         return max((len(partition.replicas) for partition in self.partitions), default=0)
 
 

@@ -63,9 +63,17 @@ ATTEMPT_MS_MAX = 10_000
 
 
 class Producer:
-    """Writes records; made by `Client.producer`, used with `async with`.
+    """Writes records to topics. Create it with `Client.producer`.
 
-    Leaving the block flushes. If records that nobody awaited were lost, it raises `RecordsLost`.
+    ```python
+    async with client.producer() as producer:
+        ack = await producer.send("orders", b"value", key=b"alice")
+    ```
+
+    Leaving the block flushes the producer. It raises `RecordsLost` if a record failed and the application never checked
+    its result. If the block is cancelled, the flush is limited to 5 seconds.
+
+    A broker rejects a batch as a whole, so one invalid record also fails the valid records of its batch.
     """
 
     def __init__(self, options: AccumulatorOptions, *, context: Context, acks: int) -> None:
@@ -98,10 +106,11 @@ class Producer:
         )
 
     async def __aenter__(self) -> Self:
-        """Begin; a producer whose block was left begins anew, under another producer id.
+        """Open the producer. A closed producer can be opened again, and then gets a new producer id.
 
         Raises:
-            InvalidRequest: it is open, or its client is not, or belongs to another event loop or process.
+            InvalidRequest: The producer is already open, or its client is closed or belongs to another event loop or
+                process.
         """
         self._context.origin.check()
         if self._is_open:
@@ -163,34 +172,34 @@ class Producer:
             logger.error("%s", lost.message)
 
     async def close(self) -> None:
-        """Flush and stop, as leaving the block does; calling again does nothing.
+        """Flush and close the producer. Does nothing if it is already closed.
 
         Raises:
-            RecordsLost: records that nobody awaited were not written.
+            RecordsLost: Records whose results were never checked could not be written.
         """
         if self._is_open:
             await self.__aexit__(None, None, None)
 
     @property
     def buffered_size_bytes(self) -> int:
-        """What is held in records without an outcome."""
+        """The total size of the records that have been neither acknowledged nor failed."""
         return self._accumulator.buffered_size_bytes
 
     def transaction(self, consumer: GroupConsumer | None = None, *, prepare: bool = False) -> Transaction:
-        """Make the next transaction of a producer with a `transactional_id`; `async with`.
+        """Create the next transaction of a producer that has a `transactional_id`. Start it with `async with`.
 
-        Its records, and offsets committed with it, count together or not at all. Leaving the block commits; an
-        exception aborts, and is passed on. One is open at a time.
+        A producer can have one open transaction at a time.
 
         Args:
-            consumer: a member of a group, whose offsets belong to transactions from now on: what it has delivered is
-                committed with this one, and after an abort it comes again.
-            prepare: the transaction will end with `prepare()`. Its records stay in the client until then, and their
-                acknowledgements have offset -1.
+            consumer: A group consumer whose delivered records are committed with the transaction. After an abort, they
+                are delivered again. From then on, the consumer commits only through transactions.
+            prepare: Set this if the transaction will end with `Transaction.prepare`. Its records then stay in the
+                client until that call, and their acknowledgements have offset -1. The client infers it if the `with`
+                block itself calls `prepare`.
 
         Raises:
-            InvalidTransactionState: the producer has no `transactional_id`.
-            ProducerFenced: another producer has begun to use it.
+            InvalidTransactionState: The producer has no `transactional_id`.
+            ProducerFenced: Another producer has taken over the transactional id.
         """
         raise misuse(
             InvalidTransactionState(
@@ -213,17 +222,32 @@ class Producer:
         delay_ms: int | None = None,
         ttl_ms: int | None = None,
     ) -> RecordAck:
-        """Write one record and wait for its acknowledgement; waits for space when the buffer is full.
+        """Write one record and wait for its acknowledgement. Waits for space if the buffer is full.
 
-        Args: see `send_nowait`.
+        Args:
+            topic: The topic name.
+            value: The record value, or `None` for a tombstone.
+            key: The record key. Records with the same key go to the same partition, as with Kafka's clients, and stay
+                in order. Without a key, the producer chooses the partition.
+            headers: Pairs of name and value, or a mapping. Their order is preserved.
+            partition: The partition number. Overrides the choice by key.
+            timestamp_ms: The record timestamp in milliseconds since 1970. Defaults to the current time. Cannot be set
+                on a delayed record.
+            deliver_at_ms: Delay the record until this time, in milliseconds since 1970 and at most one year ahead. The
+                cluster stores the record durably and appends it to the topic when it is due.
+            delay_ms: Delay the record by this many milliseconds. Cannot be combined with `deliver_at_ms`.
+            ttl_ms: The time to live in milliseconds, counted from now or, for a delayed record, from its delivery time.
+                Consumers and queues skip expired records. By default, records do not expire.
 
         Returns:
-            Where it was written; for a record that comes later a `ScheduleAck`, with an id to cancel it by.
+            The partition and offset of the record. For a delayed record, a `ScheduleAck` with the id for `cancel`.
 
         Raises:
-            LogClusterError: it was not written; with `definite` false, that is not certain.
-            BufferFull: there was no space within `delivery_timeout_ms`.
-        Cancellation: the record was not taken, or is still written.
+            BufferFull: No buffer space became available within `delivery_timeout_ms`.
+            LogClusterError: The record was not acknowledged. If `definite` is false, it may have been written.
+
+        Cancellation:
+            A record that is already in the buffer is still sent.
         """
         has_waited = False
         while True:
@@ -260,20 +284,32 @@ class Producer:
         delay_ms: int | None = None,
         ttl_ms: int | None = None,
     ) -> RecordFuture:
-        """Take one record; the returned future, awaited now, later or never, gives its acknowledgement.
+        """Add one record to the buffer and return immediately.
+
+        Checking the result is optional. If the record fails and its result was never checked, closing the producer
+        raises `RecordsLost`.
 
         Args:
-            value: None writes a tombstone.
-            key: decides the partition, as in Kafka; None lets the producer choose.
-            headers: pairs of name and value, in order.
-            timestamp_ms: since 1970; by default now.
-            deliver_at_ms: since 1970, up to a year ahead; until then the cluster keeps the record beside the topic.
-            delay_ms: the same, from now on.
-            ttl_ms: consumers and queues leave the record out when it is older.
+            topic: The topic name.
+            value: The record value, or `None` for a tombstone.
+            key: The record key. Records with the same key go to the same partition, as with Kafka's clients, and stay
+                in order. Without a key, the producer chooses the partition.
+            headers: Pairs of name and value, or a mapping. Their order is preserved.
+            partition: The partition number. Overrides the choice by key.
+            timestamp_ms: The record timestamp in milliseconds since 1970. Defaults to the current time. Cannot be set
+                on a delayed record.
+            deliver_at_ms: Delay the record until this time, in milliseconds since 1970 and at most one year ahead. The
+                cluster stores the record durably and appends it to the topic when it is due.
+            delay_ms: Delay the record by this many milliseconds. Cannot be combined with `deliver_at_ms`.
+            ttl_ms: The time to live in milliseconds, counted from now or, for a delayed record, from its delivery time.
+                Consumers and queues skip expired records. By default, records do not expire.
+
+        Returns:
+            A future for the acknowledgement.
 
         Raises:
-            BufferFull: `buffer_size_bytes` are waiting for acknowledgement.
-            RequestError: this is no record, or the partition does not exist.
+            BufferFull: The record does not fit into the remaining `buffer_size_bytes`.
+            RequestError: The record is invalid, or the partition does not exist.
         """
         if running_calls and is_handler_thread(self._context.origin.loop):
             take = partial(self._take, deliver_at_ms=deliver_at_ms, delay_ms=delay_ms, ttl_ms=ttl_ms)
@@ -321,7 +357,7 @@ class Producer:
         return RecordFuture(batch, index, timestamp_ms)
 
     _take = send_nowait
-    """For calls from here: what a subclass adds to `send_nowait` is for calls of the user alone."""
+    """For internal calls. What a subclass adds to `send_nowait` applies only to calls from the application."""
 
     def _take_timed(
         self,
@@ -333,7 +369,7 @@ class Producer:
         timestamp_ms: int | None,
         timing: Timing,
     ) -> RecordFuture:
-        """Take a record that comes later, or has a time to live."""
+        """Buffer a record that is delayed or has a time to live."""
         now_ms = self._now_ms()
         deliver_at_ms = timing.resolve(now_ms)
         pairs = header_pairs(headers or ())
@@ -360,16 +396,18 @@ class Producer:
         """Raises InvalidTransactionState in a transaction."""
 
     async def cancel(self, schedule_id: str) -> None:
-        """Let a record not come that was sent with `deliver_at_ms` or `delay_ms`, by this producer or another one.
+        """Cancel a delayed record that this or any other producer sent. Cancelling it again has no effect.
 
         Args:
-            schedule_id: its acknowledgement has it. Cancelling again does nothing.
+            schedule_id: The `schedule_id` from the acknowledgement of the record.
 
         Raises:
-            ScheduleNotFound: it has come, or is on its way.
-            InvalidRequest: this is no such id.
-            LogClusterError: it was not cancelled; with `definite` false, that is not certain.
-        Cancellation: it may be cancelled.
+            ScheduleNotFound: The record has been delivered, or is being delivered.
+            InvalidRequest: The id is malformed.
+            LogClusterError: The request failed. If `definite` is false, the record may have been cancelled.
+
+        Cancellation:
+            The record may or may not have been cancelled.
         """
         self._context.origin.check()
         await cancel(schedule_id, context=self._context)
@@ -382,16 +420,24 @@ class Producer:
         partition: int | None = None,
         headers: Headers | Mapping[str, bytes | None] = (),
     ) -> SentRecords:
-        """Write many records, values or pairs of key and value, and wait for all; waits when the buffer is full.
+        """Write many records and wait for all acknowledgements. Waits for space if the buffer is full.
 
         Args:
-            headers: of every one of them.
+            topic: The topic name.
+            records: Values, or `(key, value)` pairs. Values without keys or headers use the least CPU time.
+            partition: The partition for all records. By default, it is chosen for each record as in `send`.
+            headers: Headers to add to every record.
+
+        Returns:
+            The acknowledgements, in the order of the records.
 
         Raises:
-            RecordsLost: some were not written; says how many, where and why, and `outcomes` which ones.
-            RequestError: one is no record; those before it are still written.
-            LogClusterError: the topic could not be found; nothing was written.
-        Cancellation: the records taken so far are still written.
+            RecordsLost: Some records were not acknowledged. Its `outcomes` has the result of each record.
+            RequestError: A record is invalid. The records before it are still sent.
+            LogClusterError: The topic could not be found. Nothing was written.
+
+        Cancellation:
+            Records that are already in the buffer are still sent.
         """
         sent = SentRecords()
         remaining = iter(records)
@@ -416,9 +462,12 @@ class Producer:
         return sent
 
     async def flush(self) -> None:
-        """Wait until every record taken so far has its outcome; failures are left to whoever awaits the records.
+        """Wait until every record sent so far has been acknowledged or has failed.
 
-        Cancellation: the records are still written.
+        This method does not raise the errors of failed records. Their futures do, or else `close`.
+
+        Cancellation:
+            The records are still sent.
         """
         self._context.origin.check()
         await self._unrouted.wait_until_routed()

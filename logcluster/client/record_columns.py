@@ -30,15 +30,15 @@ class _MadeRecords(ReadRecords):
 
 
 class RecordColumns:
-    """Records that follow one another in a partition; the n-th entries of all columns are the n-th record's.
+    """Consecutive records of one partition in columnar form, as returned by `Consumer.columns`.
 
-    `len()` is how many they are. A column is decoded when it is first used. Until the object goes, it holds the bytes
-    that were fetched.
+    Entry `n` of every column belongs to record `n`, and `len()` is the number of records. Each column is decoded on
+    first use. The object keeps the fetched bytes in memory as long as it exists.
 
     Attributes:
-        topic: whose records they are; empty if there are none because none came in time.
-        partition: -1 in that case.
-        offsets: ascending; a `range`, or a tuple if there are gaps.
+        topic: The topic name. Empty if there are no records.
+        partition: The partition number, or -1 if there are no records.
+        offsets: The offsets in ascending order: a `range`, or a tuple if there are gaps.
     """
 
     def __init__(self, topic: str, partition: int, parts: Sequence[Run | ReadRecords]) -> None:
@@ -49,7 +49,13 @@ class RecordColumns:
 
     @classmethod
     def of(cls, topic: str, partition: int, records: Sequence[ConsumerRecord]) -> Self:
-        """Columns of what are records already."""
+        """Create columns from record objects.
+
+        Args:
+            topic: The topic name.
+            partition: The partition number.
+            records: Records of that partition, in offset order.
+        """
         return cls(topic, partition, [_MadeRecords(cast("Sequence[Any]", records))])
 
     def __reduce__(self) -> tuple[object, ...]:
@@ -66,31 +72,31 @@ class RecordColumns:
 
     @cached_property
     def timestamps_ms(self) -> list[int]:
-        """Milliseconds since 1970."""
+        """The timestamps, in milliseconds since 1970."""
         return _joined(part.timestamps() for part in self._parts)
 
     @cached_property
     def keys(self) -> list[bytes | None]:
-        """None where a record has no key."""
+        """The keys. An entry is `None` if the record has no key."""
         return _joined(part.keys() for part in self._parts)
 
     @cached_property
     def values(self) -> list[bytes | None]:
-        """None is a tombstone: the key was deleted."""
+        """The values. An entry is `None` for a tombstone."""
         return _joined(part.values() for part in self._parts)
 
     @cached_property
     def headers(self) -> list[Headers]:
-        """Of each record a list of names and values, mostly empty; see `has_headers`."""
+        """The headers of each record, as `(name, value)` pairs."""
         return _joined(part.headers() for part in self._parts)
 
     @property
     def has_headers(self) -> bool:
-        """Whether any of the records has headers."""
+        """Whether any record has headers. This is cheaper than decoding `headers`."""
         return any(part.has_headers for part in self._parts)
 
     def records(self) -> list[ConsumerRecord]:
-        """The same as records."""
+        """Return the records as a list of `ConsumerRecord`."""
         return make_many(len(self.offsets), self._make_records)
 
     def _make_records(self) -> list[ConsumerRecord]:
@@ -101,11 +107,16 @@ class RecordColumns:
 
     @property
     def ends(self) -> list[ConsumerRecord]:
-        """The first record and the last one, if there are any."""
+        """The first and the last record, or an empty list if there are no records."""
         return self.part(0, 1).records() + self.part(len(self) - 1, len(self)).records()
 
     def part(self, begin: int, end: int) -> RecordColumns:
-        """The records from one index up to another one."""
+        """Return a slice of the records as columns.
+
+        Args:
+            begin: The index of the first record.
+            end: The index after the last record.
+        """
         if begin <= 0 and end >= len(self):
             return self
         return RecordColumns(self.topic, self.partition, list(self._cut(begin, end)))

@@ -1,6 +1,6 @@
-"""What users of the client hold in their hands: records read, acknowledgements, points in a log, lost records.
+"""The values that the client gives to applications: records, acknowledgements, log positions and lost records.
 
-Plain immutable values, built a million times a second, hence named tuples.
+They are named tuples because the client creates up to a million of them per second.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Literal, NamedTuple, Self
 from logcluster.model.errors import InvalidRequest, LogClusterError, RequestError
 
 Headers = Sequence[tuple[str, bytes | None]]
-"""Ordered; a key may occur more than once."""
+"""Record headers as `(name, value)` pairs. The order is preserved, and a name may occur more than once."""
 
 
 def header_pairs(headers: Headers | Mapping[str, bytes | None]) -> Headers:
@@ -21,30 +21,31 @@ def header_pairs(headers: Headers | Mapping[str, bytes | None]) -> Headers:
 
 
 class RecordAck(NamedTuple):
-    """Where a record was written."""
+    """The acknowledgement of a written record."""
 
     topic: str
+    """The topic name."""
     partition: int
+    """The partition number."""
     offset: int
-    """-1 with `acks=0`, where nobody tells."""
+    """The offset of the record. It is -1 with `acks=0`, and in a transaction that will be prepared."""
     timestamp_ms: int
-    """The record's own time, or the broker's when the topic stamps at append."""
+    """The timestamp of the record, in milliseconds since 1970.
+
+    It is the broker's time if the topic uses log append time.
+    """
 
     @property
     def schedule_id(self) -> str:
-        """For `Producer.cancel`, of a record that comes later; empty: it is written."""
+        """The id of a delayed record, for `Producer.cancel`. Empty if the record was not delayed."""
         return ""
 
 
 class ScheduleAck(RecordAck):
-    """A record is kept until its time comes: it has no offset yet, and an id to cancel it by.
-
-    Attributes:
-        offset: None.
-        timestamp_ms: when the record comes.
-    """
+    """The acknowledgement of a delayed record. Its `timestamp_ms` is the delivery time."""
 
     offset: None  # type: ignore[assignment]  # whoever schedules nothing never sees one
+    """Always `None`: the record gets its offset when it is delivered."""
     _schedule_id: str
 
     def __new__(cls, topic: str, partition: int, offset: None, timestamp_ms: int, schedule_id: str = "") -> Self:
@@ -54,21 +55,27 @@ class ScheduleAck(RecordAck):
 
     @property
     def schedule_id(self) -> str:
-        """See `RecordAck.schedule_id`."""
+        """The id for `Producer.cancel`, which any process can use."""
         return self._schedule_id
 
 
 class ConsumerRecord(NamedTuple):
-    """One record as read."""
+    """A record read from a topic."""
 
     topic: str
+    """The topic name."""
     partition: int
+    """The partition number."""
     offset: int
+    """The offset of the record in its partition."""
     timestamp_ms: int
+    """The timestamp of the record, in milliseconds since 1970."""
     key: bytes | None
+    """The key, or `None` if the record has no key."""
     value: bytes | None
-    """None is a tombstone: the key was deleted."""
+    """The value, or `None` for a tombstone, which marks the key as deleted."""
     headers: Headers
+    """The headers, as `(name, value)` pairs."""
 
 
 Handler = Callable[[ConsumerRecord], object]
@@ -83,22 +90,31 @@ def place_of(records: Sequence[ConsumerRecord]) -> str:
 
 
 class Timestamp(int):
-    """Milliseconds since 1970, where a plain number would mean an offset: `start=Timestamp(1_700_000_000_000)`."""
+    """A time in milliseconds since 1970, for arguments in which a plain integer means an offset.
+
+    ```python
+    client.consumer("orders", start=logcluster.Timestamp(1_700_000_000_000))
+    ```
+    """
 
     @classmethod
     def of(cls, moment: datetime) -> Self:
-        """The timestamp of a point in time; a naive one is local time."""
+        """Convert a `datetime` to a timestamp.
+
+        Args:
+            moment: The time to convert. A naive `datetime` is interpreted as local time.
+        """
         return cls(round(moment.timestamp() * 1000))
 
 
 Point = Literal["earliest", "latest", "end"] | int | Timestamp | datetime
-"""A place in a log: its first record, its end, an offset, or the first record at or after a time."""
+"""A position in a log: its start, its end, an offset, or the first record at or after a time."""
 
 PartitionKey = int | tuple[str, int]
-"""A partition by its number (when there is one topic), or by topic and number."""
+"""A `(topic, number)` pair, or only the partition number if there is one topic."""
 
 Points = Point | Mapping[int, Point] | Mapping[tuple[str, int], Point]
-"""One point for every partition, or one for each."""
+"""One position for all partitions, or a mapping from partition to position."""
 
 
 def normalize_point(point: Point) -> Literal["earliest", "latest"] | int | Timestamp:
@@ -135,14 +151,15 @@ def _hint_for(errors: Sequence[LogClusterError]) -> str:
 
 
 class RecordsLost(ExceptionGroup[LogClusterError], LogClusterError):  # type: ignore[override]
-    """Records that a producer accepted were not acknowledged; one error per partition says how many and why.
+    """Records that a producer accepted were not acknowledged.
 
-    `definite` is true when certainly none of them was written. `outcomes` says what became of each record of a
-    `send_many`, in their order: its acknowledgement, or why it has none; empty for records sent otherwise.
+    This is an exception group whose `exceptions` are the causes. The message gives the number of records for each
+    partition. `definite` is true only if none of the records can have been written.
     """
 
     code = 1099
     outcomes: Sequence[RecordAck | LogClusterError] = ()
+    """For `send_many`, the acknowledgement or error of each record, in order. Otherwise empty."""
 
     def __new__(cls, message: str, errors: Sequence[LogClusterError]) -> Self:
         return super().__new__(cls, message, list(errors))

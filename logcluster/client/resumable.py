@@ -17,11 +17,7 @@ Renew = Callable[[], None]
 
 
 class Resumable(Generic[Item]):
-    """Iterates over what `begin` makes; after an exception over what it makes then.
-
-    Args:
-        begin: makes a generator that calls what it is given before an exception leaves it, `GeneratorExit` excepted.
-    """
+    """An asynchronous iterator that can continue after an error or a cancellation, unlike a generator."""
 
     __slots__ = ("__anext__", "__weakref__", "_begin", "_generator")
 
@@ -30,6 +26,7 @@ class Resumable(Generic[Item]):
         def __anext__(self) -> Awaitable[Item]: ...
 
     def __init__(self, begin: Callable[[Renew], AsyncGenerator[Item, None]]) -> None:
+        """`begin` creates a generator, which must call its argument before it raises anything but `GeneratorExit`."""
         self._begin = begin
         self._renew()
 
@@ -49,5 +46,5 @@ class Resumable(Generic[Item]):
         return self
 
     async def aclose(self) -> None:
-        """End the iteration, as of a generator."""
+        """End the iteration."""
         await self._generator.aclose()

@@ -60,25 +60,32 @@ Record = TypeVar("Record", bound=ConsumerRecord)
 
 
 def context_of(record: ConsumerRecord) -> Context:
-    """The context that a record carries: of the span that sent it; empty when it carries none, or garbage."""
+    """Return the trace context of the span that sent a record.
+
+    Args:
+        record: A record or a delivery.
+
+    Returns:
+        The context from the record's headers. It is empty if the headers contain no valid context.
+    """
     return _extract(_carried(record.headers), Context())
 
 
 @contextmanager
 def processing(records: ConsumerRecord | Sequence[ConsumerRecord], *, group: str | None = None) -> Iterator[Span]:
-    """Mark what happens in the block as the processing of one record, or of a batch: a span "process TOPIC".
+    """Create a span named `process TOPIC` around the processing of a record or a batch. Use it in a `with` statement.
 
-    The span of one record continues the trace that the record belongs to, and links to the span around it, if there is
-    one. The span of a batch belongs to the trace around it, or begins one, and links to the span that sent each of its
-    records, but once to one that sent many. An exception that leaves the block marks the span. Without a record in the
-    batch there is no span.
+    The span of a single record continues the record's trace, and links to the enclosing span if there is one. The span
+    of a batch belongs to the enclosing trace, or starts a new one, and links to each distinct span that sent its
+    records. An empty batch creates no span. An exception or cancellation that leaves the block marks the span as
+    failed.
 
     Args:
-        group: the consumer group on whose behalf it happens.
+        records: One record, or a sequence of records.
+        group: The consumer group, which is added as a span attribute.
 
-    Returns:
-        The span, for attributes of your own.
-    Cancellation: marks the span like any other exception.
+    Yields:
+        The span, to which the application can add attributes.
     """
     if isinstance(records, ConsumerRecord):
         span = _begin_processing_one(records, group)

@@ -26,17 +26,19 @@ Term = NewType("Term", int)
 
 
 class TopicPartition(NamedTuple):
-    """A partition by topic name, as users say it."""
+    """A topic name and a partition number. It compares equal to a plain `(topic, partition)` tuple."""
 
     topic: str
+    """The topic name."""
     partition: int
+    """The partition number."""
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.partition}"
 
 
 class TopicIdPartition(NamedTuple):
-    """A partition of one incarnation of a topic, as replicas and directories say it."""
+    """A partition by topic id, which distinguishes a recreated topic from its predecessor."""
 
     topic_id: TopicId
     partition: int
@@ -46,20 +48,25 @@ class TopicIdPartition(NamedTuple):
 
 
 class Endpoint(NamedTuple):
-    """Where a process listens: host name or address, and TCP port."""
+    """The address of a listener."""
 
     host: str
+    """The host name or IP address."""
     port: int
+    """The TCP port."""
 
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
     @classmethod
     def parse(cls, text: str) -> Endpoint:
-        """Read `HOST:PORT`, where an IPv6 host is written in brackets.
+        """Parse an address.
+
+        Args:
+            text: The address as `HOST:PORT`, with an IPv6 host in brackets.
 
         Raises:
-            ValueError: there is no host or no port from 1 to 65535.
+            ValueError: The host is missing, or the port is not a number from 1 to 65535.
         """
         host, separator, port_text = text.strip().rpartition(":")
         host = host.removeprefix("[").removesuffix("]")

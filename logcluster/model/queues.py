@@ -23,23 +23,28 @@ FAULT_STALLS: Final = frozenset({"state-unavailable", "read-failed", "dead-lette
 
 
 class QueueStall(NamedTuple):
-    """Why a queue makes no progress in one partition.
-
-    Attributes:
-        reason: one of `FAULT_STALLS`, "blocked" or "in-flight-limit". Later versions may add more.
-        hint: what an operator can do.
-    """
+    """The reason why a queue makes no progress in one partition."""
 
     group: str
+    """The group name."""
     topic: str
+    """The topic name."""
     partition: int
+    """The partition number."""
     reason: str
+    """The type of the stall. Later versions may add more types.
+
+    The faults are `"state-unavailable"`, `"read-failed"`, `"dead-letters"` and `"retry-limit"`. The types `"blocked"`
+    and `"in-flight-limit"` result from the queue's own policy.
+    """
     message: str
+    """An explanation for people."""
     hint: str
+    """What an operator can do."""
 
     @property
     def is_fault(self) -> bool:
-        """Whether the reason is one of `FAULT_STALLS`."""
+        """Whether the stall is a fault, which makes the cluster unhealthy."""
         return self.reason in FAULT_STALLS
 
 

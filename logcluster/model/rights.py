@@ -1,4 +1,4 @@
-"""Users, access lists and quotas as values: in Kafka's model, and with its numbers."""
+"""Users, ACLs and quotas as values, with Kafka's model and numeric codes."""
 
 from __future__ import annotations
 
@@ -8,35 +8,52 @@ from typing import Final, NamedTuple
 
 
 class ResourceType(IntEnum):
-    """What kind of thing a rule is about."""
+    """The type of resource that an ACL applies to."""
 
     TOPIC = 2
+    """A topic."""
     GROUP = 3
+    """A consumer group or queue group."""
     CLUSTER = 4
+    """The cluster as a whole."""
     TRANSACTIONAL_ID = 5
+    """A transactional id."""
 
 
 class PatternType(IntEnum):
-    """How a rule names things."""
+    """How an ACL matches resource names."""
 
     LITERAL = 3
+    """Matches the exact name. The name `*` matches all resources of the type."""
     PREFIXED = 4
+    """Matches every name that starts with the given one."""
 
 
 class AclOperation(IntEnum):
-    """What a rule is about; what a request needs is said by `broker.requests.access.Operation`."""
+    """The operation that an ACL allows or denies. The operations are the same as Kafka's."""
 
     ALL = 2
+    """Every operation on the resource."""
     READ = 3
+    """Read from a topic, or use a group."""
     WRITE = 4
+    """Write to a topic, or use a transactional id."""
     CREATE = 5
+    """Create topics."""
     DELETE = 6
+    """Delete a topic, its records, or a group."""
     ALTER = 7
+    """Add partitions to a topic, or change the cluster, its users and its ACLs."""
     DESCRIBE = 8
+    """See a resource and its state."""
     CLUSTER_ACTION = 9
+    """Requests between nodes. It cannot be used in an ACL."""
     DESCRIBE_CONFIGS = 10
+    """Read the settings of a resource."""
     ALTER_CONFIGS = 11
+    """Change the settings of a resource."""
     IDEMPOTENT_WRITE = 12
+    """Kafka's cluster operation for idempotent producers."""
 
 
 OPERATIONS_OF: Final[dict[ResourceType, tuple[AclOperation, ...]]] = {
@@ -58,34 +75,40 @@ OPERATIONS_OF: Final[dict[ResourceType, tuple[AclOperation, ...]]] = {
 
 
 class Permission(IntEnum):
-    """What a rule says; one that denies comes before all that allow."""
+    """Whether an ACL allows or denies its operation."""
 
     DENY = 2
+    """Denies the operation. This takes precedence over every ACL that allows it."""
     ALLOW = 3
+    """Allows the operation."""
 
 
 ANY: Final = "*"
-"""As the name of a thing or a host: each of them."""
+"""The wildcard for a resource name or a host."""
 CLUSTER_NAME: Final = "kafka-cluster"
-"""The name of the only thing of its type, as Kafka's tools write it."""
+"""The resource name of the cluster, as in Kafka's tools."""
 USER: Final = "User:"
 ROLE: Final = "Role:"
 EVERYBODY: Final = USER + ANY
 
 
 class Acl(NamedTuple):
-    """One rule of the access list."""
+    """An access control entry. Create one with `allow` or `deny`."""
 
     principal: str
-    """`User:alice`, `Role:billing`, or `User:*`."""
+    """The principal: `User:NAME`, `Role:NAME`, or `User:*` for all users."""
     host: str
-    """The address of the caller; `*`: any."""
+    """The client IP address, or `*` for any address."""
     permission: Permission
+    """Whether the operation is allowed or denied."""
     operation: AclOperation
+    """The operation."""
     resource_type: ResourceType
+    """The resource type."""
     pattern_type: PatternType
+    """Whether `resource_name` is a literal name or a prefix."""
     resource_name: str
-    """With `PREFIXED` what the name begins with; as a literal, `*` stands for every name."""
+    """The resource name or prefix. The literal name `*` matches all resources of the type."""
 
     @classmethod
     def allow(
@@ -98,10 +121,15 @@ class Acl(NamedTuple):
         prefixed: bool = False,
         host: str = ANY,
     ) -> Acl:
-        """A rule that allows something, from any address unless `host` is given.
+        """Create an ACL that allows an operation.
 
         Args:
-            prefixed: `resource_name` is what the names begin with.
+            principal: `User:NAME`, `Role:NAME`, or `User:*` for all users.
+            operation: The operation.
+            resource_type: The resource type.
+            resource_name: The resource name, or `*` for all resources of the type. Omit it for the cluster.
+            prefixed: Treat `resource_name` as a prefix.
+            host: The client IP address that the ACL applies to. Defaults to any address.
         """
         pattern_type = PatternType.PREFIXED if prefixed else PatternType.LITERAL
         return cls(principal, host, Permission.ALLOW, operation, resource_type, pattern_type, resource_name)
@@ -117,14 +145,23 @@ class Acl(NamedTuple):
         prefixed: bool = False,
         host: str = ANY,
     ) -> Acl:
-        """A rule that denies something; arguments as for `allow`."""
+        """Create an ACL that denies an operation.
+
+        Args:
+            principal: `User:NAME`, `Role:NAME`, or `User:*` for all users.
+            operation: The operation.
+            resource_type: The resource type.
+            resource_name: The resource name, or `*` for all resources of the type. Omit it for the cluster.
+            prefixed: Treat `resource_name` as a prefix.
+            host: The client IP address that the ACL applies to. Defaults to any address.
+        """
         allowing = cls.allow(principal, operation, resource_type, resource_name, prefixed=prefixed, host=host)
         return allowing._replace(permission=Permission.DENY)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ScramVerifier:
-    """What a password is verified with (RFC 5802); the password cannot be had from it."""
+    """The data that verifies a password (RFC 5802). The password cannot be recovered from it."""
 
     mechanism: str
     """`SCRAM-SHA-256` or `SCRAM-SHA-512`."""
@@ -145,28 +182,34 @@ class ScramVerifier:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class User:
-    """Somebody who is known by name. Principals of certificates and tokens need no entry, but may have one."""
+    """A named user. Principals from certificates and tokens may have an entry, but do not need one."""
 
     name: str
     verifiers: tuple[ScramVerifier, ...] = ()
-    """At most one for each mechanism; none: no password opens."""
+    """At most one per mechanism. Empty if the user cannot authenticate with a password."""
     is_super: bool = False
-    """May do everything; no rule is asked."""
+    """Whether the user has full access, regardless of ACLs."""
     roles: tuple[str, ...] = ()
-    """Rules for `Role:NAME` hold for the user."""
+    """The ACLs for `Role:NAME` apply to the user."""
     credentials_epoch: int = 0
-    """Grows when the verifiers change: who came in by an old password has to come in again."""
+    """Increases when the verifiers change, so that clients with the old password must authenticate again."""
 
 
 class QuotaKey(NamedTuple):
-    """Whom a quota is for. None: that does not matter; empty: each one that has no quota of its own."""
+    """The entity that a quota applies to.
+
+    A field that is `None` is not part of the key. An empty string sets the default for every entity that has no quota
+    of its own.
+    """
 
     user: str | None = None
+    """The user name."""
     client_id: str | None = None
+    """The client id. It can be combined with `user`."""
     address: str | None = None
-    """Only for `connection_creation_rate`."""
+    """The client IP address. Only for the quota `connection_creation_rate`."""
     topic_prefix: str | None = None
-    """Only for `storage_bytes`."""
+    """A prefix of topic names. Only for the quota `storage_bytes`."""
 
 
 PRODUCER_BYTE_RATE: Final = "producer_byte_rate"

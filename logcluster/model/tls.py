@@ -1,4 +1,4 @@
-"""What a client is told about TLS: whom it trusts, and who it is."""
+"""The TLS configuration of a client."""
 
 from __future__ import annotations
 
@@ -10,20 +10,18 @@ from logcluster.model.errors import InvalidConfig
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """Speak TLS, with these files; all of them PEM, and the host name of every broker is verified.
-
-    Args:
-        ca_file: authorities that may have signed the brokers' certificates; None: those that this system trusts.
-        cert_file, key_file: this client's own certificate, with its chain, and the unencrypted key to it; for brokers
-            that ask for one (`tls.client_auth = "required"`). Both or neither.
+    """The TLS files of a client, for `connect`. All files are in PEM format, and host names are always verified.
 
     Raises:
-        InvalidConfig: a certificate without its key, or a key without its certificate.
+        InvalidConfig: Only one of `cert_file` and `key_file` is given.
     """
 
     ca_file: str | Path | None = None
+    """The certificate authorities to trust. Defaults to those of the system."""
     cert_file: str | Path | None = None
+    """The client's certificate with its chain, for brokers with `tls.client_auth = "required"`."""
     key_file: str | Path | None = None
+    """The unencrypted private key for `cert_file`."""
 
     def __post_init__(self) -> None:
         if (self.cert_file is None) != (self.key_file is None):

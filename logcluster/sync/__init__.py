@@ -1,17 +1,20 @@
-"""The blocking client: the same names, without `await`.
+"""The blocking client. It has the same methods as the asynchronous client, without `await`.
 
-    with logcluster.sync.connect("127.0.0.1:7070") as client:
-        client.admin.create_topic("orders", partitions=6)
-        with client.producer() as producer:
-            ack = producer.send("orders", b"value")
-        with client.consumer("orders", start="earliest", until="end") as consumer:
-            for record in consumer: ...
+```python
+with logcluster.sync.connect("127.0.0.1:7070") as client:
+    client.admin.create_topic("orders", partitions=6)
+    with client.producer() as producer:
+        ack = producer.send("orders", b"value")
+    with client.consumer("orders", start="earliest", until="end") as consumer:
+        for record in consumer:
+            print(record.value)
+```
 
-All of it runs on one event loop in one thread, which starts with the first client and ends when the last one is left.
-Any thread may call; calls of one object do not overlap on the loop unless made from several threads. Ctrl-C ends what a
-call waits for; records in flight are then waited for no longer than 5 s, and a second Ctrl-C does not wait.
+Any thread can call any method. All clients share one event loop in a background thread, which starts with the first
+client and stops when the last one is closed. Under gevent, a call blocks only its own greenlet.
 
-A forked child has no part in its parent's clients and opens its own.
+Ctrl-C interrupts a blocking call. A producer then waits up to 5 seconds for records in flight; a second Ctrl-C ends
+that wait. A forked child process must open its own client.
 """
 
 from logcluster.sync.admin import BlockingAdmin

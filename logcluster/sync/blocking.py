@@ -1,7 +1,7 @@
-"""What all blocking objects have in common: a `Blocking` object stands before an asynchronous one.
+"""The base of all blocking objects: a `Blocking` object wraps an asynchronous one.
 
-The classes with the methods of clients, producers and so on are generated from the asynchronous ones by
-`scripts/generate-sync`, so nothing is written twice. What they lack is looked up on the object behind.
+`scripts/generate-sync` generates the blocking classes from the asynchronous ones. An attribute that a generated class
+lacks is looked up on the wrapped object.
 """
 
 from __future__ import annotations
@@ -26,10 +26,7 @@ Result = TypeVar("Result")
 
 
 class Blocking:
-    """An asynchronous object with blocking methods.
-
-    Made of a client, producer, consumer or admin object, it has that one's methods and their types.
-    """
+    """The base class of the blocking objects. It wraps an asynchronous object and makes its methods block."""
 
     _kinds: ClassVar[dict[type, type[Blocking]]] = {}
 
@@ -141,7 +138,7 @@ class Blocking:
 
 
 class BlockingContext(Blocking):
-    """An object that is used with `with`."""
+    """A blocking object that is a context manager."""
 
     def __enter__(self) -> Self:
         if isinstance(self._target, Transaction):
@@ -195,7 +192,7 @@ def _leave(
 
 
 class BlockingFuture:
-    """The outcome of `send_nowait`."""
+    """The pending result of `BlockingProducer.send_nowait`."""
 
     __slots__ = ("_future",)
 
@@ -203,15 +200,18 @@ class BlockingFuture:
         self._future = future
 
     def done(self) -> bool:
-        """Whether the outcome is known."""
+        """Return whether the record has been acknowledged or has failed."""
         return self._future.done()
 
     def result(self, timeout_ms: int | None = None) -> RecordAck:
-        """Wait for the acknowledgement.
+        """Wait for the acknowledgement and return it.
+
+        Args:
+            timeout_ms: How long to wait, in milliseconds. By default, wait until the record is acknowledged or fails.
 
         Raises:
-            LogClusterError: the record was not written.
-            TimeoutError: the outcome is not known in time; the record is still on its way.
+            LogClusterError: The record failed. If `definite` is false, it may have been written.
+            TimeoutError: The timeout expired. The record is still being sent.
         """
 
         async def wait() -> RecordAck:
@@ -221,10 +221,13 @@ class BlockingFuture:
         return self._future.result() if self._future.done() else thread.run(wait())
 
     def exception(self, timeout_ms: int | None = None) -> LogClusterError | None:
-        """Wait for the outcome; why the record was not written, or None.
+        """Wait for the result, and return the error of a failed record or `None`.
+
+        Args:
+            timeout_ms: How long to wait, in milliseconds. By default, wait until the record is acknowledged or fails.
 
         Raises:
-            TimeoutError: the outcome is not known in time; the record is still on its way.
+            TimeoutError: The timeout expired. The record is still being sent.
         """
         try:
             self.result(timeout_ms)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class BlockingDeliveries(BlockingContext):
-    """A queue; its records come by `for`."""
+    """The iteration of a blocking queue."""
 
     _target: Queue
 
@@ -50,7 +50,7 @@ class BlockingDeliveries(BlockingContext):
 
 
 class BlockingRecord(Blocking):
-    """A delivery's record, and its block."""
+    """The record fields and the context manager of a blocking delivery."""
 
     _target: Delivery
 
@@ -59,30 +59,37 @@ class BlockingRecord(Blocking):
 
     @property
     def topic(self) -> str:
+        """The topic name."""
         return self._target.topic
 
     @property
     def partition(self) -> int:
+        """The partition number."""
         return self._target.partition
 
     @property
     def offset(self) -> int:
+        """The offset of the record in its partition."""
         return self._target.offset
 
     @property
     def timestamp_ms(self) -> int:
+        """The timestamp of the record, in milliseconds since 1970."""
         return self._target.timestamp_ms
 
     @property
     def key(self) -> bytes | None:
+        """The key, or `None` if the record has no key."""
         return self._target.key
 
     @property
     def value(self) -> bytes | None:
+        """The value, or `None` for a tombstone."""
         return self._target.value
 
     @property
     def headers(self) -> Headers:
+        """The headers, as `(name, value)` pairs."""
         return self._target.headers
 
     def __enter__(self) -> Self:

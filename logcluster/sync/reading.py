@@ -1,8 +1,8 @@
-"""Iterating over a consumer's records from another thread than the event loop's.
+"""Iteration over a consumer's records from a thread other than the event loop's.
 
-The way to the event loop is taken once per batch, not once per record. Both threads take from one iterator, so that the
-consumer knows at any time which record the user has: what is committed, and what comes again, goes by that. A record
-that Ctrl-C has kept from the user comes again.
+The loop crosses to the event loop once per batch, not once per record. Both threads share one iterator, so the consumer
+always knows which record the application holds; commits and redeliveries depend on that. A record that the application
+did not see because of Ctrl-C is delivered again.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ RECORDS_PER_CALL_MAX: Final = 5_000
 
 
 class BlockingReader(BlockingContext):
-    """A consumer; its records come by `for`."""
+    """The iteration of a blocking consumer."""
 
     _target: Consumer
 
     def __iter__(self) -> Iterator[ConsumerRecord]:
-        """Iterate over records, to the consumer's end; going on later skips and repeats nothing."""
+        """Iterate over records until the consumer ends. A later loop neither skips nor repeats records."""
         target = self._target
         records: Iterator[ConsumerRecord] = iter(())
         seen = 0

@@ -1,4 +1,4 @@
-"""How admin calls are made: any broker is asked, and what can be repeated is."""
+"""How admin requests are sent: to any broker, with retries where the error allows them."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from logcluster.wire.gen.logcluster.v1 import metadata_pb2
 
 ATTEMPT_MS: Final = 10_000
 READ_ATTEMPT_MS: Final = 1_000
-"""A broker that stands still is not waited for when another one can say the same; doubled with each round."""
+"""The timeout of a read that any broker can serve, so that a hung broker is skipped. It doubles each round."""
 TOPIC_SPREAD_MS: Final = 300
-"""How long a topic that one broker does not know is looked for: it may have been created a moment ago."""
+"""How long a request is retried if a broker does not know the topic, which may just have been created."""
 _READS: Final = (metadata_pb2.GetMetadataRequest, metadata_pb2.DescribeQuorumRequest)
 
 
 class AdminCalls:
-    """What classes with admin calls are built on."""
+    """Sends admin requests and retries them."""
 
     def __init__(self, context: Context) -> None:
         self.context = context
@@ -34,10 +34,10 @@ class AdminCalls:
         repeats_ok: bool = True,
         timeout_ms: int | None = None,
     ) -> Any:
-        """Ask any broker; retried while the error says so.
+        """Send a request to any broker, and retry while the error is transient.
 
         Raises:
-            AfterUnknownOutcome: an error that may be the trace of an earlier attempt; not with `repeats_ok`.
+            AfterUnknownOutcome: An earlier attempt may have caused the error. Not raised with `repeats_ok`.
         """
         context = self.context
         doubt = Doubt("the request was applied")

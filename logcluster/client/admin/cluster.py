@@ -45,7 +45,11 @@ from logcluster.wire.gen.logcluster.v1 import admin_pb2, metadata_pb2
 
 
 class Admin:
-    """Admin calls; `client.admin`."""
+    """The admin client. Available as `Client.admin`.
+
+    Calls are retried until the client's `request_timeout_ms` expires. In addition to the errors listed for each method,
+    a call can raise an authorization error, or `RequestTimedOut` if its outcome is unknown.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -57,22 +61,22 @@ class Admin:
 
     @property
     def groups(self) -> GroupAdmin:
-        """Consumer groups: list, describe, lag, reset, delete."""
+        """The admin calls for consumer groups."""
         return self._groups
 
     @property
     def transactions(self) -> TransactionAdmin:
-        """Transactions: list, describe, abort."""
+        """The admin calls for transactions."""
         return self._transactions
 
     @property
     def schedules(self) -> ScheduleAdmin:
-        """Records that come later: count, list, cancel."""
+        """The admin calls for delayed records."""
         return self._schedules
 
     @property
     def queues(self) -> QueueAdmin:
-        """Queues: list, describe, peek, decide, delete."""
+        """The admin calls for queues."""
         return self._queues
 
     # Topics.
@@ -89,16 +93,25 @@ class Admin:
         validate_only: bool = False,
         timeout_ms: int | None = None,
     ) -> TopicFacts:
-        """Create a topic and wait until its partitions have leaders.
+        """Create a topic, wait until its partitions have leaders, and return its description.
 
         Args:
-            partitions, replication_factor: by default the cluster's.
-            config: settings under Kafka's names.
-            assignments: the replicas of each partition, the preferred leader first; instead of the two numbers.
-            exist_ok: a topic of this name is no error, whatever it looks like.
+            name: The topic name.
+            partitions: The number of partitions. Defaults to the cluster's default.
+            replication_factor: The number of replicas per partition. Defaults to the cluster's default.
+            config: Topic settings, such as `{"retention.ms": 3_600_000}`.
+            assignments: The broker ids for each partition, with the preferred leader first. Use it instead of
+                `partitions` and `replication_factor`.
+            exist_ok: Return an existing topic of this name, even if its configuration differs.
+            validate_only: Check the request without changing anything.
+            timeout_ms: The timeout in milliseconds, including retries. Defaults to the client's `request_timeout_ms`.
 
         Raises:
-            TopicAlreadyExists, InvalidTopic, InvalidConfig, InvalidReplicationFactor, ...: it was not created.
+            TopicAlreadyExists: The topic exists, and `exist_ok` is false.
+            InvalidTopic: The name is invalid or reserved.
+            InvalidConfig: A setting is unknown or has an invalid value.
+            InvalidPartitions: The number of partitions is out of range.
+            InvalidReplicationFactor: The replication factor is out of range or exceeds the number of brokers.
         """
         return await topic_calls.create_topic(
             self._calls,
@@ -115,23 +128,35 @@ class Admin:
     async def delete_topic(self, name: str, *, missing_ok: bool = False, timeout_ms: int | None = None) -> None:
         """Delete a topic and its records.
 
+        Args:
+            name: The topic name.
+            missing_ok: Do not raise an error if the topic does not exist.
+            timeout_ms: The timeout in milliseconds, including retries. Defaults to the client's `request_timeout_ms`.
+
         Raises:
-            UnknownTopicOrPartition: there is none.
+            UnknownTopicOrPartition: The topic does not exist.
         """
         await topic_calls.delete_topic(self._calls, name, missing_ok=missing_ok, timeout_ms=timeout_ms)
 
     async def list_topics(self, *, include_internal: bool = False) -> dict[str, TopicFacts]:
-        """All topics by name, in order of name."""
+        """Return the descriptions of all topics by name, in sorted order.
+
+        Args:
+            include_internal: Also return internal topics, such as `__consumer_offsets`.
+        """
         request = metadata_pb2.GetMetadataRequest(all_topics=True, include_internal=include_internal)
         response = await self._calls.ask(lambda stubs: stubs.metadata.GetMetadata, request)
         answer = answer_from_wire(response)
         return {topic.name: topic for topic in sorted(answer.topics, key=lambda topic: topic.name)}
 
     async def describe_topic(self, name: str) -> TopicFacts:
-        """One topic, with replicas and leaders.
+        """Return the partitions, replicas and leaders of a topic.
+
+        Args:
+            name: The topic name.
 
         Raises:
-            UnknownTopicOrPartition: there is none.
+            UnknownTopicOrPartition: The topic does not exist.
         """
         return await topic_calls.describe_topic(self._calls, name)
 
@@ -143,11 +168,17 @@ class Admin:
         unset: Sequence[str] = (),
         validate_only: bool = False,
     ) -> None:
-        """Change settings; a value of None, or a name in `unset`, goes back to the default.
+        """Change the settings of a topic.
+
+        Args:
+            name: The topic name.
+            config: The settings to change. A value of `None` restores the default.
+            unset: The settings to restore to their defaults.
+            validate_only: Check the request without changing anything.
 
         Raises:
-            InvalidConfig: a key or value is not allowed; nothing was changed.
-            UnknownTopicOrPartition: there is no such topic.
+            InvalidConfig: A setting is unknown or has an invalid value. Nothing was changed.
+            UnknownTopicOrPartition: The topic does not exist.
         """
         set_values, unset_keys = config_changes(config, unset)
         request = admin_pb2.AlterTopicConfigRequest(
@@ -156,7 +187,11 @@ class Admin:
         await self._calls.ask(lambda stubs: stubs.admin.AlterTopicConfig, request)
 
     async def describe_config(self, name: str) -> dict[str, ConfigValue]:
-        """All settings of a topic by key, defaults included."""
+        """Return all settings of a topic by key, including defaults.
+
+        Args:
+            name: The topic name.
+        """
         request = admin_pb2.DescribeTopicConfigRequest(topic=name)
         response = await self._calls.ask(lambda stubs: stubs.admin.DescribeTopicConfig, request)
         return config_values(response.entries)
@@ -169,12 +204,18 @@ class Admin:
         assignments: Sequence[Sequence[int]] | None = None,
         validate_only: bool = False,
     ) -> TopicFacts:
-        """Grow a topic to `partitions` in all, and wait until they have leaders.
+        """Add partitions to a topic, wait until they have leaders, and return the topic's description.
 
-        Keys change their partition with the count.
+        Adding partitions changes the partition to which a key is mapped.
+
+        Args:
+            name: The topic name.
+            partitions: The new total number of partitions.
+            assignments: The broker ids for each new partition. By default, the controller chooses.
+            validate_only: Check the request without changing anything.
 
         Raises:
-            InvalidPartitions: the topic has as many, or more.
+            InvalidPartitions: The topic already has at least this many partitions.
         """
         return await topic_calls.create_partitions(
             self._calls, name, partitions, assignments=assignments, validate_only=validate_only
@@ -190,14 +231,18 @@ class Admin:
         unset: Sequence[str] = (),
         validate_only: bool = False,
     ) -> None:
-        """Change settings of a group's queues; a value of None, or a name in `unset`, goes back to the default.
+        """Change the queue settings of a group. The group does not have to exist yet.
 
-        There need be no such group yet.
+        Args:
+            group: The group name.
+            set: The settings to change. A value of `None` restores the default.
+            unset: The settings to restore to their defaults.
+            validate_only: Check the request without changing anything.
 
         Raises:
-            InvalidConfig: a key or value is not allowed, or the cluster's feature level; nothing was changed.
-            InvalidGroupId: nothing can be called so.
-            UnsupportedVersion: the cluster runs a version without them.
+            InvalidConfig: A setting is invalid or requires a higher feature level. Nothing was changed.
+            InvalidGroupId: The group name is invalid.
+            UnsupportedVersion: A node runs a version without group settings.
         """
         set_values, unset_keys = config_changes(set, unset)
         request = admin_pb2.AlterGroupConfigRequest(
@@ -206,7 +251,11 @@ class Admin:
         await of_groups(self._calls.ask(lambda stubs: stubs.admin.AlterGroupConfig, request))
 
     async def describe_group_config(self, group: str) -> dict[str, ConfigValue]:
-        """All settings of a group by key, defaults included; raises as `alter_group_config`."""
+        """Return all settings of a group by key, including defaults.
+
+        Args:
+            group: The group name.
+        """
         request = admin_pb2.DescribeGroupConfigRequest(group=group)
         response = await of_groups(self._calls.ask(lambda stubs: stubs.admin.DescribeGroupConfig, request))
         return config_values(response.entries)
@@ -214,28 +263,38 @@ class Admin:
     # Records.
 
     async def delete_records(self, before: Mapping[tuple[str, int], int | None]) -> dict[TopicPartition, int]:
-        """Delete all records below an offset (None: up to the first open transaction); returns each log's new start.
+        """Delete the records before an offset, and return the new start offset of each partition.
+
+        Args:
+            before: The first offset to keep, by `(topic, partition)`. `None` deletes all records up to the first open
+                transaction.
 
         Raises:
-            OffsetOutOfRange: an offset lies beyond the high watermark.
-            ConcurrentTransactions: a transaction below an offset stayed open for the whole request timeout.
+            OffsetOutOfRange: An offset is beyond the high watermark.
+            ConcurrentTransactions: A transaction before an offset stayed open for the whole request timeout.
         """
         return await topic_calls.delete_records(self._calls, before)
 
     async def list_offsets(
         self, topic: str, point: Point = "latest", *, isolation: str = "read_uncommitted"
     ) -> list[int]:
-        """For each partition in order, the offset of a place in the log."""
+        """Return the offset of a position in each partition of a topic, indexed by partition number.
+
+        Args:
+            topic: The topic name.
+            point: `"earliest"`, `"latest"`, a `datetime` or a `Timestamp`.
+            isolation: With `"read_committed"`, the latest offset is the start of the first open transaction.
+        """
         return await topic_calls.list_offsets(self._calls, topic, point, isolation=isolation)
 
     # Brokers and the cluster.
 
     async def list_brokers(self) -> list[BrokerFacts]:
-        """All registered brokers, in order of id."""
+        """Return all registered brokers, sorted by id."""
         return sorted((await self.describe_cluster()).brokers, key=lambda broker: broker.broker_id)
 
     async def describe_cluster(self) -> ClusterFacts:
-        """Cluster id, controller and brokers, as one broker knows them."""
+        """Return the cluster id, the active controller and the brokers, as reported by one broker."""
         response = await self._calls.ask(lambda stubs: stubs.metadata.GetMetadata, metadata_pb2.GetMetadataRequest())
         answer = answer_from_wire(response)
         self._context.cache.apply(answer)
@@ -247,17 +306,20 @@ class Admin:
         )
 
     async def describe_quorum(self) -> QuorumFacts:
-        """The metadata quorum as the active controller sees it."""
+        """Return the state of the metadata quorum, as reported by the active controller."""
         response = await self._calls.ask(
             lambda stubs: stubs.metadata.DescribeQuorum, metadata_pb2.DescribeQuorumRequest()
         )
         return quorum_facts(response)
 
     async def node_status(self, broker_id: int) -> metadata_pb2.GetNodeStatusResponse:
-        """What one broker says of itself; asked directly, once.
+        """Return a broker's own status report as a protobuf message. The request is not retried.
+
+        Args:
+            broker_id: The broker id.
 
         Raises:
-            BrokerNotAvailable: it is not registered, or does not answer.
+            BrokerNotAvailable: The broker is not registered or is unreachable.
         """
         await self.describe_cluster()
         stub = self._context.connections.stubs(broker_id).metadata
@@ -269,7 +331,12 @@ class Admin:
     async def describe_replicas(
         self, topics: Sequence[str] = (), *, broker_id: int | None = None
     ) -> list[ReplicaFacts]:
-        """Replicas with their offsets and sizes, on one broker or on all active ones; all topics by default."""
+        """Return the offsets and sizes of replicas.
+
+        Args:
+            topics: The topics to include. Defaults to all topics.
+            broker_id: The broker to query. Defaults to all active brokers.
+        """
         brokers = await self.list_brokers()
         ids = [broker.broker_id for broker in brokers if broker.is_active] if broker_id is None else [broker_id]
         found: list[ReplicaFacts] = []
@@ -286,10 +353,11 @@ class Admin:
     async def elect_leaders(
         self, partitions: Sequence[tuple[str, int]] = (), *, unclean: bool = False
     ) -> list[ElectionResult]:
-        """Give leadership to the preferred replicas, or, unclean, to any live one, which may lose records.
+        """Move leadership to the preferred replicas, and return the result for each partition.
 
         Args:
-            partitions: by default all that are not led by their preferred replica.
+            partitions: `(topic, partition)` pairs. Defaults to all partitions not led by their preferred replica.
+            unclean: Allow any live replica to become leader. This can lose acknowledged records.
         """
         request = admin_pb2.ElectLeadersRequest(
             partitions=[admin_pb2.ElectPartition(topic=topic, partition=partition) for topic, partition in partitions],
@@ -308,34 +376,39 @@ class Admin:
         ]
 
     async def drain_broker(self, broker_id: int, *, drain: bool = True, until_restart: bool = False) -> int:
-        """Move leaderships away from a broker, or (False) allow them again; returns how many it still leads.
+        """Move leadership away from a broker, and return the number of partitions that it still leads.
 
         Args:
-            until_restart: the drain ends when the broker registers again. Neither this nor its taking back changes a
-                drain that was asked for without it.
+            broker_id: The broker id.
+            drain: `False` ends the drain, so that the broker can lead partitions again.
+            until_restart: End the drain when the broker registers again. A call with this option does not change a
+                drain that was requested without it.
         """
         request = admin_pb2.DrainBrokerRequest(broker_id=broker_id, drain=drain, until_restart=until_restart)
         response = await self._calls.ask(lambda stubs: stubs.admin.DrainBroker, request)
         return int(response.leaders_remaining)
 
     async def unregister_broker(self, broker_id: int) -> None:
-        """Forget a broker that is gone for good.
+        """Remove a permanently stopped broker from the cluster metadata.
+
+        Args:
+            broker_id: The broker id.
 
         Raises:
-            LogClusterError: it is alive, or hosts replicas.
+            LogClusterError: The broker is running or still hosts replicas.
         """
         request = admin_pb2.UnregisterBrokerRequest(broker_id=broker_id)
         await self._calls.ask(lambda stubs: stubs.admin.UnregisterBroker, request)
 
     async def upgrade_cluster(self, *, validate_only: bool = False) -> UpgradeFacts:
-        """Raise the cluster's feature level to the newest that every node knows; there is no way back.
+        """Raise the feature level of the cluster to the highest one that every node supports. This cannot be undone.
 
         Args:
-            validate_only: change nothing, and say what stands in the way instead of raising it.
+            validate_only: Change nothing, and report any obstacle in the result instead of raising an error.
 
         Raises:
-            InvalidRequest: a node knows no newer level, or is away.
-            UnsupportedVersion: the active controller itself, or the broker that was asked, is too old.
+            InvalidRequest: A node is offline or supports no higher level.
+            UnsupportedVersion: The active controller or the contacted broker is too old.
         """
         request = admin_pb2.UpgradeClusterRequest(validate_only=validate_only)
         try:
@@ -350,30 +423,58 @@ class Admin:
     async def add_voter(
         self, node_id: int, *, address: str | None = None, wait: bool = True, timeout_ms: int | None = None
     ) -> bool:
-        """Let a node vote in the metadata quorum, once it holds the log; False if it still catches up.
+        """Add a node to the metadata quorum. It becomes a voter when it has caught up with the metadata log.
 
         Args:
-            address: of its lane, `HOST:PORT`; needed for a node that is neither a broker nor in `quorum.voters`.
-            wait: until it votes.
+            node_id: The id of the node.
+            address: The lane address of the node, as `HOST:PORT`. Required if the node is neither a broker nor listed
+                in `quorum.voters`.
+            wait: Wait until the node is a voter.
+            timeout_ms: The timeout in milliseconds. Defaults to the client's `request_timeout_ms`.
+
+        Returns:
+            True if the node is a voter. False if `wait` is false and the node is still catching up.
 
         Raises:
-            InvalidRequest, NotFound, RequestTimedOut: it does not, and the reason says what to do.
+            InvalidRequest: The change is not possible. The message says why.
+            NotFound: The node or its address is unknown.
+            RequestTimedOut: The node did not catch up in time. The change continues in the background.
         """
         return await self._change_voter("add", node_id, address, wait, timeout_ms)
 
     async def remove_voter(self, node_id: int, *, timeout_ms: int | None = None) -> None:
-        """Take a voter out of the metadata quorum, be it there or not.
+        """Remove a voter from the metadata quorum. The node does not have to be running.
+
+        Args:
+            node_id: The id of the node.
+            timeout_ms: The timeout in milliseconds, including retries. Defaults to the client's `request_timeout_ms`.
 
         Raises:
-            NotFound: there is no such voter.
-            InvalidRequest: too few of the others are there and up to date.
+            NotFound: The node is not a voter.
+            InvalidRequest: Too few of the remaining voters are online and up to date.
         """
         await self._change_voter("remove", node_id, None, True, timeout_ms)
 
     async def replace_voter(
         self, node_id: int, *, address: str | None = None, wait: bool = True, timeout_ms: int | None = None
     ) -> bool:
-        """Let a voter that lost its disk vote with the one that it runs on now; arguments and errors as `add_voter`."""
+        """Restore a voter that lost its disk, using the disk that it runs on now.
+
+        Args:
+            node_id: The id of the node.
+            address: The lane address of the node, as `HOST:PORT`. Required if the node is neither a broker nor listed
+                in `quorum.voters`.
+            wait: Wait until the node is a voter.
+            timeout_ms: The timeout in milliseconds. Defaults to the client's `request_timeout_ms`.
+
+        Returns:
+            True if the node is a voter. False if `wait` is false and the node is still catching up.
+
+        Raises:
+            InvalidRequest: The change is not possible. The message says why.
+            NotFound: The node or its address is unknown.
+            RequestTimedOut: The node did not catch up in time. The change continues in the background.
+        """
         return await self._change_voter("replace", node_id, address, wait, timeout_ms)
 
     async def _change_voter(
@@ -392,35 +493,45 @@ class Admin:
     # Users.
 
     async def who_am_i(self) -> CallerFacts:
-        """Who this client is to the cluster.
+        """Return the identity that the cluster assigns to this client.
 
         Raises:
-            UnsupportedVersion: the broker is of a version without users.
+            UnsupportedVersion: The broker runs a version without users.
         """
         return await rights.who_am_i(self._calls)
 
     async def create_user(
         self, name: str, password: str | None = None, *, superuser: bool = False, roles: Iterable[str] = ()
     ) -> bool:
-        """Create a user; returns whether it is a super user, as the first one always is.
+        """Create a user, and return whether it is a super user.
 
-        From the first user on, who has no right gets nothing in: connect as that user to go on.
+        The first user is always a super user, and creating it enables access control. Reconnect as that user to
+        continue.
 
         Args:
-            password: None for somebody who comes in by certificate or token.
-            roles: rules for `Role:NAME` hold for the user.
+            name: The user name.
+            password: The password. Omit it for a user who authenticates with a certificate or token.
+            superuser: Give the user full access, regardless of ACLs.
+            roles: The roles of the user. The ACLs for `Role:NAME` apply to every user with that role.
 
         Raises:
-            UserExists, UnacceptableCredential: it was not created.
-            InvalidRequest: the first user, and some node cannot tell nodes from others yet; says what to set.
+            UserExists: The user already exists.
+            UnacceptableCredential: The name or password is invalid.
+            InvalidRequest: This is the first user, and a node cannot yet authenticate other nodes. The error names the
+                required setting.
         """
         return await rights.create_user(self._calls, name, password, superuser=superuser, roles=roles)
 
     async def set_password(self, name: str, password: str) -> None:
-        """Give a user another password; whoever came in by the old one has to come in again.
+        """Change the password of a user. Clients that used the old password must authenticate again.
+
+        Args:
+            name: The user name.
+            password: The new password.
 
         Raises:
-            UserNotFound, UnacceptableCredential: nothing was changed.
+            UserNotFound: The user does not exist.
+            UnacceptableCredential: The password is invalid.
         """
         await rights.set_password(self._calls, name, password)
 
@@ -432,41 +543,54 @@ class Admin:
         add_roles: Iterable[str] = (),
         remove_roles: Iterable[str] = (),
     ) -> None:
-        """Change what a user is.
+        """Change the roles of a user, or whether it is a super user.
+
+        Args:
+            name: The user name.
+            superuser: Whether the user is a super user. By default, this is unchanged.
+            add_roles: The roles to add.
+            remove_roles: The roles to remove.
 
         Raises:
-            UserNotFound: there is none.
-            InvalidRequest: it is the last super user, and was not to be one any more.
+            UserNotFound: The user does not exist.
+            InvalidRequest: The change would leave the cluster without a super user.
         """
         await rights.alter_user(self._calls, name, superuser=superuser, add_roles=add_roles, remove_roles=remove_roles)
 
     async def delete_user(self, name: str, *, open_cluster: bool = False) -> None:
-        """Delete a user, and end its connections; rules for it stay.
+        """Delete a user and close its connections. The ACLs for the user are kept.
 
         Args:
-            open_cluster: also the last user, after which everybody may do everything again.
+            name: The user name.
+            open_cluster: Allow deleting the last user. This disables access control, so every client has full access.
 
         Raises:
-            UserNotFound: there is none.
-            InvalidRequest: it is the last super user.
+            UserNotFound: The user does not exist.
+            InvalidRequest: The user is the last super user.
         """
         await rights.delete_user(self._calls, name, open_cluster=open_cluster)
 
     async def users(self, names: Iterable[str] = ()) -> list[UserFacts]:
-        """All users in order of name, or those that are named.
+        """Return the descriptions of users.
+
+        Args:
+            names: The users to describe. Defaults to all users, sorted by name.
 
         Raises:
-            UserNotFound: one that is named is not there.
+            UserNotFound: A named user does not exist.
         """
         return await rights.users(self._calls, names)
 
     # ACLs.
 
     async def create_acls(self, acls: Iterable[Acl]) -> None:
-        """Add rules; one that is there already is no error.
+        """Create ACLs. An ACL that already exists is not an error.
+
+        Args:
+            acls: The ACLs; see `Acl.allow` and `Acl.deny`.
 
         Raises:
-            InvalidRequest: one of them could never hold. The others are added.
+            InvalidRequest: An ACL is invalid. The others are created.
         """
         await rights.create_acls(self._calls, acls)
 
@@ -482,7 +606,19 @@ class Admin:
         resource_name: str | None = None,
         is_match: bool = False,
     ) -> list[Acl]:
-        """Remove all rules that are so, and return them; arguments as for `acls`. Without any, all rules go."""
+        """Delete the ACLs that match all given arguments, and return them. Without arguments, delete all ACLs.
+
+        Args:
+            principal: A principal, such as `User:alice`.
+            host: A client IP address, or `*`.
+            permission: Allow or deny.
+            operation: The operation.
+            resource_type: The resource type.
+            pattern_type: Literal or prefixed.
+            resource_name: The resource name or prefix.
+            is_match: Match every ACL that applies to `resource_name`, including prefixed and wildcard ACLs. By default,
+                the name must be equal.
+        """
         acl_filter = AclFilter(
             principal, host, permission, operation, resource_type, pattern_type, resource_name, is_match
         )
@@ -500,10 +636,18 @@ class Admin:
         resource_name: str | None = None,
         is_match: bool = False,
     ) -> list[Acl]:
-        """All rules that are so; what is None does not matter.
+        """Return the ACLs that match all given arguments. Without arguments, return all ACLs.
 
         Args:
-            is_match: every rule that holds for a thing called `resource_name`, not only those of just that name.
+            principal: A principal, such as `User:alice`.
+            host: A client IP address, or `*`.
+            permission: Allow or deny.
+            operation: The operation.
+            resource_type: The resource type.
+            pattern_type: Literal or prefixed.
+            resource_name: The resource name or prefix.
+            is_match: Match every ACL that applies to `resource_name`, including prefixed and wildcard ACLs. By default,
+                the name must be equal.
         """
         acl_filter = AclFilter(
             principal, host, permission, operation, resource_type, pattern_type, resource_name, is_match
@@ -519,11 +663,14 @@ class Admin:
         principal: str = "",
         host: str = "",
     ) -> AclDecision:
-        """Say whether somebody may do something, and which rule decides.
+        """Check whether a principal may perform an operation, and which ACL determines the result.
 
         Args:
-            principal: `User:NAME` or `Role:NAME`; by default who is asking.
-            host: the address it would come from.
+            operation: The operation.
+            resource_type: The resource type.
+            resource_name: The resource name.
+            principal: `User:NAME` or `Role:NAME`. Defaults to the caller.
+            host: The client IP address to assume.
         """
         return await rights.check_acl(
             self._calls, operation, resource_type, resource_name, principal=principal, host=host
@@ -534,31 +681,43 @@ class Admin:
     async def set_quotas(
         self, changes: Mapping[QuotaKey, Mapping[str, float | None]], *, validate_only: bool = False
     ) -> None:
-        """Change quotas, together; None takes one back.
+        """Change several quotas atomically.
+
+        Args:
+            changes: For each entity, the quota values by name, such as `{"producer_byte_rate": 1_000_000}`. A value of
+                `None` removes the quota.
+            validate_only: Check the request without changing anything.
 
         Raises:
-            InvalidRequest: one of them makes no sense; nothing was changed.
+            InvalidRequest: A quota is invalid. Nothing was changed.
         """
         await rights.set_quotas(self._calls, changes, validate_only=validate_only)
 
     async def quotas(self) -> dict[QuotaKey, dict[str, float]]:
-        """All quotas, by whom they are for."""
+        """Return all quota values, by entity and quota name."""
         return await rights.quotas(self._calls)
 
     # Certificates.
 
     async def block_certificates(self, fingerprints: Mapping[str, int]) -> None:
-        """Shut out certificates, and end the connections of whoever showed them.
+        """Block client certificates, and close the connections that use them.
 
         Args:
-            fingerprints: SHA-256, each with the time in ms since 1970 at which the certificate ends; 0: unknown.
+            fingerprints: A mapping from SHA-256 fingerprint to the expiry time of the certificate, in milliseconds
+                since 1970. Use 0 if the expiry time is unknown.
         """
         await rights.set_blocked(self._calls, fingerprints, unblock=False)
 
     async def unblock_certificates(self, fingerprints: Iterable[str]) -> None:
-        """Let certificates in again."""
+        """Unblock client certificates.
+
+        Args:
+            fingerprints: The SHA-256 fingerprints.
+        """
         await rights.set_blocked(self._calls, dict.fromkeys(rights.name_list(fingerprints), 0), unblock=True)
 
     async def blocked_certificates(self) -> dict[str, int]:
-        """When they end, by fingerprint; 0: unknown."""
+        """Return the expiry time of each blocked certificate by fingerprint, in milliseconds since 1970, or 0 if
+        unknown.
+        """
         return await rights.blocked_certificates(self._calls)

@@ -1,4 +1,4 @@
-"""What admin calls return, beside the facts that the metadata cache holds, and how it is read off the wire."""
+"""The result types of admin calls on the cluster, and their conversion from protobuf."""
 
 from __future__ import annotations
 
@@ -11,105 +11,146 @@ from logcluster.wire.gen.logcluster.v1 import admin_pb2, metadata_pb2
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigValue:
-    """One setting of a topic or a group."""
+    """One setting of a topic or group."""
 
     key: str
+    """The name of the setting."""
     value: str
+    """The effective value."""
     is_default: bool
+    """Whether the default value is in effect."""
     default_value: str
+    """The default value."""
     description: str
+    """What the setting does."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterFacts:
-    """The cluster as one broker knows it."""
+    """The cluster, as reported by one broker."""
 
     cluster_id: str
+    """The cluster id."""
     controller_id: int | None
+    """The node id of the active controller, or `None` if the broker knows of none."""
     metadata_offset: int
+    """The offset in the metadata log that this description reflects."""
     brokers: tuple[BrokerFacts, ...]
+    """The registered brokers."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VoterFacts:
-    """One member of the metadata quorum."""
+    """A member of the metadata quorum."""
 
     node_id: int
+    """The node id."""
     directory_id: bytes
+    """The id of the data directory with which the node votes."""
     host: str
+    """The host at which the other voters reach the node."""
     port: int
+    """The lane port of the node."""
     match_index: int
+    """The last index of the metadata log that is known to be replicated to the node."""
     last_contact_ms: int | None
+    """Milliseconds since the leader last heard from the node. `None` for the leader itself."""
     disk_lost: bool = False
-    """Its node runs on another disk, and does not vote before it is replaced."""
+    """Whether the node runs on a new disk. It cannot vote until `Admin.replace_voter` is called."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QuorumFacts:
-    """The metadata quorum as the active controller sees it."""
+    """The metadata quorum, as reported by the active controller."""
 
     leader_id: int | None
+    """The node id of the active controller, or `None` if there is none."""
     term: int
+    """The current Raft term."""
     commit_index: int
+    """The last committed index of the metadata log."""
     voters: tuple[VoterFacts, ...]
+    """The members of the quorum."""
     joining: VoterFacts | None = None
-    """Catches up to become a voter, or to take the place of its node's lost disk."""
+    """The node that is catching up to become a voter or to replace its lost disk, if any."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplicaFacts:
-    """One replica on one broker."""
+    """One replica of a partition on one broker."""
 
     broker_id: int
+    """The broker that hosts the replica."""
     topic: str
+    """The topic name."""
     partition: int
+    """The partition number."""
     topic_id: bytes
+    """The topic id."""
     is_leader: bool
+    """Whether the replica is the leader."""
     leader_epoch: int
+    """The leader epoch that the replica knows."""
     log_start_offset: int
+    """The first offset that can be read."""
     log_end_offset: int
+    """The next offset to be written."""
     flushed_offset: int
+    """All records before this offset are synced to the replica's disk."""
     high_watermark: int
+    """All records before this offset are committed."""
     size_bytes: int
+    """The size of the log."""
     state: str
+    """One of `"online"`, `"offline"` (corrupt data) and `"failed"` (disk failure)."""
     producer_count: int
+    """The number of producer ids for which the replica keeps state."""
     followers: tuple[tuple[int, int, int, bool], ...]
-    """Broker id, log end offset, lag in ms, whether in sync; on the leader only."""
+    """On the leader, `(broker id, log end offset, lag in milliseconds, is in sync)` for each follower."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ElectionResult:
-    """What became of one partition of `elect_leaders`."""
+    """The result of `Admin.elect_leaders` for one partition."""
 
     topic: str
+    """The topic name."""
     partition: int
+    """The partition number."""
     leader_id: int | None
+    """The leader after the election, or `None` if none was reported."""
     error: LogClusterError | None
+    """The reason why no leader was elected, or `None` on success."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeFeatureLevel:
-    """The newest feature level that a node knows; None while it is away."""
+    """The feature level that one node supports."""
 
     node_id: int
+    """The node id."""
     is_broker: bool
+    """Whether the node is a broker."""
     is_voter: bool
+    """Whether the node is a voter of the metadata quorum."""
     feature_level_max: int | None
+    """The highest feature level that the node supports, or `None` while it is offline."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UpgradeFacts:
-    """What `upgrade_cluster` did, or would do.
-
-    `feature_level` is the cluster's before it, `feature_level_next` after it, `feature_level_max` the newest that the
-    active controller knows. `hindrance` says why the level cannot rise now; empty when it can, or need not.
-    """
+    """The result of `Admin.upgrade_cluster`."""
 
     feature_level: int
+    """The feature level of the cluster before the call."""
     feature_level_next: int
+    """The feature level after the upgrade."""
     feature_level_max: int
+    """The highest feature level that the active controller supports."""
     nodes: tuple[NodeFeatureLevel, ...]
+    """The feature level that each node supports."""
     hindrance: str
+    """Why the feature level cannot be raised now. Empty if it can be raised or is already the highest."""
 
 
 def upgrade_facts(response: admin_pb2.UpgradeClusterResponse) -> UpgradeFacts:

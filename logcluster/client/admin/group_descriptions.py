@@ -1,8 +1,4 @@
-"""What the administration of groups returns, and how it is read off the wire; see `group_admin`.
-
-Plain values. Times are milliseconds: points in time since 1970 by the coordinator's clock, except where a name says
-how long.
-"""
+"""The result types of `GroupAdmin`, and their conversion from protobuf. Times are by the coordinator's clock."""
 
 from __future__ import annotations
 
@@ -19,138 +15,171 @@ from logcluster.wire.status import error_from_detail
 
 
 class Shift(int):
-    """So many records forward, or (negative) back, where a plain number would mean an offset: `to=Shift(-10)`."""
+    """A relative target for `GroupAdmin.reset`: `Shift(10)` skips 10 records, and `Shift(-10)` goes back 10."""
 
 
 class LastRecords(int):
-    """The last so many records of each partition: `to=LastRecords(5)`."""
+    """A target for `GroupAdmin.reset`: `LastRecords(5)` selects the last 5 records of each partition."""
 
 
 ResetPoint = Literal["beginning", "end", "earliest", "latest"] | int | Timestamp | datetime | Shift | LastRecords
-"""Where a reset leads: an end of the log, an offset, the first record at or after a time, some records further, or the
-last records."""
+"""The target of a reset: an end of the log, an offset, a time, a relative shift or the last records."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupListing:
-    """One group of a list."""
+    """A summary of a consumer group."""
 
     group: str
+    """The group name."""
     state: str
-    """"empty" (no members), "assigning", "reconciling" (some member is not at its target) or "stable"."""
+    """One of `"empty"`, `"assigning"`, `"reconciling"` (a member has not reached its target) and `"stable"`."""
     member_count: int
+    """The number of members."""
     group_epoch: int
+    """The group epoch, which increases with every change of members, subscriptions or topics."""
     coordinator_id: int
-    """The broker that said so."""
+    """The broker id of the coordinator."""
     kind: str = "consumer"
-    """"consumer": the coordinator assigns partitions; "classic": the members do, as Kafka's older clients."""
+    """The group protocol: `"consumer"` if the coordinator assigns partitions, `"classic"` if the members do."""
     protocol_type: str = "consumer"
-    """What members of a classic group are."""
+    """The protocol type that the members of a classic group declare."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CommittedOffset:
-    """How far a group is in one partition."""
+    """The committed offset of a group in one partition."""
 
     topic: str
+    """The topic name."""
     partition: int
+    """The partition number."""
     topic_id: bytes
-    """Of the topic the offset was committed for; another one may have the name by now."""
+    """The id of the topic at the time of the commit. It differs from the current id if the topic was recreated."""
     offset: int
-    """The next one to read."""
+    """The next offset to read."""
     leader_epoch: int | None
+    """The leader epoch that was committed with the offset, if any."""
     metadata: str
+    """The string that was committed with the offset."""
     commit_time_ms: int
+    """The time of the commit, in milliseconds since 1970."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberFacts:
-    """One member of a group."""
+    """A member of a consumer group."""
 
     member_id: str
+    """The member id."""
     instance_id: str | None
-    """Of a static member."""
+    """The instance id of a static member, otherwise `None`."""
     client_id: str
+    """The client id."""
     client_host: str
+    """The address of the client."""
     rack_id: str
+    """The rack that the member reported, if any."""
     member_epoch: int
+    """The member epoch."""
     state: str
-    """"stable", "revoking" (has to give partitions up) or "waiting" (for partitions that others still have)."""
+    """One of `"stable"`, `"revoking"` (must give up partitions) and `"waiting"` (for other members' partitions)."""
     topics: tuple[str, ...]
+    """The topics that the member subscribes to by name."""
     topic_regex: str | None
+    """The subscription pattern, if any."""
     assignment: tuple[TopicPartition, ...]
-    """What it may read, and what it has not given up yet; in order."""
+    """The partitions that the member owns, including those that it has yet to give up, in sorted order."""
     target: tuple[TopicPartition, ...]
-    """What it is to have in the end; in order."""
+    """The partitions that the member will own after the rebalance, in sorted order."""
     joined_ms: int
+    """When the member joined, in milliseconds since 1970."""
     silent_ms: int
-    """How long ago its last heartbeat was."""
+    """Milliseconds since the last heartbeat."""
     is_connected: bool
+    """Whether the member holds an open connection to the coordinator."""
     processing_since_ms: int | None
-    """Since when its application has not come back for records; None: it comes back in time."""
+    """When a slow application received its current records, in milliseconds since 1970; otherwise `None`."""
     is_lost: bool = False
-    """Its connection was lost, and nothing has been heard of it since. Kafka's clients hold no connection for this."""
+    """Whether the member's connection was lost and it has been silent since. Never true for Kafka clients."""
     protocol_metadata: bytes = b""
-    """What a member of a classic group said when it joined, where that is no consumer's subscription."""
+    """The join metadata of a classic member, if it is not a consumer subscription."""
     protocol_assignment: bytes = b""
-    """What it was given, where that is no consumer's assignment."""
+    """The assignment of a classic member, if it is not a consumer assignment."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupFacts:
-    """A group as its coordinator sees it."""
+    """The description of a consumer group."""
 
     group: str
+    """The group name."""
     state: str
-    """As in `GroupListing`."""
+    """One of `"empty"`, `"assigning"`, `"reconciling"` (a member has not reached its target) and `"stable"`."""
     group_epoch: int
-    """Grows with every change of members, subscriptions or topics."""
+    """The group epoch, which increases with every change of members, subscriptions or topics."""
     assignment_epoch: int
-    """The group epoch that the target assignment was made for."""
+    """The group epoch for which the target assignment was computed."""
     assignor: str
+    """The name of the partition assignor."""
     coordinator_id: int
+    """The broker id of the coordinator."""
     members: tuple[MemberFacts, ...]
+    """The members."""
     offsets: tuple[CommittedOffset, ...]
+    """The committed offsets."""
     kind: str = "consumer"
-    """As in `GroupListing`."""
+    """The group protocol: `"consumer"` if the coordinator assigns partitions, `"classic"` if the members do."""
     protocol_type: str = "consumer"
-    """As in `GroupListing`."""
+    """The protocol type that the members of a classic group declare."""
     hidden_topic_count: int = 0
-    """Topics that are missing from members and offsets because the caller may not describe them."""
+    """The number of topics omitted because the caller is not authorized to describe them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupEvent:
-    """Something that happened in a group, and why."""
+    """An event in the history of a consumer group."""
 
     sequence: int
-    """Grows by one per group; goes on after the coordinator has changed."""
+    """The sequence number within the group. It continues across changes of coordinator."""
     time_ms: int
+    """The time of the event, in milliseconds since 1970."""
     kind: str
-    """"joined", "left", "evicted", "replaced", "subscribed", "topics-changed", "rebalanced", "settled", "reset" or
-    "expired"."""
+    """The type of the event.
+
+    One of `"joined"`, `"left"`, `"evicted"`, `"replaced"`, `"subscribed"`, `"topics-changed"`, `"rebalanced"`,
+    `"settled"`, `"reset"` and `"expired"`.
+    """
     group_epoch: int
+    """The group epoch at the time of the event."""
     reason: str
+    """An explanation for people."""
     member_id: str | None
+    """The member that the event concerns, if any."""
     instance_id: str | None
+    """The instance id of that member, if it is static."""
     client_host: str | None
+    """The address of that member, if any."""
     partition_counts: Mapping[str, int]
-    """Of a rebalance: how many partitions each member is to have."""
+    """For a rebalance, the number of target partitions of each member."""
     moved: int
-    """Of a rebalance: how many partitions change hands."""
+    """For a rebalance, the number of partitions that move to another member."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OffsetChange:
-    """What a reset does, or would do, to one partition."""
+    """The effect of `GroupAdmin.reset` on one partition."""
 
     topic: str
+    """The topic name."""
     partition: int
+    """The partition number."""
     before: int | None
-    """None: nothing was committed."""
+    """The committed offset before the reset, or `None` if there was none."""
     after: int
+    """The committed offset after the reset."""
     is_clamped: bool = False
-    """The offset that was asked for lies outside of the log; `after` is the nearest one in it."""
+    """Whether the requested offset was outside the log, so that `after` is the nearest valid offset."""
 
 
 Item = (

@@ -1,7 +1,7 @@
-"""Administration of consumer groups; `client.admin.groups`.
+"""`client.admin.groups`: the admin calls for consumer groups.
 
-Calls about one group go to its coordinator, found and followed by `CoordinatorCalls`. A list asks every broker, since
-each knows the groups that it coordinates. Rules: docs/protocol/groups.md.
+`CoordinatorCalls` sends a call about one group to its coordinator. A listing queries every broker, because each knows
+only the groups that it coordinates. See docs/protocol/groups.md.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _NO_MEMBER_EPOCH = -1
 
 
 class GroupAdmin:
-    """Consumer groups: list, describe, delete, offsets, lag, events, reset."""
+    """The admin calls for consumer groups. Available as `Admin.groups`."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -56,13 +56,15 @@ class GroupAdmin:
     # Groups.
 
     async def list(self, *, states: Sequence[str] = ()) -> builtins.list[GroupListing]:
-        """All groups in order of name; only those in one of `states`, if any is given.
+        """Return the groups, sorted by name. A group whose coordinator is changing may be missing.
 
-        A group whose coordinator changes at this moment may be missing.
+        Args:
+            states: Return only groups in these states: `"empty"`, `"assigning"`, `"reconciling"` or `"stable"`.
+                Defaults to all states.
 
         Raises:
-            InvalidRequest: there is no such state.
-            LogClusterError: some broker did not answer within the client's request timeout.
+            InvalidRequest: A state is unknown.
+            LogClusterError: A broker did not respond within the client's request timeout.
         """
         unknown = [state for state in states if state not in STATES]
         if unknown:
@@ -83,11 +85,14 @@ class GroupAdmin:
         return [found[name] for name in sorted(found)]
 
     async def describe(self, *groups: str) -> builtins.list[GroupFacts]:
-        """State, members and committed offsets, in the order of the names.
+        """Return the state, members and committed offsets of groups, in the order of the arguments.
+
+        Args:
+            *groups: The group names.
 
         Raises:
-            GroupIdNotFound: there is no such group.
-            TopicAuthorizationFailed: the caller may describe none of its topics; see also `hidden_topic_count`.
+            GroupIdNotFound: The group does not exist.
+            TopicAuthorizationFailed: The caller is not authorized to describe any topic of the group.
         """
         found = []
         for group in groups:
@@ -97,12 +102,17 @@ class GroupAdmin:
         return found
 
     async def delete(self, *groups: str) -> None:
-        """Forget groups, their offsets and their events, one after the other.
+        """Delete groups with their offsets and events, in order. An error stops the deletion at that group.
+
+        Args:
+            *groups: The group names.
 
         Raises:
-            GroupIdNotFound: there is no such group.
-            NonEmptyGroup: it has members. Groups named before it are deleted, those after it are not.
-        Cancellation: some may be deleted.
+            GroupIdNotFound: The group does not exist.
+            NonEmptyGroup: The group has members.
+
+        Cancellation:
+            Some of the groups may have been deleted.
         """
         for group in groups:
             request = groups_pb2.DeleteGroupsRequest(groups=[group])
@@ -116,14 +126,15 @@ class GroupAdmin:
                         raise
 
     async def events(self, group: str, *, after: int = 0, limit: int = 0) -> builtins.list[GroupEvent]:
-        """What happened in a group and why, oldest first.
+        """Return the recent events of a group, such as joins and rebalances, oldest first.
 
         Args:
-            after: only events with a larger sequence number.
-            limit: the newest so many; 0: all that are kept.
+            group: The group name.
+            after: Return only events with a higher sequence number.
+            limit: Return only this many of the newest events. 0 returns all retained events.
 
         Raises:
-            GroupIdNotFound: there is no such group.
+            GroupIdNotFound: The group does not exist.
         """
         request = groups_pb2.ListGroupEventsRequest(group=group, after_sequence=after, count_max=limit)
         response = await self._ask(group, "ListGroupEvents", request)
@@ -132,12 +143,16 @@ class GroupAdmin:
     # Offsets.
 
     async def offsets(self, group: str) -> dict[TopicPartition, CommittedOffset]:
-        """All committed offsets, except of deleted topics; none for a group that does not exist.
+        """Return the committed offsets of a group, including every commit acknowledged before the call.
 
-        Never older than what was acknowledged before the call. Topics that the caller may not describe are left out.
+        Deleted topics and topics that the caller is not authorized to describe are omitted. The result is empty if the
+        group does not exist.
+
+        Args:
+            group: The group name.
 
         Raises:
-            TopicAuthorizationFailed: that would be all of them.
+            TopicAuthorizationFailed: The caller is not authorized to describe any topic of the group.
         """
         request = groups_pb2.FetchOffsetsRequest(group=group, member_epoch=_NO_MEMBER_EPOCH)
         response = await self._ask(group, "FetchOffsets", request, lambda answer: answer.offsets)
@@ -153,18 +168,23 @@ class GroupAdmin:
         metadata: str = "",
         allow_out_of_range: bool = False,
     ) -> None:
-        """Set committed offsets by topic and partition; a group that does not exist comes into being.
+        """Set committed offsets of a group that has no members. The group is created if it does not exist.
+
+        If some partitions are rejected, the others are still set, and the first error is raised.
 
         Args:
-            offsets: the next offset to read of each partition.
-            metadata: a text kept with each of them.
-            allow_out_of_range: take offsets beyond the end of the log, too.
+            group: The group name.
+            offsets: The next offset to read, by `(topic, partition)`.
+            metadata: A string to store with each offset.
+            allow_out_of_range: Also accept offsets beyond the end of the log.
 
         Raises:
-            NonEmptyGroup: the group has members; nothing was changed.
-            OffsetOutOfRange, UnknownTopicOrPartition, ...: of the first partition that was refused; says how many
-                others were. Those that were not are set.
-        Cancellation: the offsets may be set.
+            NonEmptyGroup: The group has members. Nothing was changed.
+            OffsetOutOfRange: An offset is beyond the end of the log.
+            UnknownTopicOrPartition: A partition does not exist.
+
+        Cancellation:
+            The offsets may or may not have been set.
         """
         await self._commit(
             group,
@@ -189,13 +209,21 @@ class GroupAdmin:
             _raise_first(response.results, "set")
 
     async def delete_offsets(self, group: str, partitions: Iterable[tuple[str, int]]) -> None:
-        """Forget committed offsets; one that is not there is no error.
+        """Delete committed offsets. A partition without a committed offset is not an error.
+
+        If some partitions are rejected, the others are still deleted, and the first error is raised.
+
+        Args:
+            group: The group name.
+            partitions: `(topic, partition)` pairs.
 
         Raises:
-            GroupIdNotFound: there is no such group.
-            GroupSubscribedToTopic, UnknownTopicOrPartition: of the first partition that was refused; says how
-                many others were. Those that were not are deleted.
-        Cancellation: the offsets may be deleted.
+            GroupIdNotFound: The group does not exist.
+            GroupSubscribedToTopic: Members of the group are subscribed to a topic.
+            UnknownTopicOrPartition: A partition does not exist.
+
+        Cancellation:
+            The offsets may or may not have been deleted.
         """
         by_topic: dict[str, builtins.list[int]] = {}
         for topic, partition in partitions:
@@ -213,22 +241,31 @@ class GroupAdmin:
     async def reset(
         self, group: str, *, to: ResetPoint | str, topics: ResetTopics | None = None, dry_run: bool = False
     ) -> builtins.list[OffsetChange]:
-        """Set what a group without members reads next; returns what changes, in order of topic and partition.
+        """Reset the committed offsets of a group that has no members.
 
         Args:
-            to: "beginning", "end", an offset, a datetime or `Timestamp` (the first record at or after it; the end,
-                if there is none), or a `Shift` ("+10" and "-10" work, too). What lies outside of a log becomes the
-                nearest offset in it.
-            topics: names, or partitions by name; by default all partitions with a committed offset. A group that
-                does not exist comes into being when they are given.
-            dry_run: change nothing.
+            group: The group name.
+            to: `"beginning"`, `"end"`, an offset, a `datetime`, a `Timestamp`, a `Shift` (also written as `"+10"` or
+                `"-10"`) or `LastRecords`. A time selects the first record at or after it, or the end if there is none.
+                A target outside the log is moved to the nearest valid offset.
+            topics: Topic names, or a mapping from topic name to partition numbers. Defaults to all partitions with a
+                committed offset. If topics are given, a group that does not exist is created.
+            dry_run: Return the changes without applying them.
+
+        Returns:
+            The change for each partition, sorted by topic and partition.
 
         Raises:
-            NonEmptyGroup: the group has members; nothing was changed. With `dry_run`, too.
-            GroupIdNotFound: there is no such group, and `topics` names none.
-            TopicAuthorizationFailed: `topics` names none, and the group uses some that the caller may not describe.
-            UnknownTopicOrPartition, LeaderNotAvailable, InvalidRequest: nothing was changed.
-        Cancellation: the offsets may be set.
+            NonEmptyGroup: The group has members. This is also raised in a dry run.
+            GroupIdNotFound: The group does not exist, and no topics are given.
+            TopicAuthorizationFailed: No topics are given, and the group uses a topic that the caller is not authorized
+                to describe.
+            UnknownTopicOrPartition: A topic or partition does not exist.
+            LeaderNotAvailable: A partition has no leader. Nothing was changed.
+            InvalidRequest: The target is invalid, or a partition has no committed offset to shift.
+
+        Cancellation:
+            The offsets may or may not have been set.
         """
         point, wanted = normalize_reset_point(to), wanted_topics(topics)
         offsets = await self._offsets_without_members(group, must_exist=wanted is None)
@@ -270,13 +307,16 @@ class GroupAdmin:
         return facts.offsets
 
     async def lag(self, group: str) -> builtins.list[PartitionLag]:
-        """How far the group is behind, in order of topic and partition: all it has committed or is assigned.
+        """Return the lag of every partition that is assigned or has a committed offset, sorted by topic and partition.
 
-        Topics that the caller may not describe are left out, and counted in `hidden_topic_count`.
+        Topics that the caller is not authorized to describe are omitted, and counted in `hidden_topic_count`.
+
+        Args:
+            group: The group name.
 
         Raises:
-            GroupIdNotFound: there is no such group.
-            TopicAuthorizationFailed: that would be all of them.
+            GroupIdNotFound: The group does not exist.
+            TopicAuthorizationFailed: The caller is not authorized to describe any topic of the group.
         """
         (facts,) = await self.describe(group)
         return await group_lags(self._context, facts)

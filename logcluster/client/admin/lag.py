@@ -25,23 +25,26 @@ _STEADY_SHARE = 0.01
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PartitionLag:
-    """How far a group is behind in one partition, at one time."""
+    """The lag of a consumer group in one partition."""
 
     topic: str
+    """The topic name."""
     partition: int
+    """The partition number."""
     committed: int | None
-    """The next offset the group will read; None: nothing is committed."""
+    """The next offset that the group will read, or `None` if it has no committed offset."""
     log_start_offset: int | None
+    """The first offset that can be read, or `None` if it is unknown."""
     end_offset: int | None
-    """High watermark: what is below it can be read. None: no leader said."""
+    """The high watermark, or `None` if no leader responded."""
     records: int | None
-    """Records that can be read and were not; those that retention has deleted are not among them."""
+    """The number of unread records, excluding those that retention has deleted, or `None` if it is unknown."""
     seconds: float | None
-    """Age of the first unread record; 0 when there is none, None when it cannot be known."""
+    """The age of the first unread record in seconds, 0 if there is none, or `None` if it is unknown."""
     member_id: str | None = None
-    """Who reads the partition."""
+    """The member that reads the partition, if any."""
     hidden_topic_count: int = 0
-    """Other topics of the group whose lag is not reported because the caller may not describe them."""
+    """The number of the group's topics omitted because the caller is not authorized to describe them."""
 
     @property
     def is_behind_log_start(self) -> bool:

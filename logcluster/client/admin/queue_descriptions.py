@@ -1,7 +1,4 @@
-"""What the administration of queues returns, and how it is read off the wire; see `queue_admin`.
-
-Plain values. Times are milliseconds since 1970.
-"""
+"""The result types of `QueueAdmin`, and their conversion from protobuf."""
 
 from __future__ import annotations
 
@@ -17,7 +14,7 @@ from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
 from logcluster.wire.queue_stalls import stall_from_message
 
 Decision = Literal["retry", "dead-letter", "drop"]
-"""What becomes of a record: it is delivered at once, goes to the dead letters, or is finished as it is."""
+"""An operator's decision about a record: deliver it immediately, dead-letter it, or mark it as finished."""
 DECISIONS: Final[Mapping[Decision, pb.QueueDecision.ValueType]] = {
     "retry": pb.QUEUE_DECISION_RETRY,
     "dead-letter": pb.QUEUE_DECISION_DEAD_LETTER,
@@ -27,110 +24,138 @@ DECISIONS: Final[Mapping[Decision, pb.QueueDecision.ValueType]] = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueueListing:
-    """A queue: a group, and a topic that its workers have taken records of."""
+    """A queue: a group and a topic from which its workers have received records."""
 
     group: str
+    """The group name."""
     topic: str
+    """The topic name."""
     partitions: tuple[int, ...]
+    """The partitions for which the queue has state."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueuePartitionFacts:
-    """A queue in one partition, as its leader sees it."""
+    """The state of a queue in one partition, as reported by the leader."""
 
     topic: str
+    """The topic name."""
     partition: int
+    """The partition number."""
     start_offset: int
-    """Everything below is finished, but for what waits to be delivered again."""
+    """All records before this offset are finished, except those that await redelivery."""
     end_offset: int
+    """The offset after the last record that the queue can deliver."""
     depth: int
-    """Unfinished records; those of the next four are among them."""
+    """The number of unfinished records, including in-flight, delayed, archiving and blocked ones."""
     in_flight_count: int
+    """The number of records that workers hold."""
     delayed_count: int
+    """The number of records that are waiting for a retry."""
     archiving_count: int
-    """On their way to the dead letters."""
+    """The number of records that are being copied to the dead-letter topic."""
     blocked_offset: int | None
-    """Nothing is handed out until somebody decides about this record; None: it is."""
+    """The record that blocks the partition until an operator decides about it, or `None`."""
     oldest_timestamp_ms: int | None
-    """None: there is no unfinished record."""
+    """The timestamp of the oldest unfinished record, in milliseconds since 1970, or `None` if there is none."""
     leader_id: int
+    """The broker id of the leader."""
     stall: QueueStall | None = None
-    """Why the queue makes no progress here; None: nothing holds it up."""
+    """Why the queue makes no progress in this partition, or `None` if it is not stalled."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueueSessionFacts:
-    """A worker, with all brokers that it takes records of."""
+    """A queue worker."""
 
     session_id: str
+    """The id by which the brokers know the worker."""
     client_id: str
+    """The client id."""
     host: str
+    """The address of the worker."""
     order: str
-    """"key" or "none"."""
+    """The ordering mode, `"key"` or `"none"`."""
     in_flight_count: int
+    """The number of records that the worker holds."""
     broker_ids: tuple[int, ...]
+    """The brokers from which the worker receives records."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueueFacts:
-    """All queues of a group."""
+    """The state of all queues of a group. The totals cover only `partitions`."""
 
     group: str
+    """The group name."""
     partitions: tuple[QueuePartitionFacts, ...]
-    """By topic and number."""
+    """The state of each partition, sorted by topic and number."""
     sessions: tuple[QueueSessionFacts, ...]
+    """The workers."""
     failures: Mapping[TopicPartition, LogClusterError] = field(default_factory=dict)
-    """Partitions with a queue of which nobody could say how it is; they are in no sum."""
+    """The error for each partition whose state could not be retrieved."""
     hidden_partition_count: int = 0
-    """Partitions that are left out, also of the sums, because the caller may not describe their topics."""
+    """The number of partitions omitted because the caller is not authorized to describe their topics."""
 
     @property
     def depth(self) -> int:
+        """The total number of unfinished records."""
         return sum(partition.depth for partition in self.partitions)
 
     @property
     def in_flight_count(self) -> int:
+        """The total number of records that workers hold."""
         return sum(partition.in_flight_count for partition in self.partitions)
 
     @property
     def delayed_count(self) -> int:
+        """The total number of records that are waiting for a retry."""
         return sum(partition.delayed_count for partition in self.partitions)
 
     @property
     def archiving_count(self) -> int:
+        """The total number of records that are being copied to the dead-letter topic."""
         return sum(partition.archiving_count for partition in self.partitions)
 
     @property
     def oldest_timestamp_ms(self) -> int | None:
+        """The timestamp of the oldest unfinished record, in milliseconds since 1970, or `None`."""
         times = [partition.oldest_timestamp_ms for partition in self.partitions]
         return min([time_ms for time_ms in times if time_ms is not None], default=None)
 
     @property
     def stalls(self) -> tuple[QueueStall, ...]:
-        """Why the queue makes no progress, for each partition in which it does not."""
+        """The reason for each stalled partition."""
         return tuple([partition.stall for partition in self.partitions if partition.stall is not None])
 
     @property
     def blocked(self) -> tuple[QueuePartitionFacts, ...]:
-        """Partitions that wait for a decision."""
+        """The partitions that are waiting for an operator's decision."""
         return tuple([partition for partition in self.partitions if partition.blocked_offset is not None])
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueuedRecord:
-    """An unfinished record of a queue."""
+    """An unfinished record of a queue, as returned by `QueueAdmin.peek`."""
 
     record: ConsumerRecord
+    """The record."""
     state: str
-    """"available" (or it waits for one with its key), "in_flight", "delayed", "archiving" (on its way to the dead
-    letters) or "blocked" (it waits for a decision)."""
+    """The delivery state.
+
+    One of `"available"` (possibly waiting for an earlier record with the same key), `"in_flight"`, `"delayed"`,
+    `"archiving"` (being dead-lettered) and `"blocked"` (waiting for an operator's decision).
+    """
     delivery_count: int
+    """How many times the record has been delivered."""
     failure_count: int
+    """How many deliveries have failed."""
     last_reason: str
+    """The reason for the most recent failure. Empty if the record has not failed."""
     not_before_ms: int | None
-    """When a delayed one is delivered."""
+    """When a delayed record will be delivered, in milliseconds since 1970; otherwise `None`."""
     session_id: str | None
-    """Who has it."""
+    """The worker that holds the record, if any."""
 
 
 def partition_facts(item: pb.QueuePartitionDescription) -> QueuePartitionFacts:

@@ -1,7 +1,7 @@
-"""Administration of queues; `client.admin.queues`.
+"""`client.admin.queues`: the admin calls for queues.
 
-The leader of a partition knows how its queues are; which queues there are, those brokers know that keep their state.
-So a list and a description ask every broker. Rules: docs/protocol/queues.md.
+The leader of a partition knows the progress of its queues, and the coordinators of the queue state know which queues
+exist. Listing and describing therefore query every broker. See docs/protocol/queues.md.
 """
 
 from __future__ import annotations
@@ -51,18 +51,16 @@ _PAUSE_MS: Final = 100
 
 
 class QueueAdmin:
-    """Queues: list, describe, peek, decide, delete."""
+    """The admin calls for queues. Available as `Admin.queues`."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
 
     async def list(self) -> builtins.list[QueueListing]:
-        """All queues, by group and topic.
-
-        A partition whose state moves to another broker at this moment may be missing.
+        """Return all queues, sorted by group and topic. A partition whose state is moving may be missing.
 
         Raises:
-            LogClusterError: some broker did not answer within the client's request timeout.
+            LogClusterError: A broker did not respond within the client's request timeout.
         """
         return (await self._list(pb.ListQueuesRequest()))[0]
 
@@ -81,24 +79,26 @@ class QueueAdmin:
         ], sum(answer.hidden_partition_count for _, answer in answers)
 
     async def stalls(self) -> builtins.list[QueueStall]:
-        """Partitions in which a queue has made no progress for some seconds, and why; of all groups.
+        """Return the queue partitions of all groups that have made no progress for several seconds, with the reasons.
 
         Raises:
-            LogClusterError: some broker did not answer within the client's request timeout.
+            LogClusterError: A broker did not respond within the client's request timeout.
         """
         request = pb.ListQueuesRequest(stalls_only=True)
         responses = await ask_every_broker(self._context, lambda stubs: stubs.queues.ListQueues, request)
         return sorted(stall_from_message(item) for _, response in responses for item in response.stalls)
 
     async def describe(self, group: str) -> QueueFacts:
-        """How much there is to do in each partition, and who does it.
+        """Return the backlog of each partition and the workers of a group. Unreachable partitions are in `failures`.
 
-        Partitions that could not be asked are in `failures`.
+        Args:
+            group: The group name.
 
         Raises:
-            QueueNotFound: no worker of the group has taken records of any topic.
-            GroupAuthorizationFailed, TopicAuthorizationFailed: the caller may describe none of it.
-            LogClusterError: some broker did not answer within the client's request timeout.
+            QueueNotFound: No worker of the group has received records from any topic.
+            GroupAuthorizationFailed: The caller is not authorized to describe the group.
+            TopicAuthorizationFailed: The caller is not authorized to describe any topic of the group.
+            LogClusterError: A broker did not respond within the client's request timeout.
         """
         queues, hidden_count = await self._of(group, ())
         wanted = {TopicPartition(queue.topic, partition) for queue in queues for partition in queue.partitions}
@@ -158,16 +158,18 @@ class QueueAdmin:
     async def peek(
         self, group: str, topic: str, *, partition: int | None = None, from_offset: int = 0, limit: int = 10
     ) -> builtins.list[QueuedRecord]:
-        """Unfinished records with what happened to them, without taking them.
+        """Return unfinished records with their delivery state, without locking or consuming them.
 
         Args:
-            partition: only this one; by default one after the other.
-            from_offset: leave out what is before, in each partition.
-            limit: so many at most.
+            group: The group name.
+            topic: The topic name.
+            partition: The partition to read. Defaults to all partitions, in order.
+            from_offset: The first offset to consider in each partition.
+            limit: The maximum number of records, over all partitions.
 
         Raises:
-            QueueNotFound: no worker of the group has taken records of the topic, or of that partition.
-            UnknownTopicOrPartition: there is no such topic or partition.
+            QueueNotFound: No worker of the group has received records from the topic or partition.
+            UnknownTopicOrPartition: The topic or partition does not exist.
         """
         if limit < 1 or from_offset < 0:
             raise InvalidRequest(
@@ -191,15 +193,23 @@ class QueueAdmin:
         return found
 
     async def decide(self, group: str, topic: str, partition: int, *offsets: int, decision: Decision) -> None:
-        """Say what becomes of unfinished records that no worker has; a partition that they block goes on.
+        """Retry, dead-letter or drop unfinished records that no worker holds. This unblocks a blocked partition.
 
         Args:
-            decision: "retry": deliver them at once; "dead-letter": copy them there; "drop": they are finished.
+            group: The group name.
+            topic: The topic name.
+            partition: The partition number.
+            *offsets: The offsets of the records.
+            decision: `"retry"` delivers the records immediately, `"dead-letter"` copies them to the dead-letter topic,
+                and `"drop"` marks them as finished.
 
         Raises:
-            InvalidRecordState: some of them are finished, with a worker, or being copied; the others are decided.
-            QueueNotFound: no worker of the group has taken records of the partition.
-        Cancellation: it may be decided.
+            InvalidRecordState: Some records are finished, held by a worker or being dead-lettered. The decision is
+                applied to the others.
+            QueueNotFound: No worker of the group has received records from the partition.
+
+        Cancellation:
+            The decision may or may not have been applied.
         """
         wire = DECISIONS.get(decision)
         if wire is None:
@@ -218,17 +228,22 @@ class QueueAdmin:
     async def requeue(
         self, group: str, topic: str, partition: int, copies: Mapping[int, ConsumerRecord]
     ) -> dict[int, str]:
-        """Let a group's queue deliver finished records again; `dead_letters.redrive(only_group=True)` calls this.
+        """Make finished records available to a group again. `DeadLetters.redrive` uses this for `only_group`.
 
         Args:
-            copies: by offset, a record with the key and value that the one in the log must have; at most 1,000.
+            group: The group name.
+            topic: The topic name.
+            partition: The partition number.
+            copies: A copy of each record by offset, up to 1,000. Its key and value must match the record in the log.
 
         Returns:
-            The offsets that were refused, each with the reason.
+            The reason for each offset that was rejected.
 
         Raises:
-            QueueNotFound: no worker of the group has taken records of the partition.
-        Cancellation: they may be requeued.
+            QueueNotFound: No worker of the group has received records from the partition.
+
+        Cancellation:
+            The records may or may not have been requeued.
         """
         request = pb.DecideRecordsRequest(
             group=group,
@@ -245,15 +260,18 @@ class QueueAdmin:
         return {item.first_offset: error_from_detail(item.error).message for item in answer.refused}
 
     async def delete(self, group: str, *topics: str) -> None:
-        """Forget how far a group's queues are; they then begin at `queue.auto.offset.reset`.
+        """Delete the progress of a group's queues. New workers then start at `queue.auto.offset.reset`.
 
         Args:
-            topics: by default all.
+            group: The group name.
+            *topics: The topics whose progress to delete. Defaults to all topics of the group.
 
         Raises:
-            QueueNotFound: there is nothing to forget.
-            NonEmptyGroup: there are workers. Some of it may be forgotten.
-        Cancellation: some of it may be forgotten.
+            QueueNotFound: The group has no queue on these topics.
+            NonEmptyGroup: The queue has workers. The progress of some partitions may have been deleted.
+
+        Cancellation:
+            The progress of some partitions may have been deleted.
         """
         await self._of(group, topics)
         await ask_every_broker(

@@ -34,39 +34,46 @@ from logcluster.wire.rights_messages import (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UserFacts:
-    """What may be known of a user."""
+    """The description of a user."""
 
     name: str
+    """The user name."""
     mechanisms: tuple[str, ...]
-    """By which its password can be proved; none: it has no password."""
+    """The SCRAM mechanisms that can verify the password. Empty if the user has no password."""
     is_super: bool
+    """Whether the user is a super user."""
     roles: tuple[str, ...]
+    """The roles of the user."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CallerFacts:
-    """Who this client is to the cluster."""
+    """The identity that the cluster assigns to a client."""
 
     principal: str
-    """The user's name, or `anonymous`."""
+    """The user name, or `anonymous`."""
     roles: tuple[str, ...]
+    """The roles of the caller."""
     is_super: bool
+    """Whether the caller is a super user."""
     address: str
-    """Where the broker sees it."""
+    """The client's IP address, as seen by the broker."""
     rights_apply: bool
-    """False: there are no users, and everybody may do everything."""
+    """Whether access control is enabled. If false, there are no users, and every client has full access."""
     requires_authentication: bool = False
-    """The node that responded refuses anonymous callers."""
+    """Whether the node that responded rejects anonymous callers."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AclDecision:
-    """Whether somebody may do something."""
+    """The result of `Admin.check_acl`."""
 
     is_allowed: bool
+    """Whether the operation is allowed."""
     rule: Acl | None
-    """What decides; None: no rule is about it, or none is asked."""
+    """The ACL that determines the result, or `None` if no ACL matches or ACLs do not apply."""
     reason: str
+    """An explanation for people."""
 
 
 async def who_am_i(calls: AdminCalls) -> CallerFacts:

@@ -1,4 +1,4 @@
-"""Administration of records that come later; `client.admin.schedules`."""
+"""`client.admin.schedules`: the admin calls for delayed records."""
 
 from __future__ import annotations
 
@@ -15,30 +15,39 @@ from logcluster.wire.gen.logcluster.v1 import schedules_pb2 as pb
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ScheduleListing:
-    """A record that waits for its time."""
+    """A delayed record that has not been delivered yet."""
 
     schedule_id: str
+    """The id for `ScheduleAdmin.cancel`."""
     topic: str
+    """The destination topic."""
     partition: int
+    """The destination partition."""
     deliver_at_ms: int
-    """Since 1970."""
+    """The delivery time, in milliseconds since 1970."""
     key: bytes | None
+    """The key, or `None` if the record has no key."""
     value: bytes | None
+    """The value, or `None` for a tombstone."""
     headers: Headers
+    """The headers, as `(name, value)` pairs."""
 
 
 class ScheduleAdmin:
-    """Records that come later: count, list, cancel."""
+    """The admin calls for delayed records. Available as `Admin.schedules`."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
         self._coordinators = ScheduleCoordinators(context)
 
     async def count(self, topic: str) -> dict[int, int]:
-        """How many records wait for each partition of a topic; those on their way are among them.
+        """Return the number of delayed records for each partition, including those that are being delivered.
+
+        Args:
+            topic: The destination topic.
 
         Raises:
-            LogClusterError: there is no such topic, or a coordinator did not answer.
+            LogClusterError: The topic does not exist, or a coordinator did not respond.
         """
         partitions = await self._partitions(topic, None)
         return {
@@ -47,13 +56,14 @@ class ScheduleAdmin:
         }
 
     async def list(self, topic: str, *, partition: int | None = None) -> AsyncIterator[ScheduleListing]:
-        """What waits for a topic: one partition after the other, and in each in order of time.
+        """Iterate over the delayed records of a topic, ordered by partition and then by delivery time.
 
         Args:
-            partition: only this one.
+            topic: The destination topic.
+            partition: The destination partition. Defaults to all partitions.
 
         Raises:
-            LogClusterError: there is no such topic or partition, or a coordinator did not answer.
+            LogClusterError: The topic or partition does not exist, or a coordinator did not respond.
         """
         for number in await self._partitions(topic, partition):
             after: pb.ScheduleKey | None = None
@@ -72,7 +82,14 @@ class ScheduleAdmin:
                 after = pb.ScheduleKey(id=records[-1].id, deliver_at_ms=records[-1].deliver_at_ms)
 
     async def cancel(self, schedule_id: str) -> None:
-        """As `Producer.cancel`."""
+        """Cancel a delayed record, as described for `Producer.cancel`.
+
+        Args:
+            schedule_id: The id from the record's acknowledgement or from `list`.
+
+        Raises:
+            ScheduleNotFound: The record has been delivered, or is being delivered.
+        """
         await cancel(schedule_id, context=self._context)
 
     async def _partitions(self, topic: str, partition: int | None) -> range:

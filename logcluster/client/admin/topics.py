@@ -193,7 +193,7 @@ async def _find_topic(calls: AdminCalls, name: str) -> TopicFacts | None:
 async def _wait_until_led(
     calls: AdminCalls, name: str, timeout_ms: int | None, *, partition_count: int = 1
 ) -> TopicFacts:
-    """Wait until the answering broker knows the topic and a leader of every partition."""
+    """Wait until the responding broker knows the topic and the leader of every partition."""
     clock = calls.context.clock
     deadline_ms = clock.monotonic_ms() + calls.timeout_ms(timeout_ms, calls.context.options.request_timeout_ms)
     while True:

@@ -1,4 +1,4 @@
-"""Administration of transactions; `client.admin.transactions`."""
+"""`client.admin.transactions`: the admin calls for transactions."""
 
 from __future__ import annotations
 
@@ -21,75 +21,91 @@ STATES = ("empty", "ongoing", "committing", "aborting")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TransactionListing:
-    """One transactional id of a list. Times are milliseconds since 1970, by the coordinator's clock."""
+    """A summary of a transactional id. Times are by the coordinator's clock."""
 
     transactional_id: str
+    """The transactional id."""
     state: str
-    """"empty" (no transaction is open), "ongoing", "committing" or "aborting" (some participants are not told yet)."""
+    """One of `"empty"` (no open transaction), `"ongoing"`, `"committing"` and `"aborting"`."""
     producer_id: int
+    """The producer id."""
     producer_epoch: int
-    """Of the open transaction, or the next one."""
+    """The producer epoch of the open transaction, or of the next one."""
     started_ms: int | None
-    """None: no transaction is open."""
+    """When the open transaction started, in milliseconds since 1970, or `None` if none is open."""
     open_ms: int | None
-    """How long ago that was."""
+    """How long the transaction has been open, in milliseconds, or `None` if none is open."""
     coordinator_id: int
-    """The broker that said so."""
+    """The broker id of the coordinator."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class TransactionQueue:
-    """A queue in one partition; a deleted topic has no name."""
+    """A queue partition that takes part in a transaction."""
 
     group: str
+    """The group name."""
     topic: str
+    """The topic name. Empty if the topic was deleted."""
     partition: int
+    """The partition number."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TransactionFacts:
-    """A transactional id as its coordinator sees it."""
+    """The description of a transactional id.
+
+    While a transaction is committing or aborting, `partitions`, `groups` and `queues` list only the participants that
+    have not been notified yet.
+    """
 
     transactional_id: str
+    """The transactional id."""
     state: str
-    """As in `TransactionListing`."""
+    """One of `"empty"` (no open transaction), `"ongoing"`, `"committing"` and `"aborting"`."""
     producer_id: int
+    """The producer id."""
     producer_epoch: int
+    """The producer epoch of the open transaction, or of the next one."""
     started_ms: int | None
+    """When the open transaction started, in milliseconds since 1970, or `None` if none is open."""
     open_ms: int | None
+    """How long the transaction has been open, in milliseconds, or `None` if none is open."""
     timeout_ms: int
-    """A transaction that is open for longer is aborted."""
+    """How long a transaction may stay open before it is aborted, in milliseconds."""
     partitions: tuple[TopicPartition, ...]
-    """What the open transaction has written to; while it is being ended, those that do not know it yet. A deleted topic
-    has no name."""
+    """The partitions that the transaction has written to. The name of a deleted topic is empty."""
     groups: tuple[str, ...]
-    """As `partitions`, for committed offsets."""
+    """The groups whose offsets the transaction commits."""
     queues: tuple[TransactionQueue, ...] = ()
-    """As `partitions`, for records accepted from queues."""
+    """The queue partitions whose records the transaction accepts."""
     last_outcome: str | None
-    """"commit" or "abort"; None: there was no transaction before."""
+    """The outcome of the previous transaction, `"commit"` or `"abort"`, or `None` if there was none."""
     last_reason: str
-    """Why it was aborted, when its producer did not ask for it."""
+    """Why the previous transaction was aborted, if its producer did not request the abort."""
     coordinator_id: int
+    """The broker id of the coordinator."""
     hidden_count: int = 0
-    """Partitions, groups and queues that are left out because the caller may not describe them."""
+    """The number of participants omitted because the caller is not authorized to describe them."""
 
 
 class TransactionAdmin:
-    """Transactions: list, describe, abort."""
+    """The admin calls for transactions. Available as `Admin.transactions`."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
         self._coordinators = TransactionCoordinators(context)
 
     async def list(self, *, states: Sequence[str] = ()) -> builtins.list[TransactionListing]:
-        """All transactional ids in order of name; only those in one of `states`, if any is given.
+        """Return the transactional ids in sorted order. An id whose coordinator is changing may be missing.
 
-        An id whose coordinator changes at this moment may be missing.
+        Args:
+            states: Return only ids in these states: `"empty"`, `"ongoing"`, `"committing"` or `"aborting"`. Defaults to
+                all states.
 
         Raises:
-            InvalidRequest: there is no such state.
-            LogClusterError: some broker did not answer within the client's request timeout.
+            InvalidRequest: A state is unknown.
+            LogClusterError: A broker did not respond within the client's request timeout.
         """
         unknown = [state for state in states if state not in STATES]
         if unknown:
@@ -116,12 +132,12 @@ class TransactionAdmin:
         return [found[name] for name in sorted(found)]
 
     async def prepared(self) -> builtins.list[PreparedFacts]:
-        """Prepared transactions that nobody has decided about, the oldest first; `client.resume(token)` does.
+        """Return the undecided prepared transactions, oldest first. Decide them with `Client.resume`.
 
-        One whose coordinator changes at this moment may be missing.
+        A transaction whose coordinator is changing may be missing.
 
         Raises:
-            LogClusterError: some broker did not answer within the client's request timeout.
+            LogClusterError: A broker did not respond within the client's request timeout.
         """
         answers = await ask_every_coordinator(
             self._context,
@@ -133,11 +149,15 @@ class TransactionAdmin:
         return sorted(found.values(), key=lambda facts: (facts.prepared_ms, facts.token))
 
     async def describe(self, *transactional_ids: str) -> builtins.list[TransactionFacts]:
-        """State, participants and the last outcome, in the order of the names.
+        """Return the state, participants and last outcome of transactional ids, in the order of the arguments.
+
+        Args:
+            *transactional_ids: The transactional ids.
 
         Raises:
-            TransactionalIdNotFound: nobody uses the id.
-            TopicAuthorizationFailed, GroupAuthorizationFailed: the caller may describe none of its participants.
+            TransactionalIdNotFound: An id is unknown.
+            TopicAuthorizationFailed: The caller is not authorized to describe any participant, and one is a partition.
+            GroupAuthorizationFailed: The caller is not authorized to describe any participant, and one is a group.
         """
         found = []
         for transactional_id in transactional_ids:
@@ -151,15 +171,18 @@ class TransactionAdmin:
         return found
 
     async def abort(self, transactional_id: str, *, producer_epoch: int | None = None) -> None:
-        """Abort an open transaction, as its timeout would; its producer is told when it goes on.
+        """Abort an open transaction, as its timeout would. Its producer gets an error on its next request.
 
         Args:
-            producer_epoch: only the transaction with this one, as a listing shows it; None: whichever is open.
+            transactional_id: The transactional id.
+            producer_epoch: Abort only the transaction with this epoch. By default, abort whichever one is open.
 
         Raises:
-            TransactionalIdNotFound: nobody uses the id.
-            InvalidTransactionState: that transaction is not open.
-        Cancellation: it may be aborted.
+            TransactionalIdNotFound: The id is unknown.
+            InvalidTransactionState: The transaction is not open.
+
+        Cancellation:
+            The transaction may or may not have been aborted.
         """
         request = pb.AbortTransactionRequest(transactional_id=transactional_id, producer_epoch=producer_epoch)
         with Doubt(f"the transaction of {transactional_id!r} was aborted") as doubt:

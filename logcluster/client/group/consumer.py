@@ -35,15 +35,19 @@ from logcluster.runtime.scope import TaskScope
 
 
 class GroupConsumer(Consumer):
-    """Reads what is assigned to it; made by `Client.consumer` with `group`, used like `Consumer`.
+    """A member of a consumer group. Create it with `Client.consumer` and the `group` option.
 
-    A service that is told to end finishes the records it works on, commits them, and leaves the group:
+    ```python
+    async with client.consumer("orders", group="billing") as consumer:
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, consumer.stop)
+        await consumer.process(handle, concurrency=10)  # or: async for record in consumer
+    ```
 
-        async with client.consumer("orders", group="billing") as consumer:
-            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, consumer.stop)
-            await consumer.process(handle, concurrency=10)  # or: async for record in consumer
+    It has all methods of `Consumer`, and reads the partitions that the group assigns to it.
 
-    Records that a call returned count as done when more is asked for, or by `commit`.
+    A record counts as processed when the application requests the next one, or leaves the block without an exception.
+    Processed records are committed periodically, before a partition moves to another member, and on close. Every record
+    is therefore processed at least once.
     """
 
     def __init__(
@@ -71,7 +75,7 @@ class GroupConsumer(Consumer):
         self._processing: Processing | None = None
         self._closing = asyncio.Lock()
         self.skipped_count = 0
-        """Records that `process` took for done although their handler failed."""
+        """The number of records that `process` skipped because their handler failed."""
         self.transactional_offsets = TransactionalOffsets(
             self._assignment, deliveries, find=self._state, check=self._check_may_take_part
         )
@@ -81,23 +85,26 @@ class GroupConsumer(Consumer):
 
     @property
     def member_id(self) -> str:
-        """Who this consumer is in its group at the moment."""
+        """The current member id of the consumer in its group."""
         return self._assignment.membership.member_id
 
     @property
     def member_epoch(self) -> int:
-        """0 while it is no member."""
+        """The current member epoch, or 0 while the consumer is not a member."""
         return self._assignment.membership.member_epoch
 
     @property
     def is_settled(self) -> bool:
-        """Does it read everything that it is to have?"""
+        """Whether the consumer has completed its part of the rebalance and reads all of its target partitions."""
         membership = self._assignment.membership
         return membership.is_settled and not membership.has_news and not self._assignment.is_waiting
 
     @property
     def processing_since_ms(self) -> int:
-        """Since when the application has been with its records (wall clock), if that is long; else 0."""
+        """When the application received its current records, in milliseconds since 1970.
+
+        The value is 0 unless the application has held them for a long time.
+        """
         return self._assignment.processing_since_ms
 
     # -- the end -------------------------------------------------------------------------------------------------
@@ -113,16 +120,17 @@ class GroupConsumer(Consumer):
         await self._close(is_patient=error_type is None, is_done=error_type is None)
 
     def stop(self) -> None:
-        """See `Consumer.stop`; may also be called from a handler's thread."""
+        """Stop delivering records, as described for `Consumer.stop`. A handler's thread may call this too."""
         if not call_on_loop(self._context.origin.loop, super().stop):
             super().stop()
 
     async def close(self) -> None:
-        """Commit what is done, give everything up, leave the group. Calling again does nothing.
+        """Commit the processed records and leave the group. Does nothing if the consumer is already closed.
 
-        When `process` runs it ends first, as by `stop`; handlers that take longer than 30 s then are cancelled.
+        If `process` is running, it is stopped first. Handlers that take longer than 30 seconds are cancelled.
 
-        Cancellation: the session ends by itself, and what was not committed comes again.
+        Cancellation:
+            The member's session expires, and uncommitted records are delivered again.
         """
         await self._close(is_patient=True, is_done=False)
 
@@ -155,19 +163,25 @@ class GroupConsumer(Consumer):
     async def commit(
         self, offsets: Mapping[PartitionKey, int] | None = None, *, metadata: str = ""
     ) -> dict[TopicPartition, int]:
-        """Commit; returns what is committed now.
+        """Commit offsets and wait for the coordinator to confirm them.
 
         Args:
-            offsets: the next offset to read, by partition; None: everything that was delivered, the current record
-                included.
-            metadata: a text to be kept with each offset.
+            offsets: The next offset to read, by partition. Defaults to the position after all delivered records,
+                including the current one.
+            metadata: A string to store with each offset.
+
+        Returns:
+            The committed offsets, by partition.
 
         Raises:
-            StaleMemberEpoch, PartitionNotAssigned, UnknownMemberId, ...: partitions are not this consumer's any more;
-                the others are committed.
-            InvalidRequest: a partition that is not assigned is named, or offsets are committed with transactions.
-            LogClusterError: the outcome is unknown.
-        Cancellation: it may be committed.
+            PartitionNotAssigned: A partition has moved to another member. The other offsets are committed.
+            StaleMemberEpoch: A partition was reassigned during the commit. The other offsets are committed.
+            UnknownMemberId: The consumer was evicted from the group. It rejoins automatically.
+            InvalidRequest: `offsets` contains an unassigned partition, or the consumer commits through transactions.
+            LogClusterError: The commit failed. If `definite` is false, it may have been applied.
+
+        Cancellation:
+            The offsets may or may not have been committed.
         """
         if self._deliveries.is_transactional:
             raise InvalidRequest(
@@ -184,7 +198,7 @@ class GroupConsumer(Consumer):
         return {state.name: offset for state, offset in wanted.items()}
 
     def committed(self) -> dict[TopicPartition, int]:
-        """What this consumer knows to be committed of its partitions."""
+        """Return the last known committed offset of each assigned partition, without contacting the cluster."""
         if is_handler_thread(loop := self._context.origin.loop):
             return call_and_wait(loop, self.committed)
         return self._assignment.committed()
@@ -205,26 +219,29 @@ class GroupConsumer(Consumer):
     # -- handlers ------------------------------------------------------------------------------------------------
 
     async def process(self, handler: Handler, *, concurrency: int = 1, on_error: OnError = "stop") -> None:
-        """Handle records in parallel: those of one key in order, at most `concurrency` at once; until the end.
+        """Call a handler for each record, concurrently, until the consumer stops.
 
-        What is committed of a partition is everything below its first record that is not handled. Records that were not
-        handled when this ends, for whatever reason, are the next to be read.
+        Records with the same key are processed one at a time, in order. In each partition, the committed offset never
+        passes the first unfinished record. When this method ends, unfinished records are the next to be read.
 
         Args:
-            handler: a coroutine function that takes a record, or a plain function, which runs in a thread. With traces
-                on, each call of it is a span.
-            on_error: what to do when it raises. "stop": raise that here. "skip": log the record's place, count it in
-                `skipped_count`, and go on as if it were handled. "retry": call the handler again, after 100 ms at
-                first and up to 30 s later; records of the same key wait, and some others. "dead-letter": copy the
-                record to the group's dead letters, and go on as if it were handled. Or a function that gets a
-                `FailedRecord` and returns one of these.
+            handler: A function that takes a `ConsumerRecord`. A coroutine function runs on the event loop, and a plain
+                function runs in a thread. With tracing enabled, each call is a span.
+            concurrency: The maximum number of concurrent handler calls, from 1 to 10,000.
+            on_error: What to do when the handler raises. `"stop"` raises the exception from this method. `"skip"` logs
+                the record, increments `skipped_count` and continues. `"retry"` calls the handler again, with a backoff
+                from 100 ms to 30 s, while records with the same key wait. `"dead-letter"` copies the record to the
+                group's dead-letter topic and continues. A function receives a `FailedRecord` and returns one of these
+                actions.
 
         Raises:
-            Exception: what the handler raised first, with a note that names topic, partition and offset; nothing from
-                that record on is committed of its partition. A usage error is raised whatever `on_error` says.
-            InvalidRequest: the handler is unsuitable, or `process` runs already.
-            LogClusterError: a partition cannot be read on, or a dead letter cannot be written.
-        Cancellation: handlers are cancelled, too; their records come again.
+            Exception: The handler's first exception, with a note that names the topic, partition and offset. That
+                record is not committed. A usage error is always raised, regardless of `on_error`.
+            InvalidRequest: The handler has the wrong signature, or `process` is already running.
+            LogClusterError: A partition cannot be read, or a dead letter cannot be written.
+
+        Cancellation:
+            Running handlers are cancelled, and their records are delivered again.
         """
         runner = HandlerRunner[ConsumerRecord](handler, concurrency=concurrency)
         if self._processing is not None:

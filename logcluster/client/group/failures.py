@@ -1,6 +1,4 @@
-"""What becomes of a record that its handler cannot process: the caller is told, or it is skipped, sent to the dead
-letters, or tried again.
-"""
+"""Applies `on_error` to a record whose handler failed: raise, skip, retry or dead-letter."""
 
 from __future__ import annotations
 
@@ -30,12 +28,14 @@ SLICE_MS: Final = 200
 
 
 class FailedRecord(NamedTuple):
-    """A record whose handler has raised, as `on_error` is asked about it."""
+    """A handler failure, as passed to an `on_error` function."""
 
     record: ConsumerRecord
+    """The record that the handler received."""
     error: Exception
+    """The exception that the handler raised."""
     attempts: int
-    """How often the handler was called with it, from 1."""
+    """How many times the handler has been called with this record, starting at 1."""
 
 
 OnError = ErrorAction | Callable[[FailedRecord], ErrorAction | Awaitable[ErrorAction]]

@@ -1,4 +1,4 @@
-"""What may be said to `Client.consumer` about a group, and what becomes of it."""
+"""The group options of `Client.consumer`, and their validation."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from logcluster.model.ids import TopicPartition
 
 TIMEOUT_MS_MAX = 24 * 60 * 60 * 1000
 Hook = Callable[[list[TopicPartition]], Awaitable[None] | None]
-"""Called with partitions that were assigned, or are about to be given up; may be a coroutine function."""
+"""A callback that receives partitions that were assigned or are being revoked. It may be a coroutine function."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,30 +31,50 @@ class GroupOptions:
 
 
 class ConsumerGroupOptions(TypedDict, total=False):
-    """Options of a consumer in a group; times in milliseconds."""
+    """The keyword arguments of `Client.consumer` for a member of a consumer group."""
 
     group: str
-    """The group's name; its members share the partitions of their topics."""
+    """The group name. The members of a group share the partitions of their topics. Required."""
     pattern: str
-    """RE2: topics whose whole name matches are read, too, also those that are created later."""
+    """An RE2 regular expression. Also read every topic whose whole name matches, including future topics."""
     instance_id: str
-    """Makes a static member: a restart within the session timeout moves no partition."""
+    """Makes the consumer a static member: a restart within the session timeout causes no rebalance."""
     assignor: Literal["uniform", "range"]
+    """How the coordinator assigns partitions. By default, the coordinator chooses."""
     session_timeout_ms: int
-    """A process that is silent so long is out of the group; by default the coordinator's."""
+    """How long the member may miss heartbeats before it is evicted, in milliseconds.
+
+    Defaults to the broker setting `groups.session_timeout_ms`.
+    """
     rebalance_timeout_ms: int
-    """So long the application may hold a record of a partition that is to be given up; by default the coordinator's."""
+    """How long the member may take to give up a revoked partition, in milliseconds.
+
+    Defaults to the broker setting `groups.rebalance_timeout_ms`.
+    """
     auto_commit_interval_ms: int | None
-    """How often what is done is committed, 1000 by default; None: only `commit` commits."""
+    """How often processed records are committed, in milliseconds.
+
+    Defaults to 1,000. With `None`, only `GroupConsumer.commit` commits.
+    """
     stuck_after_ms: int
-    """An application that is with a record for so long is reported, 60000 by default; it keeps its partitions."""
+    """How long the application may spend on a record before a warning is logged, in milliseconds.
+
+    Defaults to 60,000. The member keeps its partitions.
+    """
     processing_timeout_ms: int | None
-    """An application that is with a record for so long leaves the group, with an error; None (the default): never."""
+    """How long the application may spend on a record, in milliseconds.
+
+    After that, the member leaves the group and the next read raises an error. By default, there is no limit.
+    """
     on_assigned: Hook
-    """Called with the partitions that are read from now on; may be a coroutine function."""
+    """Called with the list of newly assigned partitions. May be a coroutine function."""
     on_revoked: Hook
-    """Called with the partitions that are about to be given up, after what was done is committed, or that were lost."""
+    """Called with the list of partitions that are revoked or were lost.
+
+    Processed records are committed before a revocation. May be a coroutine function.
+    """
     rack_id: str
+    """The rack of the member, which is reported to the coordinator."""
 
 
 def group_options(topics: Sequence[str], given: ConsumerGroupOptions, *, start: Points) -> GroupOptions:

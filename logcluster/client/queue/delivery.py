@@ -1,4 +1,4 @@
-"""One record in the hands of a worker, and how its work on it can end."""
+"""`Delivery`, a record that a queue worker holds, and the outcomes with which it is settled."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ DELAY_MS_MAX: Final = 366 * 24 * 60 * 60 * 1000
 
 
 class Outcome(NamedTuple):
-    """How a delivery ends, or that it goes on; see the `Settlement` of the protocol."""
+    """The client's internal form of a settlement or lock renewal; see `Settlement` in the protocol."""
 
     kind: pb.SettlementKind.ValueType
     is_returned: bool = False
@@ -78,13 +78,17 @@ class Owner(Protocol):
 
 
 class Delivery(ConsumerRecord):
-    """A record that this worker has, until it says how the work ended.
+    """A queue record that is locked to this worker until it is settled. It has all fields of `ConsumerRecord`.
 
-        async with delivery:
-            await work(delivery.value)  # accepts it; an exception releases it, and goes on
+    ```python
+    async with delivery:
+        await work(delivery.value)
+    ```
 
-    Or explicitly, with one of the methods, also inside the block. Each returns when its outcome is durable. The first
-    outcome wins: repeating it does no harm, and a different one raises `InvalidRecordState`.
+    Leaving the block accepts the record. An exception releases the record for a retry, and propagates.
+
+    You can also call `ack`, `nack` or `reject`, inside or outside the block. Each returns when the outcome is durable.
+    The first outcome is final: repeating it has no effect, and a different one raises `InvalidRecordState`.
     """
 
     _lease: Lease
@@ -92,57 +96,83 @@ class Delivery(ConsumerRecord):
 
     @property
     def delivery_count(self) -> int:
-        """How often the record was delivered, this time included."""
+        """How many times the record has been delivered, including this delivery."""
         return self._lease.delivery_count
 
     @property
     def failure_count(self) -> int:
-        """How many deliveries before ended with a failure, or with a worker that was lost."""
+        """How many earlier deliveries failed or ended with the loss of their worker."""
         return self._lease.failure_count
 
     @property
     def last_reason(self) -> str:
-        """Why the last one failed; empty: none has."""
+        """The reason for the most recent failure. Empty if the record has not failed."""
         return self._lease.last_reason
 
     async def ack(self) -> None:
-        """Accept it: done, never delivered again.
+        """Accept the record. It is not delivered again.
 
         Raises:
-            InvalidRecordState: it was not this worker's any more, and another one has it, or has ended it otherwise.
-            LogClusterError: nobody knows.
-        Cancellation: it is accepted all the same.
+            InvalidRecordState: The delivery was already settled with another outcome, or this worker no longer holds
+                the record. The record may be processed twice.
+            LogClusterError: The broker did not confirm the outcome.
+
+        Cancellation:
+            The record is still accepted.
         """
         await self._lease.owner.settle((self,), ACCEPT)
 
     @coroutine_function
     def nack(self, *, delay_ms: int | None = None, error: str = "", reason: str = "") -> Coroutine[Any, Any, None]:
-        """Release it: the work failed, and is to be tried again, here or elsewhere.
+        """Release the record as failed, so that this or another worker can retry it.
 
         Args:
-            delay_ms: when to deliver it again; by default as the group's policy says.
-            error: a short name for what went wrong, by which the policy may decide.
-            reason: the same for people; the next worker finds it in `last_reason`.
+            delay_ms: The delay before redelivery in milliseconds, up to 366 days. Defaults to the backoff of the
+                group's retry policy.
+            error: A short error name, such as an exception class name, that the group's policy can match.
+            reason: A description of the failure for people, truncated to 1,000 characters. It appears in `last_reason`
+                and in the dead letter.
 
-        Raises: as `ack`.
-        Cancellation: it is released all the same.
+        Raises:
+            InvalidRecordState: The delivery was already settled with another outcome, or this worker no longer holds
+                the record. The record may be processed twice.
+            LogClusterError: The broker did not confirm the outcome.
+
+        Cancellation:
+            The record is still released.
         """
         return self._lease.owner.intend((self,), released(delay_ms, error, reason))
 
     @coroutine_function
     def reject(self, *, error: str = "", reason: str = "") -> Coroutine[Any, Any, None]:
-        """Give it up: nobody can process it, and it ends as the group's policy says, by default as a dead letter.
+        """Reject the record as unprocessable. It is not retried, and by default it becomes a dead letter.
 
-        Raises: as `ack`.
-        Cancellation: it is rejected all the same.
+        Args:
+            error: A short error name, such as an exception class name, that the group's policy can match.
+            reason: A description of the failure for people, truncated to 1,000 characters. It appears in `last_reason`
+                and in the dead letter.
+
+        Raises:
+            InvalidRecordState: The delivery was already settled with another outcome, or this worker no longer holds
+                the record. The record may be processed twice.
+            LogClusterError: The broker did not confirm the outcome.
+
+        Cancellation:
+            The record is still rejected.
         """
         return self._lease.owner.intend((self,), rejected(error, reason))
 
     async def renew(self) -> None:
-        """Let its lock begin anew, and the time that `processing_timeout_ms` allows. Locks alone renew themselves.
+        """Restart the record's `processing_timeout_ms` and renew its lock.
 
-        Raises: as `ack`.
-        Cancellation: it may be renewed.
+        Without `processing_timeout_ms`, this call is unnecessary, because the worker renews locks automatically.
+
+        Raises:
+            InvalidRecordState: This worker no longer holds the record.
+            LogClusterError: The broker did not confirm the renewal.
+
+        Cancellation:
+            The lock may or may not have been renewed.
         """
         await self._lease.owner.settle((self,), RENEW)
 

@@ -1,4 +1,4 @@
-"""A queue as an application has it in its hands; `worker` is what runs behind it while it is open."""
+"""`Queue`, the application's interface to a queue. `worker` runs behind it while it is open."""
 
 from __future__ import annotations
 
@@ -40,15 +40,18 @@ INTERRUPTED_MS: Final = 1_000
 
 
 class Queue:
-    """Records that many workers share; each is settled on its own. Made by `Client.queue`:
+    """A queue worker, which shares records with the other workers of its group. Create it with `Client.queue`.
 
-        async with client.queue("jobs", group="workers") as queue:
-            async for delivery in queue:
-                async with delivery:
-                    await work(delivery.value)
+    ```python
+    async with client.queue("jobs", group="workers") as queue:
+        async for delivery in queue:
+            async with delivery:
+                await work(delivery.value)
+    ```
 
-    Any number of tasks may take from one queue. What the application has stays its own until it is settled, however
-    long that takes, unless `processing_timeout_ms` limits it. Once left, a queue can be entered again.
+    Each record is settled individually. It stays locked to this worker until it is settled, unless
+    `processing_timeout_ms` expires first. Any number of tasks can read from one queue, and a closed queue can be opened
+    again.
     """
 
     def __init__(self, options: QueueOptions, *, context: Context) -> None:
@@ -64,14 +67,14 @@ class Queue:
         self._interrupted: dict[tuple[Lease, int], asyncio.TimerHandle] = {}
         """Deliveries whose block was cancelled, with the timers that release them."""
         self.failed_count = 0
-        """Records whose handler in `process` has failed."""
+        """The number of records whose handler failed in `process`."""
 
     async def __aenter__(self) -> Self:
-        """Take part.
+        """Open the queue and join the group.
 
         Raises:
-            InconsistentQueueOrder: other workers of the group want another order.
-            LogClusterError: a topic does not exist, or no broker has answered.
+            InconsistentQueueOrder: Other workers of the group use a different value of `ordered`.
+            LogClusterError: A topic does not exist, or no broker responded.
         """
         self._context.origin.check()
         if self._worker is not None:
@@ -100,9 +103,10 @@ class Queue:
             self._worker.fail(name, error)
 
     def stop(self) -> None:
-        """Take no more records: iterating, reading or processing ends, and handlers that run finish.
+        """Stop delivering records. Iteration, `read` and `process` then end normally, and running handlers finish.
 
-        May be called at any time, also from a handler's thread or a signal handler; calling again does nothing.
+        This method can be called at any time, including from a handler's thread or a signal handler. Calling it again
+        has no effect.
         """
         self._is_stopping = True
         worker = self._worker
@@ -110,12 +114,14 @@ class Queue:
             worker.inbox.tell()
 
     async def close(self) -> None:
-        """Wait for handlers and outcomes, and give back what is not settled, which counts as no failure.
+        """Wait for running handlers and pending settlements, then return unsettled records to the queue.
 
-        Handlers that take longer than 30 s are cancelled. Calling again does nothing. Called from a handler, it returns
-        at once, and the queue is closed when `process` ends.
+        Returned records do not count as failed. Handlers that take longer than 30 seconds are cancelled. If a handler
+        calls this method, it returns immediately, and the queue closes when `process` ends. Calling it again has no
+        effect.
 
-        Cancellation: what is not settled goes back soon after.
+        Cancellation:
+            Unsettled records return to the queue shortly afterwards.
         """
         if self._processing is not None and self._processing.is_asked_by_handler():
             self.stop()
@@ -147,28 +153,28 @@ class Queue:
 
     @property
     def session_id(self) -> str:
-        """Who this worker is for the brokers; empty while the queue is not open."""
+        """The id by which the brokers know this worker. Empty while the queue is not open."""
         return "" if self._worker is None else self._worker.session_id
 
     @property
     def is_paused(self) -> bool:
-        """Was the queue paused, so that nothing is handed out?"""
+        """Whether an operator has paused the queue, so that it delivers no records."""
         return self._worker is not None and self._worker.is_paused
 
     @property
     def last_error(self) -> LogClusterError | None:
-        """Why a broker hands out no records to this worker at the moment, while it keeps trying; None if all do."""
+        """The error that currently prevents a broker from delivering records, or `None`. The worker keeps retrying."""
         return None if self._worker is None else self._worker.last_error
 
     @property
     def stalls(self) -> list[QueueStall]:
-        """Partitions in which the queue makes no progress, and why. Each is also logged as a warning."""
+        """The partitions in which the queue makes no progress, with the reasons. Each is also logged as a warning."""
         return [] if self._worker is None else self._worker.stalls
 
     # Taking records.
 
     def __aiter__(self) -> Resumable[Delivery]:
-        """Iterate over records; `anext` may be cancelled, or raise, and be called again: the next record comes then."""
+        """Iterate over deliveries. After a cancellation or an error, the iterator continues with the next one."""
         return Resumable(self._deliveries)
 
     async def _deliveries(self, renew: Renew) -> AsyncGenerator[Delivery, None]:
@@ -182,12 +188,15 @@ class Queue:
             raise
 
     def batches(self, *, max_records: int | None = None, max_wait_ms: int | None = None) -> Resumable[list[Delivery]]:
-        """Iterate over lists of records, as they are there; with `ack` of lists much cheaper per record than singly.
+        """Iterate over lists of deliveries. Combined with `ack`, this uses much less CPU time per record.
 
         Args:
-            max_records: of a list.
-            max_wait_ms: yield an empty list when nothing came for so long; by default wait.
-        Cancellation: of `anext`: nothing was taken; call it again.
+            max_records: The maximum length of a list. Defaults to all records that are available.
+            max_wait_ms: Yield an empty list if no record arrives for this many milliseconds. By default, wait
+                indefinitely.
+
+        Cancellation:
+            No records are consumed, and iteration can continue.
         """
         _check_max_records(max_records)
         return Resumable(lambda renew: self._batches(renew, max_records, max_wait_ms))
@@ -205,14 +214,21 @@ class Queue:
             raise
 
     async def read(self, max_records: int, *, timeout_ms: int | None = None) -> list[Delivery]:
-        """Take what is there, up to `max_records`; none only at the end, or when nothing comes in time.
+        """Wait for at least one delivery, and return those that are available.
 
         Args:
-            timeout_ms: how long to wait for the first; None: as long as it takes; 0: not at all.
+            max_records: The maximum number of deliveries.
+            timeout_ms: How long to wait for the first delivery, in milliseconds. `0` does not wait. By default, wait
+                indefinitely.
+
+        Returns:
+            The deliveries. The list is empty if the timeout expired or the queue was stopped.
 
         Raises:
-            LogClusterError: the queue cannot go on.
-        Cancellation: nothing was taken.
+            LogClusterError: The queue cannot deliver records, for example because a permission was revoked.
+
+        Cancellation:
+            No records are consumed.
         """
         if max_records == 0:
             return []
@@ -220,12 +236,18 @@ class Queue:
         return await self.take_batch(max_records, timeout_ms=timeout_ms) or []
 
     async def take(self) -> Delivery | None:
-        """The next record; None at the end. Cancellation: nothing was taken."""
+        """Return the next delivery, or `None` after `stop`. A cancelled call consumes nothing.
+
+        Used by the client itself; not for applications.
+        """
         deliveries = None if self._is_stopping else await self.take_batch(1)
         return deliveries[0] if deliveries else None
 
     async def take_batch(self, max_records: int | None, *, timeout_ms: int | None = None) -> list[Delivery] | None:
-        """The next records; None at the end, and none when the time is over. Cancellation: nothing was taken."""
+        """Return the next deliveries, an empty list on timeout, or `None` after `stop`.
+
+        Used by the client itself; not for applications. A cancelled call consumes nothing.
+        """
         worker = self._open()
         inbox = worker.inbox
         if self._pace.is_turn_due():
@@ -259,9 +281,10 @@ class Queue:
         return None
 
     def take_from_thread(self) -> Delivery | None:
-        """The next record, for a loop in another thread; None: that loop has to call `take` on the event loop.
+        """Return the next delivery to a loop in another thread, or `None` if that loop must call `take`.
 
-        That is whenever `take` would do more than remove a record from the inbox, so both loops behave alike.
+        Used by the client itself; not for applications. It returns `None` whenever `take` would do more than remove a
+        record from the inbox, so both loops behave alike.
         """
         worker = self._worker
         if worker is None or self._is_stopping or worker.has_problem:
@@ -275,7 +298,10 @@ class Queue:
         return delivery
 
     def give_back(self, deliveries: Sequence[Delivery]) -> None:
-        """Nobody has looked at these, which were taken last: they are the next."""
+        """Put the most recently taken deliveries, which the application has not seen, back at the front.
+
+        Used by the client itself; not for applications.
+        """
         if self._worker is not None:
             held = [one for one in deliveries if one._lease.holds(one.offset)]
             self._worker.leases.untaken(held)
@@ -292,10 +318,9 @@ class Queue:
     async def settle(
         self, deliveries: Sequence[Delivery], outcome: Outcome, transaction: TransactionIdentity | None = None
     ) -> None:
-        """Settle records of this queue; see `Delivery.ack` for errors and cancellation.
+        """Settle deliveries now, or accept them when `transaction` commits. Raises the errors of `Delivery.ack`.
 
-        Args:
-            transaction: accept them when it is committed.
+        Used by the client itself; not for applications.
         """
         worker = self._open()
         by_lease = self._by_lease(deliveries)
@@ -314,10 +339,9 @@ class Queue:
             await worker.settler.settle(by_lease, outcome, transaction)
 
     def check_transactional(self, context: Context) -> None:
-        """Check that records of this queue can be accepted in transactions of a producer with this context.
+        """Raise `InvalidRequest` unless a producer with this context can accept records of this queue.
 
-        Raises:
-            InvalidRequest: why not.
+        Used by the client itself; not for applications.
         """
         if self._context.connections.is_closed:
             raise misuse(InvalidRequest("the client of this queue is closed", hint="use a queue of an open client"))
@@ -328,10 +352,11 @@ class Queue:
         self._open()
 
     def aborting(self, deliveries: Sequence[Delivery], error: Exception) -> list[asyncio.Future[None]]:
-        """An exception aborts the transaction that accepted these: send now the failure that it will cause.
+        """Report the failure of deliveries now, before an exception aborts the transaction that accepted them.
 
-        That concerns deliveries in a block or handler. After the abort the leader has returned them already, so the
-        failure would not count, and a job that always fails would be retried without delay or limit.
+        Used by the client itself; not for applications. It applies to deliveries in a block or handler. After the
+        abort, the leader has already returned them, so the failure would not count, and a job that always fails would
+        be retried without delay or limit.
         """
         worker = self._worker
         if worker is None:
@@ -362,12 +387,18 @@ class Queue:
         return by_lease
 
     async def ack(self, deliveries: Sequence[Delivery]) -> None:
-        """Accept many records at once; see `Delivery.ack`.
+        """Accept several deliveries in one call; see `Delivery.ack`.
+
+        Args:
+            deliveries: Deliveries from this queue. Omit those that were already released or rejected.
 
         Raises:
-            InvalidRecordState: some were released or rejected, or no longer this worker's; the others are accepted.
-            LogClusterError: nobody knows, of some.
-        Cancellation: they are accepted all the same.
+            InvalidRecordState: Some deliveries were already settled with another outcome, or are no longer held by this
+                worker. The others are settled.
+            LogClusterError: The broker did not confirm the outcome of some deliveries.
+
+        Cancellation:
+            The deliveries are still accepted.
         """
         await self.settle(deliveries, ACCEPT)
 
@@ -375,16 +406,45 @@ class Queue:
     def nack(
         self, deliveries: Sequence[Delivery], *, delay_ms: int | None = None, error: str = "", reason: str = ""
     ) -> Coroutine[Any, Any, None]:
-        """Release many records at once; see `Delivery.nack`, and `ack` for errors."""
+        """Release several deliveries for a retry in one call; see `Delivery.nack`.
+
+        Args:
+            deliveries: Deliveries from this queue.
+            delay_ms: The delay before redelivery in milliseconds, up to 366 days. Defaults to the backoff of the
+                group's retry policy.
+            error: A short error name, such as an exception class name, that the group's policy can match.
+            reason: A description of the failure for people, truncated to 1,000 characters. It appears in `last_reason`
+                and in the dead letter.
+
+        Raises:
+            InvalidRecordState: Some deliveries were already settled with another outcome, or are no longer held by this
+                worker. The others are settled.
+            LogClusterError: The broker did not confirm the outcome of some deliveries.
+        """
         return self.intend(deliveries, released(delay_ms, error, reason))
 
     @coroutine_function
     def reject(self, deliveries: Sequence[Delivery], *, error: str = "", reason: str = "") -> Coroutine[Any, Any, None]:
-        """Give up many records at once; see `Delivery.reject`, and `ack` for errors."""
+        """Reject several deliveries in one call; see `Delivery.reject`.
+
+        Args:
+            deliveries: Deliveries from this queue.
+            error: A short error name, such as an exception class name, that the group's policy can match.
+            reason: A description of the failure for people, truncated to 1,000 characters. It appears in `last_reason`
+                and in the dead letter.
+
+        Raises:
+            InvalidRecordState: Some deliveries were already settled with another outcome, or are no longer held by this
+                worker. The others are settled.
+            LogClusterError: The broker did not confirm the outcome of some deliveries.
+        """
         return self.intend(deliveries, rejected(error, reason))
 
     def intend(self, deliveries: Sequence[Delivery], outcome: Outcome) -> Coroutine[Any, Any, None]:
-        """As `settle`, but the outcome wins over later ones even if the result is never awaited; from any thread."""
+        """Like `settle`, but the outcome takes precedence over later ones even if the result is never awaited.
+
+        Used by the client itself; not for applications. Any thread may call it.
+        """
         if isinstance(deliveries, Iterator):
             deliveries = list(deliveries)
         for lease, offsets in self._by_lease(deliveries).items():
@@ -402,7 +462,10 @@ class Queue:
         await self.settle(deliveries, outcome)
 
     async def succeeded(self, delivery: Delivery) -> None:
-        """The block of a delivery ended without an exception."""
+        """Accept a delivery whose block ended without an exception, unless it has an outcome already.
+
+        Used by the client itself; not for applications.
+        """
         lease, offset = delivery._lease, delivery.offset
         outcome = automatic_outcome(lease, offset, ACCEPT)
         if outcome is ACCEPT:
@@ -411,7 +474,10 @@ class Queue:
             await self.ended(delivery, outcome)
 
     def failed(self, delivery: Delivery, error: BaseException) -> None:
-        """The work on a record ended with an exception, which is on its way to whoever called."""
+        """Release a delivery whose block ended with an exception, which propagates to the application.
+
+        Used by the client itself; not for applications.
+        """
         worker = self._worker
         if worker is None or self._context.origin.is_inherited or isinstance(error, GeneratorExit):
             return
@@ -429,7 +495,10 @@ class Queue:
             self._interrupted[key] = asyncio.get_running_loop().call_later(INTERRUPTED_MS / 1000, go_on)
 
     async def ended(self, delivery: Delivery, outcome: Outcome) -> None:
-        """A handler is done; returns when the next one may begin."""
+        """Settle a delivery whose handler has finished, and return when the next handler may start.
+
+        Used by the client itself; not for applications.
+        """
         worker = self._worker
         if worker is None:
             return
@@ -442,22 +511,29 @@ class Queue:
     # Handlers.
 
     async def process(self, handler: DeliveryHandler, *, concurrency: int = 1) -> None:
-        """Handle records in parallel, at most `concurrency` at once, until `stop` or `close`.
+        """Call a handler for each delivery, concurrently, until `stop` or `close` is called.
 
-        A record is accepted when its handler returns. One whose handler raises is released by the group's policy,
-        counted in `failed_count`, and the others go on. An outcome that the handler chose itself, such as `nack`,
-        wins over both. With `processing_timeout_ms` a handler that takes longer has failed: a coroutine is cancelled,
-        and a thread counts against `concurrency` until it returns.
+        A record is accepted when its handler returns. If the handler raises, the record is released according to the
+        group's policy, `failed_count` is incremented, and processing continues. An outcome that the handler sets
+        itself, such as `nack`, takes precedence.
+
+        A handler that exceeds `processing_timeout_ms` has failed. A coroutine is then cancelled; a thread counts
+        against `concurrency` until it returns.
 
         Args:
-            handler: a coroutine function that takes a `Delivery`, or a plain function, which runs in a thread and
-                calls the delivery's methods without `await`. With traces on, each call of it is a span.
+            handler: A function that takes a `Delivery`. A coroutine function runs on the event loop. A plain function
+                runs in a thread and calls the methods of the delivery without `await`; annotate its argument as
+                `logcluster.sync.BlockingDelivery`. With tracing enabled, each call is a span.
+            concurrency: The maximum number of concurrent handler calls, from 1 to 10,000.
 
         Raises:
-            InvalidRequest, InvalidTransactionState, ...: the handler is unsuitable, or used the client wrongly; its
-                record goes back, which is no failure.
-            LogClusterError: the queue cannot go on.
-        Cancellation: handlers are cancelled, too; their records go back, which is no failure.
+            InvalidRequest: The handler has the wrong signature or misused the client. Its record is returned to the
+                queue and does not count as failed.
+            InvalidTransactionState: The handler misused a transaction. Its record is returned in the same way.
+            LogClusterError: The queue cannot deliver records, for example because a permission was revoked.
+
+        Cancellation:
+            Running handlers are cancelled. Their records are returned to the queue and do not count as failed.
         """
         runner = HandlerRunner[Delivery](handler, concurrency=concurrency, for_thread=ThreadDelivery.of)
         self._open()

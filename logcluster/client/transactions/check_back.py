@@ -32,11 +32,20 @@ STREAM_PAUSE_MS: Final = 200
 QUESTIONS_AT_ONCE_MAX: Final = 16
 
 Decide = Callable[[str], Awaitable[bool | None] | bool | None]
-"""Given a token: True, it is to be committed; False, aborted; None, nobody knows yet."""
+"""A function that takes a token and returns `True` to commit, `False` to abort, or `None` if it cannot decide yet."""
 
 
 class CheckBack:
-    """A client that can tell how transactions prepared under a name have ended; made by `Client.check_back`."""
+    """A listener that resolves undecided prepared transactions. Create it with `Client.check_back`.
+
+    ```python
+    async with client.check_back("shop", decide):
+        ...
+    ```
+
+    While the block is open, the client calls `decide` for each token that the cluster sends, and applies the result. If
+    `decide` raises, the exception is logged and the cluster checks back later. A listener can be opened once.
+    """
 
     def __init__(self, name: str, decide: Decide, *, context: Context) -> None:
         given: object = name

@@ -50,21 +50,26 @@ _DONE: Final = {"commit": "committed", "abort": "aborted"}
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PreparedFacts:
-    """A prepared transaction as the cluster knows it. Times in milliseconds since 1970."""
+    """The state of a prepared transaction."""
 
     token: str
+    """The token that `Transaction.prepare` returned."""
     state: PreparedState
+    """One of `"undecided"`, `"commit"` and `"abort"`."""
     prepared_ms: int
+    """When the transaction was prepared, in milliseconds since 1970."""
     record_count: int
+    """The number of records."""
     size_bytes: int
+    """The total size of the records."""
     asked_count: int
-    """How often a client was asked for its outcome."""
+    """How many times the cluster has checked back with a client."""
     next_question_ms: int | None
-    """When a client is asked next; None: never again."""
+    """The time of the next check-back, in milliseconds since 1970, or `None` if there will be none."""
 
 
 class PreparedTransaction:
-    """Records that wait for a decision; made by `Client.resume`, in any process."""
+    """A prepared transaction that can be committed or aborted. Get it with `Client.resume`, in any process."""
 
     def __init__(self, token: str, *, context: Context) -> None:
         given: object = token
@@ -80,39 +85,41 @@ class PreparedTransaction:
 
     @property
     def token(self) -> str:
-        """As `Transaction.prepare` gave it."""
+        """The token that `Transaction.prepare` returned."""
         return self._token
 
     def __repr__(self) -> str:
         return f"PreparedTransaction({self.token!r})"
 
     async def describe(self) -> PreparedFacts:
-        """What the cluster knows of it.
+        """Return the current state of the prepared transaction.
 
         Raises:
-            TransactionalIdNotFound: there is none with this token, or it was decided long ago.
+            TransactionalIdNotFound: The token is unknown, or has expired after its decision.
         """
         answer = await self._ask(with_records=False)
         return prepared_facts(answer.transaction)
 
     async def records(self) -> list[ConsumerRecord]:
-        """The records that wait, without offsets; none once it is decided.
+        """Return the prepared records, with offset -1. The list is empty once the transaction is decided.
 
         Raises:
-            TransactionalIdNotFound: there is none with this token, or it was decided long ago.
+            TransactionalIdNotFound: The token is unknown, or has expired after its decision.
         """
         answer = await self._ask(with_records=True)
         return list(_records(answer.records))
 
     async def commit(self) -> None:
-        """Append the records. After any error but those named here, calling again is right.
+        """Append the prepared records to their topics, exactly once.
 
         Raises:
-            InvalidTransactionState: it was decided before; `error.facts["outcome"]` says how.
-            TransactionalIdNotFound: there is none with this token, or it was decided long ago.
-            ProducerFenced: somebody else commits it at this moment.
-            LogClusterError: they were not appended; with `definite` false, nobody knows yet.
-        Cancellation: as an error with `definite` false.
+            InvalidTransactionState: The transaction was already decided. `error.facts["outcome"]` has the outcome.
+            TransactionalIdNotFound: The token is unknown, or has expired after its decision.
+            ProducerFenced: Another client is committing the transaction.
+            LogClusterError: The commit failed, or its outcome is unknown. It is safe to call `commit` again.
+
+        Cancellation:
+            The outcome is unknown.
         """
         try:
             await self._append()
@@ -135,13 +142,15 @@ class PreparedTransaction:
         probe("client.prepared.commit_found")
 
     async def abort(self) -> None:
-        """Forget the records; whoever is about to commit them cannot any more.
+        """Discard the prepared records. A concurrent commit that has not completed fails.
 
         Raises:
-            InvalidTransactionState: it was decided before; says how.
-            TransactionalIdNotFound: there is none with this token, or it was decided long ago.
-            LogClusterError: it may have been done.
-        Cancellation: it may be done.
+            InvalidTransactionState: The transaction was already decided. `error.facts["outcome"]` has the outcome.
+            TransactionalIdNotFound: The token is unknown, or has expired after its decision.
+            LogClusterError: The request failed, and may or may not have been applied.
+
+        Cancellation:
+            The transaction may or may not have been aborted.
         """
         facts = await self.describe()
         if facts.state != "undecided":

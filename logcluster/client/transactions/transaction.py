@@ -65,10 +65,20 @@ _ANSWERS: Final[dict[_State, tuple[str, str]]] = {
 
 
 class Transaction(Producer):
-    """Records, offsets and finished work that count together or not at all; made by `Producer.transaction`.
+    """Records, consumer offsets and queue acknowledgements that are committed atomically.
 
-    Used with `async with`. Sends as any producer does. An acknowledgement says where a record is; it counts once the
-    block is left without an exception. Records without one when a transaction is aborted raise `TransactionAborted`.
+    Create it with `Producer.transaction`. It has the send methods of `Producer`, but cannot send delayed records.
+
+    ```python
+    async with producer.transaction() as txn:
+        txn.send_nowait("accounts", b"-10", key=b"alice")
+        txn.send_nowait("accounts", b"10", key=b"bob")
+    ```
+
+    Leaving the block commits. An exception aborts the transaction, and propagates.
+
+    An acknowledgement gives the offset of a record, but `read_committed` consumers see the record only after the
+    commit. Records that are still unacknowledged at an abort fail with `TransactionAborted`.
     """
 
     def __init__(
@@ -101,7 +111,7 @@ class Transaction(Producer):
 
     @property
     def outcome(self) -> Outcome | None:
-        """How it ended; None while it is open, or nobody knows."""
+        """The outcome, `"commit"` or `"abort"`. It is `None` while the transaction is open, prepared or unresolved."""
         match self._state:
             case "commit" | "abort" as outcome:
                 return outcome
@@ -110,13 +120,13 @@ class Transaction(Producer):
     # -- begin -----------------------------------------------------------------------------------------------------
 
     async def __aenter__(self) -> Self:
-        """Begin; the first record tells the cluster.
+        """Start the transaction. The cluster learns of it with the first record.
 
         Raises:
-            InvalidTransactionState: it has begun before, or another one of the producer is open.
-            InvalidRequest: the consumer cannot take part.
-            ProducerFenced: another producer uses the transactional id.
-            LogClusterError: the coordinator was needed to settle the transaction before, and cannot be reached.
+            InvalidTransactionState: The transaction was already started, or the producer has another open transaction.
+            InvalidRequest: The consumer cannot take part in the transaction.
+            ProducerFenced: Another producer has taken over the transactional id.
+            LogClusterError: The outcome of the previous transaction is unknown, and the coordinator is unreachable.
         """
         if (caller := sys._getframe().f_back) is not None:
             self._entered_by(caller)
@@ -194,7 +204,17 @@ class Transaction(Producer):
         partition: int | None = None,
         headers: Headers | Mapping[str, bytes | None] = (),
     ) -> SentRecords:
-        """As `Producer.send_many`; a commit meanwhile waits for it, so that the records stay together."""
+        """Write many records, as described for `Producer.send_many`. A concurrent commit waits for this call.
+
+        Args:
+            topic: The topic name.
+            records: Values, or `(key, value)` pairs. Values without keys or headers use the least CPU time.
+            partition: The partition for all records. By default, it is chosen for each record as in `send`.
+            headers: Headers to add to every record.
+
+        Returns:
+            The acknowledgements, in the order of the records.
+        """
         self._check_open()
         with self._holding_up_commit():
             return await super().send_many(topic, records, partition=partition, headers=headers)
@@ -212,19 +232,25 @@ class Transaction(Producer):
     async def commit_offsets(
         self, consumer: GroupConsumer, offsets: Mapping[PartitionKey, int] | None = None, *, metadata: str = ""
     ) -> None:
-        """Commit offsets of a group with this transaction; from now on the consumer commits nothing by itself.
+        """Add the offsets of a group consumer to the transaction.
+
+        From then on, the consumer commits only through transactions. This call is unnecessary if the consumer was
+        passed to `Producer.transaction`.
 
         Args:
-            offsets: the next offset to read, by partition; None: everything that was delivered, the current record
-                included.
-            metadata: a text to be kept with each offset.
+            consumer: An open group consumer of the same cluster.
+            offsets: The next offset to read, by partition. Defaults to the position after all delivered records,
+                including the current one.
+            metadata: A string to store with each offset.
 
         Raises:
-            TransactionAborted: partitions are not this consumer's any more, or the group could not be asked; nothing of
-                the transaction will count.
-            InvalidTransactionState: it is not open, or the records in hand are of one that was aborted.
-            InvalidRequest: the consumer is in no group, or a partition that is not assigned is named.
-        Cancellation: nothing of the transaction will count.
+            TransactionAborted: A partition has moved to another member, or the group coordinator is unreachable. The
+                transaction cannot be committed.
+            InvalidTransactionState: The transaction is not open, or the current records belong to an aborted one.
+            InvalidRequest: The consumer has no group, or `offsets` contains an unassigned partition.
+
+        Cancellation:
+            The transaction cannot be committed.
         """
         self._check_open()
         assert self._identity is not None
@@ -235,19 +261,24 @@ class Transaction(Producer):
         self._has_offsets = had_offsets or has_offsets
 
     async def ack(self, deliveries: Delivery | Sequence[Delivery]) -> None:
-        """Accept records of a queue with this transaction: one delivery, or many.
+        """Accept queue records as part of the transaction.
 
-        They are finished when it is committed. If it is aborted, they come again; that is a failure only if an
-        exception aborts it inside a delivery's block or a handler. Meanwhile no other worker gets them, and no lock
-        runs out. A commit waits for this.
+        The records stay locked until the transaction ends, and a concurrent commit waits for this call. After an abort,
+        they are delivered again. That counts as a failure only if an exception aborted the transaction inside the block
+        of the delivery or inside a handler.
+
+        Args:
+            deliveries: One delivery, or a list of deliveries.
 
         Raises:
-            InvalidRecordState: one was not this worker's any more, and is finished, or somebody else has it; nothing of
-                the transaction will count.
-            TransactionAborted: the queue could not be asked, or the transaction took too long; nothing of it counts.
-            InvalidTransactionState: it is not open.
-            InvalidRequest: the queue is closed, or in another cluster.
-        Cancellation: nothing of the transaction will count.
+            InvalidRecordState: A record is already finished or held by another worker. The transaction cannot be
+                committed.
+            TransactionAborted: The queue's leader is unreachable, or the transaction has timed out.
+            InvalidTransactionState: The transaction is not open.
+            InvalidRequest: The queue is closed or belongs to another cluster.
+
+        Cancellation:
+            The transaction cannot be committed.
         """
         self._check_open()
         assert self._identity is not None
@@ -274,16 +305,19 @@ class Transaction(Producer):
     # -- the end ---------------------------------------------------------------------------------------------------
 
     async def commit(self) -> None:
-        """Commit now, and not when the block is left. After an error with `definite` false, calling again asks again.
+        """Commit now instead of at the end of the block.
+
+        The call returns when the decision is durable. The partitions learn of it shortly afterwards.
 
         Raises:
-            TransactionAborted: nothing of it counts, because a record was lost, or it took too long; says which and
-                why. Run it again.
-            RecordsLost: nothing of it counts, and running it again does not help: a record is too large, for example.
-            ProducerFenced: another producer uses the transactional id; nothing of it counts.
-            InvalidTransactionState: it was aborted before.
-            LogClusterError: nothing of it counts; with `definite` false, nobody knows yet.
-        Cancellation: aborts, or leaves the outcome unknown.
+            TransactionAborted: The transaction was aborted because a record was lost or it timed out. Run it again.
+            RecordsLost: The transaction was aborted and would fail again, for example because a record is too large.
+            ProducerFenced: Another producer has taken over the transactional id. The transaction was aborted.
+            InvalidTransactionState: The transaction was already aborted.
+            LogClusterError: The commit failed. If `definite` is false, the outcome is unknown: call `commit` again.
+
+        Cancellation:
+            The transaction is aborted, or its outcome is unknown.
         """
         if self._state == "commit":
             return
@@ -305,23 +339,29 @@ class Transaction(Producer):
         await self._decide()
 
     async def prepare(self, name: str | None = None) -> str:
-        """Store the records durably outside their topics, and end the transaction.
+        """Store the records durably outside their topics, and end the transaction without a decision.
 
-        Begin the transaction with `producer.transaction(prepare=True)`, so that nothing is written to a topic first.
-        `client.resume(token)` commits or aborts, now or later, in this process or another one. Until then the cluster
-        asks the clients that have registered with `client.check_back(name, ...)` what has become of it.
+        Start the transaction with `producer.transaction(prepare=True)`. Otherwise, records that were already sent
+        remain in their topics as aborted copies.
+
+        Any process can then commit or abort with `client.resume(token)`. Until one does, the cluster periodically
+        requests a decision from the clients that called `client.check_back(name, ...)`.
 
         Args:
-            name: by default the transactional id.
+            name: The check-back name. Defaults to the transactional id.
 
         Returns:
-            The token, a text to be kept with what the decision depends on.
+            The token. Store it with the data that determines the decision.
 
         Raises:
-            InvalidTransactionState: it has offsets of a consumer, records of a queue, or more than 960 KiB of records.
-            TransactionAborted, ProducerFenced: as `commit`.
-            LogClusterError: nothing of it counts. With `definite` false, the cluster may ask about it.
-        Cancellation: aborts; the cluster may ask about it.
+            InvalidTransactionState: The transaction contains consumer offsets, queue acknowledgements, or more than 960
+                KiB of records.
+            TransactionAborted: A record was lost, or the transaction timed out.
+            ProducerFenced: Another producer has taken over the transactional id.
+            LogClusterError: The call failed. If `definite` is false, the cluster may still check back for it.
+
+        Cancellation:
+            The transaction is aborted, but the cluster may still check back for it.
         """
         self._check_open()
         if self._offsets:
@@ -358,12 +398,14 @@ class Transaction(Producer):
         return token
 
     async def abort(self) -> None:
-        """Abort: nothing of it counts. Calling again does nothing.
+        """Abort the transaction. Does nothing if it is already aborted.
 
         Raises:
-            InvalidTransactionState: it was committed, or nobody knows.
-            ProducerFenced: another producer uses the transactional id, and has aborted it.
-        Cancellation: it is aborted all the same, later.
+            InvalidTransactionState: The transaction was committed, or its outcome is unknown.
+            ProducerFenced: Another producer has taken over the transactional id and aborted the transaction.
+
+        Cancellation:
+            The transaction is still aborted, but later.
         """
         if self._state != "abort":
             self._check_open()
@@ -460,10 +502,9 @@ class Transaction(Producer):
         return RequestTimedOut(f"{message}: {error.message}", hint=hint)
 
     async def settle(self) -> None:
-        """Find out how it ended, before the next one begins.
+        """Resolve an unknown outcome before the next transaction starts; raise if it remains unknown.
 
-        Raises:
-            LogClusterError: nobody says.
+        Used by the client itself; not for applications.
         """
         try:
             await self._decide()
