@@ -22,27 +22,71 @@ import os
 from typing import TYPE_CHECKING, Any
 
 if os.environ.get("LOGCLUSTER_PURE", "0") not in ("", "0"):
-    # Sources instead of the compiled modules beside them, if this build has any.
+    # Load the source files even if this build has compiled modules.
     importlib.import_module("logcluster.runtime.sources").prefer_sources("logcluster")
 
 if TYPE_CHECKING:
     from logcluster import sync as sync, testing as testing, tracing as tracing
     from logcluster.client.admin.cluster import Admin as Admin
+    from logcluster.client.admin.descriptions import (
+        ClusterFacts as ClusterFacts,
+        ConfigValue as ConfigValue,
+        ElectionResult as ElectionResult,
+        NodeFeatureLevel as NodeFeatureLevel,
+        QuorumFacts as QuorumFacts,
+        ReplicaFacts as ReplicaFacts,
+        UpgradeFacts as UpgradeFacts,
+        VoterFacts as VoterFacts,
+    )
+    from logcluster.client.admin.group_descriptions import (
+        CommittedOffset as CommittedOffset,
+        GroupEvent as GroupEvent,
+        GroupFacts as GroupFacts,
+        GroupListing as GroupListing,
+        LastRecords as LastRecords,
+        MemberFacts as MemberFacts,
+        OffsetChange as OffsetChange,
+        Shift as Shift,
+    )
     from logcluster.client.admin.groups import GroupAdmin as GroupAdmin
+    from logcluster.client.admin.lag import PartitionLag as PartitionLag
+    from logcluster.client.admin.queue_descriptions import (
+        QueuedRecord as QueuedRecord,
+        QueueFacts as QueueFacts,
+        QueueListing as QueueListing,
+        QueuePartitionFacts as QueuePartitionFacts,
+        QueueSessionFacts as QueueSessionFacts,
+    )
     from logcluster.client.admin.queues import QueueAdmin as QueueAdmin
     from logcluster.client.admin.rights import (
         AclDecision as AclDecision,
         CallerFacts as CallerFacts,
         UserFacts as UserFacts,
     )
-    from logcluster.client.admin.schedules import ScheduleAdmin as ScheduleAdmin
-    from logcluster.client.admin.transactions import TransactionAdmin as TransactionAdmin
+    from logcluster.client.admin.schedules import ScheduleAdmin as ScheduleAdmin, ScheduleListing as ScheduleListing
+    from logcluster.client.admin.transactions import (
+        TransactionAdmin as TransactionAdmin,
+        TransactionFacts as TransactionFacts,
+        TransactionListing as TransactionListing,
+        TransactionQueue as TransactionQueue,
+    )
     from logcluster.client.client import Client as Client, connect as connect
     from logcluster.client.consumer import Consumer as Consumer
-    from logcluster.client.dead_letters import DeadLetters as DeadLetters
-    from logcluster.client.futures import RecordFuture as RecordFuture
+    from logcluster.client.dead_letters import (
+        DeadLetter as DeadLetter,
+        DeadLetterListing as DeadLetterListing,
+        DeadLetterReceipt as DeadLetterReceipt,
+        DeadLetters as DeadLetters,
+    )
+    from logcluster.client.futures import RecordFuture as RecordFuture, SentRecords as SentRecords
     from logcluster.client.group.consumer import GroupConsumer as GroupConsumer
     from logcluster.client.group.failures import FailedRecord as FailedRecord
+    from logcluster.client.group.options import ConsumerGroupOptions as ConsumerGroupOptions
+    from logcluster.client.metadata_cache import (
+        BrokerFacts as BrokerFacts,
+        PartitionFacts as PartitionFacts,
+        TopicFacts as TopicFacts,
+    )
     from logcluster.client.producer import Producer as Producer
     from logcluster.client.queue.delivery import Delivery as Delivery
     from logcluster.client.queue.queue import Queue as Queue
@@ -54,11 +98,16 @@ if TYPE_CHECKING:
         ScheduleAck as ScheduleAck,
         Timestamp as Timestamp,
     )
+    from logcluster.client.resumable import Resumable as Resumable
     from logcluster.client.transactions.check_back import CheckBack as CheckBack
-    from logcluster.client.transactions.prepared import PreparedTransaction as PreparedTransaction
+    from logcluster.client.transactions.prepared import (
+        PreparedFacts as PreparedFacts,
+        PreparedTransaction as PreparedTransaction,
+    )
     from logcluster.client.transactions.transaction import Transaction as Transaction
     from logcluster.model.errors import *  # noqa: F403
-    from logcluster.model.ids import TopicPartition as TopicPartition
+    from logcluster.model.ids import Endpoint as Endpoint, TopicPartition as TopicPartition
+    from logcluster.model.queues import QueueStall as QueueStall
     from logcluster.model.rights import (
         Acl as Acl,
         AclOperation as AclOperation,
@@ -68,6 +117,7 @@ if TYPE_CHECKING:
         ResourceType as ResourceType,
     )
     from logcluster.model.tls import Tls as Tls
+    from logcluster.record.dead_letters import LetterHistory as LetterHistory
 
 __version__ = "0.3.0"
 
@@ -76,36 +126,75 @@ _NAMES = {
     "AclDecision": "logcluster.client.admin.rights",
     "AclOperation": "logcluster.model.rights",
     "Admin": "logcluster.client.admin.cluster",
+    "BrokerFacts": "logcluster.client.metadata_cache",
     "CallerFacts": "logcluster.client.admin.rights",
     "CheckBack": "logcluster.client.transactions.check_back",
     "Client": "logcluster.client.client",
+    "ClusterFacts": "logcluster.client.admin.descriptions",
+    "CommittedOffset": "logcluster.client.admin.group_descriptions",
+    "ConfigValue": "logcluster.client.admin.descriptions",
     "Consumer": "logcluster.client.consumer",
+    "ConsumerGroupOptions": "logcluster.client.group.options",
     "ConsumerRecord": "logcluster.client.records",
+    "DeadLetter": "logcluster.client.dead_letters",
+    "DeadLetterListing": "logcluster.client.dead_letters",
+    "DeadLetterReceipt": "logcluster.client.dead_letters",
     "DeadLetters": "logcluster.client.dead_letters",
     "Delivery": "logcluster.client.queue.delivery",
+    "ElectionResult": "logcluster.client.admin.descriptions",
+    "Endpoint": "logcluster.model.ids",
     "FailedRecord": "logcluster.client.group.failures",
     "GroupAdmin": "logcluster.client.admin.groups",
     "GroupConsumer": "logcluster.client.group.consumer",
+    "GroupEvent": "logcluster.client.admin.group_descriptions",
+    "GroupFacts": "logcluster.client.admin.group_descriptions",
+    "GroupListing": "logcluster.client.admin.group_descriptions",
+    "LastRecords": "logcluster.client.admin.group_descriptions",
+    "LetterHistory": "logcluster.record.dead_letters",
+    "MemberFacts": "logcluster.client.admin.group_descriptions",
+    "NodeFeatureLevel": "logcluster.client.admin.descriptions",
+    "OffsetChange": "logcluster.client.admin.group_descriptions",
+    "PartitionFacts": "logcluster.client.metadata_cache",
+    "PartitionLag": "logcluster.client.admin.lag",
     "PatternType": "logcluster.model.rights",
     "Permission": "logcluster.model.rights",
+    "PreparedFacts": "logcluster.client.transactions.prepared",
     "PreparedTransaction": "logcluster.client.transactions.prepared",
     "Producer": "logcluster.client.producer",
     "Queue": "logcluster.client.queue.queue",
     "QueueAdmin": "logcluster.client.admin.queues",
+    "QueueFacts": "logcluster.client.admin.queue_descriptions",
+    "QueueListing": "logcluster.client.admin.queue_descriptions",
+    "QueuePartitionFacts": "logcluster.client.admin.queue_descriptions",
+    "QueueSessionFacts": "logcluster.client.admin.queue_descriptions",
+    "QueueStall": "logcluster.model.queues",
+    "QueuedRecord": "logcluster.client.admin.queue_descriptions",
+    "QuorumFacts": "logcluster.client.admin.descriptions",
     "QuotaKey": "logcluster.model.rights",
     "RecordAck": "logcluster.client.records",
     "RecordColumns": "logcluster.client.record_columns",
     "RecordFuture": "logcluster.client.futures",
     "RecordsLost": "logcluster.client.records",
+    "ReplicaFacts": "logcluster.client.admin.descriptions",
     "ResourceType": "logcluster.model.rights",
+    "Resumable": "logcluster.client.resumable",
     "ScheduleAck": "logcluster.client.records",
     "ScheduleAdmin": "logcluster.client.admin.schedules",
+    "ScheduleListing": "logcluster.client.admin.schedules",
+    "SentRecords": "logcluster.client.futures",
+    "Shift": "logcluster.client.admin.group_descriptions",
     "Timestamp": "logcluster.client.records",
     "Tls": "logcluster.model.tls",
+    "TopicFacts": "logcluster.client.metadata_cache",
     "TopicPartition": "logcluster.model.ids",
     "Transaction": "logcluster.client.transactions.transaction",
     "TransactionAdmin": "logcluster.client.admin.transactions",
+    "TransactionFacts": "logcluster.client.admin.transactions",
+    "TransactionListing": "logcluster.client.admin.transactions",
+    "TransactionQueue": "logcluster.client.admin.transactions",
+    "UpgradeFacts": "logcluster.client.admin.descriptions",
     "UserFacts": "logcluster.client.admin.rights",
+    "VoterFacts": "logcluster.client.admin.descriptions",
     "connect": "logcluster.client.client",
 }
 _SUBMODULES = ("sync", "testing", "tracing")
@@ -133,6 +222,8 @@ def _error_type(name: str) -> type[Exception]:
 def __dir__() -> list[str]:
     errors = importlib.import_module("logcluster.model.errors")
     names = [
-        name for name, value in vars(errors).items() if isinstance(value, type) and value.__module__ == errors.__name__
+        name
+        for name, value in vars(errors).items()
+        if isinstance(value, type) and issubclass(value, errors.LogClusterError)
     ]
-    return sorted([*globals(), *_NAMES, *_SUBMODULES, *names])
+    return sorted({*globals(), *_NAMES, *_SUBMODULES, *names})

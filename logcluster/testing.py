@@ -22,7 +22,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from logcluster.devcluster.cluster import READY_TIMEOUT_MS, NodeProcesses
-from logcluster.devcluster.layout import NodePlan, Settings, free_ports, plan_nodes
+from logcluster.devcluster.layout import NodePlan, NodePorts, Settings, free_ports, plan_nodes
 from logcluster.devcluster.processes import ProcessState
 from logcluster.model.caller import NODE_USER
 from logcluster.model.errors import LeaderNotAvailable
@@ -32,6 +32,8 @@ from logcluster.runtime.entropy import SystemEntropy
 if TYPE_CHECKING:
     from logcluster.client.client import Client
     from logcluster.model.tls import Tls
+
+__all__ = ["Cluster", "NodePlan", "NodePorts", "ProcessState", "SyncCluster"]
 
 Result = TypeVar("Result")
 STOP_TIMEOUT_MS: Final = 5_000

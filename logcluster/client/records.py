@@ -173,6 +173,11 @@ class RecordsLost(ExceptionGroup[LogClusterError], LogClusterError):  # type: ig
         self.retriable = all(error.retriable for error in errors)  # type: ignore[misc]
 
     def derive(self, errors: Sequence[LogClusterError]) -> RecordsLost:  # type: ignore[override]
+        """Create a `RecordsLost` for some of the causes. Python calls this for `split` and `except*`.
+
+        Args:
+            errors: The causes that the new group contains.
+        """
         return RecordsLost(self.message, errors)
 
     def __reduce__(self) -> tuple[object, ...]:

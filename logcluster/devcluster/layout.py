@@ -33,56 +33,71 @@ Settings = Mapping[str, Mapping[str, object]]
 
 
 class NodePorts(NamedTuple):
-    """The three listeners of one node; the one for clients of Apache Kafka has the port after them."""
+    """The listener ports of one node."""
 
     grpc: int
+    """The port of the gRPC listener."""
     lane: int
+    """The port of the lane listener."""
     http: int
+    """The port of the HTTP listener."""
 
     @property
     def kafka(self) -> int:
+        """The port of the Kafka listener, which follows the HTTP port."""
         return self.http + 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodePlan:
-    """One node: its listeners and its directory, which holds node.toml, data and log file."""
+    """The addresses and files of one node of a local cluster."""
 
     node_id: int
+    """The node id."""
     host: str
+    """The address that the node listens on."""
     ports: NodePorts
+    """The listener ports."""
     directory: Path
+    """The directory that contains the node's configuration, data and log file."""
     is_controller: bool
+    """Whether the node is a voter of the metadata quorum."""
     machine: str = ""
-    """Which machine the node pretends to run on; empty: the one it does run on."""
+    """The machine name that the node reports. If empty, it reports the real machine."""
 
     @property
     def config_path(self) -> Path:
+        """The path of `node.toml`."""
         return self.directory / "node.toml"
 
     @property
     def data_directory(self) -> Path:
+        """The data directory."""
         return self.directory / "data"
 
     @property
     def log_path(self) -> Path:
+        """The path of the log file."""
         return self.directory / "node.log"
 
     @property
     def secret_path(self) -> Path:
-        """The cluster's secret, beside the nodes' directories."""
+        """The path of the cluster secret, which is next to the directories of the nodes."""
         return self.directory.parent / "cluster.secret"
 
     @property
     def grpc_endpoint(self) -> str:
+        """The gRPC address, as `HOST:PORT`."""
         return f"{self.host}:{self.ports.grpc}"
 
     @property
     def lane_endpoint(self) -> str:
+        """The lane address, as `HOST:PORT`."""
         return f"{self.host}:{self.ports.lane}"
 
     @property
     def kafka_endpoint(self) -> str:
+        """The Kafka address, as `HOST:PORT`."""
         return f"{self.host}:{self.ports.kafka}"
 
 

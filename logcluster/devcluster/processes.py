@@ -29,11 +29,14 @@ HELD: Final = ("/bin/sh", "-c", 'read -r go && exec "$@" </dev/null', "logcluste
 
 
 class ProcessState(StrEnum):
-    """What the operating system says of a process."""
+    """The state of a node's process."""
 
     RUNNING = "running"
+    """The process is running."""
     PAUSED = "paused"
+    """The process is frozen by SIGSTOP."""
     STOPPED = "stopped"
+    """The process has exited or was not started."""
 
 
 @dataclass(frozen=True, slots=True)

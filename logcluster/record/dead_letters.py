@@ -23,29 +23,32 @@ _DIGITS_MAX: Final = 18
 
 
 class LetterHistory(NamedTuple):
-    """Where a dead letter comes from, and what happened to it.
-
-    Attributes:
-        timestamp_ms: of the record.
-        reason: "rejected", "failed", "expired", or "operator".
-        error: what the last failure was said to be.
-        first_delivered_ms: 0: never.
-        time_ms: when it became a letter.
-        expires_at_ms: when its time to live is over; 0: it lives for ever.
-    """
+    """The origin of a dead letter and the reason for its failure."""
 
     topic: str
+    """The original topic."""
     partition: int
+    """The original partition."""
     offset: int
+    """The original offset."""
     timestamp_ms: int
+    """The timestamp of the original record, in milliseconds since 1970."""
     group: str
+    """The group that could not process the record."""
     reason: str
+    """One of `"rejected"`, `"failed"`, `"expired"` and `"operator"`."""
     error: str
+    """The description of the last failure."""
     delivery_count: int
+    """How many times the record was delivered."""
     failure_count: int
+    """How many deliveries failed."""
     first_delivered_ms: int
+    """The time of the first delivery, in milliseconds since 1970, or 0 if none was recorded."""
     time_ms: int
+    """When the record became a dead letter, in milliseconds since 1970."""
     expires_at_ms: int = 0
+    """When the record's time to live expires, in milliseconds since 1970, or 0 if it has none."""
 
 
 _NAMES: Final[Mapping[str, str]] = {field: LETTER_HEADERS + field.replace("_", "-") for field in LetterHistory._fields}

@@ -19,26 +19,38 @@ that wait. A forked child process must open its own client.
 
 from logcluster.sync.admin import BlockingAdmin
 from logcluster.sync.blocking import Blocking, BlockingFuture
+from logcluster.sync.check_back import BlockingCheckBack
 from logcluster.sync.client import BlockingClient, connect
 from logcluster.sync.consumer import BlockingConsumer
+from logcluster.sync.dead_letters import BlockingDeadLetters
 from logcluster.sync.group_admin import BlockingGroupAdmin
 from logcluster.sync.group_consumer import BlockingGroupConsumer
 from logcluster.sync.loop_thread import LoopThread
+from logcluster.sync.prepared_transaction import BlockingPreparedTransaction
 from logcluster.sync.producer import BlockingProducer, BlockingTransaction
 from logcluster.sync.queue import BlockingDelivery, BlockingQueue
+from logcluster.sync.queue_admin import BlockingQueueAdmin
+from logcluster.sync.schedule_admin import BlockingScheduleAdmin
+from logcluster.sync.transaction_admin import BlockingTransactionAdmin
 
 __all__ = [
     "Blocking",
     "BlockingAdmin",
+    "BlockingCheckBack",
     "BlockingClient",
     "BlockingConsumer",
+    "BlockingDeadLetters",
     "BlockingDelivery",
     "BlockingFuture",
     "BlockingGroupAdmin",
     "BlockingGroupConsumer",
+    "BlockingPreparedTransaction",
     "BlockingProducer",
     "BlockingQueue",
+    "BlockingQueueAdmin",
+    "BlockingScheduleAdmin",
     "BlockingTransaction",
+    "BlockingTransactionAdmin",
     "LoopThread",
     "connect",
 ]

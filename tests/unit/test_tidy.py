@@ -20,9 +20,12 @@ LONG_FILE_LINES_MAX = 900
 LONG_FILES = {
     "broker/controller/driver.py": "one loop orders every change of the active controller",
     "broker/replication/stream.py": "both directions of one replication stream share its credit and state",
+    "client/admin/cluster.py": "the public class with the documentation of its methods",
+    "client/client.py": "the public class with the documentation of its methods",
     "client/producer.py": "the public class with the documentation of its methods",
     "core/queues/queue_partition.py": "each transition of a record changes the locks, backlog and archiver together",
     "storage/log.py": "append, truncate, roll and flush maintain the same invariants",
+    "sync/admin.py": "generated from client/admin/cluster.py",
 }
 """Files that are one idea and may exceed the usual limit, each with its reason."""
 
@@ -70,17 +73,22 @@ def relative(path: Path) -> str:
 FILES = python_files()
 
 
+def code_lines(function: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
+    """The length of a function without its docstring, which for a public method is its reference page."""
+    first = function.body[0]
+    docstring_lines = first.end_lineno - first.lineno + 1 if ast.get_docstring(function) else 0
+    return function.end_lineno - function.lineno + 1 - docstring_lines
+
+
 @pytest.mark.parametrize("path", FILES, ids=relative)
 def test_file_and_functions_are_small(path: Path) -> None:
     text = path.read_text(encoding="utf-8")
     lines_max = LONG_FILE_LINES_MAX if relative(path) in LONG_FILES else FILE_LINES_MAX
     assert text.count("\n") <= lines_max, f"{relative(path)} is longer than {lines_max} lines: look for a seam"
     long = [
-        f"{node.name} ({node.end_lineno - node.lineno + 1} lines)"
+        f"{node.name} ({code_lines(node)} lines)"
         for node in ast.walk(ast.parse(text))
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
-        and node.end_lineno is not None
-        and node.end_lineno - node.lineno + 1 > FUNCTION_LINES_MAX
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and code_lines(node) > FUNCTION_LINES_MAX
     ]
     assert not long, f"{relative(path)}: longer than {FUNCTION_LINES_MAX} lines: {', '.join(long)}"
 

@@ -156,8 +156,8 @@ class TransactionAdmin:
 
         Raises:
             TransactionalIdNotFound: An id is unknown.
-            TopicAuthorizationFailed: The caller is not authorized to describe any participant, and one is a partition.
-            GroupAuthorizationFailed: The caller is not authorized to describe any participant, and one is a group.
+            TopicAuthorizationFailed: The caller is not authorized to describe any topic or group of the transaction.
+            GroupAuthorizationFailed: The transaction uses only groups that the caller is not authorized to describe.
         """
         found = []
         for transactional_id in transactional_ids:

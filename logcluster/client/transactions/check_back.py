@@ -57,6 +57,7 @@ class CheckBack:
         if not callable(decide):
             raise InvalidRequest(f"`decide` must be a function that takes a token, not {decide!r}")
         self.name = name
+        """The check-back name."""
         self._decide = decide
         self._context = context
         self._coordinators = TransactionCoordinators(context)
