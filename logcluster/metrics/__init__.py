@@ -1,7 +1,6 @@
-"""What a node measures of itself, in Prometheus' words: names, sources, exposition, dashboards.
+"""A node's Prometheus metrics: names, sources, exposition and dashboards.
 
-Components keep plain integers, and tell observers that are None by default what took how long; nothing below this
-package knows Prometheus. What can be read is read at a scrape (`…_sources`), what must be measured as it happens is
-measured by objects that are bound once per method (`requests`, `histogram`). `catalogue` names every metric;
-docs/reference/metrics.md shows the same table.
+Components keep plain integer counters and report durations to optional observers; no code below this package depends on
+Prometheus. The `*_sources` modules read values at scrape time. Values that must be measured as they occur use objects
+that are bound once per method (`requests`, `histogram`). `catalogue` defines every metric.
 """

@@ -1,7 +1,7 @@
-"""When the batches were made that groups have to read next.
+"""Looks up the timestamp of the next batch that a group has to read.
 
-One batch is read for each partition that is behind, off the event loop, at most `READS_PER_LOOK_MAX` in a look, and not
-again while the offset stands still. What could not be read in time has no age in that look.
+One batch is read for each lagging partition, off the event loop and at most `READS_PER_LOOK_MAX` per sample. The result
+is cached until the offset changes. A batch that cannot be read in time has no age in that sample.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ Key = tuple[str, TopicIdPartition]
 
 
 class Readable(Protocol):
-    """A replica that is hosted here."""
+    """A replica hosted on this broker."""
 
     @property
     def log(self) -> PartitionLog: ...
@@ -31,7 +31,7 @@ class Readable(Protocol):
 
 
 class Unread(NamedTuple):
-    """The first record of a partition that a group has still to read."""
+    """The first record of a partition that a group has not read yet."""
 
     key: Key
     replica: Readable
@@ -39,7 +39,7 @@ class Unread(NamedTuple):
 
 
 class BatchTimes:
-    """See the top of the file."""
+    """Reads and caches the timestamps of unread batches."""
 
     def __init__(self, disk: DiskExecutor) -> None:
         self._disk = disk

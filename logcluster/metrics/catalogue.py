@@ -1,9 +1,8 @@
-"""Every metric a node shows: name, kind, labels, meaning. Names and labels are stable; docs/reference/metrics.md has
-this table.
+"""The name, type, labels and help text of every metric. docs/reference/metrics.md is generated from this module.
 
-Rules (prometheus.io/docs/practices/naming): one prefix, base units, the unit at the end, `_total` where a value only
-grows. Labels are bounded; what multiplies by partitions or groups is switchable (`metrics.per_partition`,
-`metrics.group_series_max`).
+Names and labels are stable and follow prometheus.io/docs/practices/naming: one prefix, base units, the unit as a
+suffix, and `_total` for counters. Label cardinality is bounded; series per partition or group are limited by
+`metrics.per_partition` and `metrics.group_series_max`.
 """
 
 from __future__ import annotations
@@ -12,11 +11,11 @@ from typing import Final, Literal, NamedTuple
 
 Kind = Literal["gauge", "counter", "histogram"]
 FOREIGN_PREFIXES: Final = ("process_", "python_")
-"""Metrics that prometheus-client makes by itself, under the names that everybody's dashboards know."""
+"""Prefixes of the standard metrics that prometheus-client provides."""
 
 
 class Definition(NamedTuple):
-    """One metric."""
+    """The definition of one metric."""
 
     name: str
     kind: Kind
@@ -39,186 +38,352 @@ def _histogram(name: str, help_text: str, *labels: str) -> Definition:
 NODE: Final = (
     _gauge(
         "logcluster_build_info",
-        "Version, Python and build of this node; always 1.",
+        "Version, Python interpreter and build type of the node. Always 1.",
         "version",
         "python",
         "interpreter",
         "build",
     ),
-    _gauge("logcluster_identity_info", "Who this node is; always 1.", "cluster_id", "node_id", "rack", "roles"),
-    _gauge("logcluster_node_ready", "1 when the node is ready."),
-    _gauge("logcluster_metadata_offset", "Metadata applied up to here."),
-    _gauge("logcluster_metadata_feature_level", "Feature level of the cluster, as this node knows."),
-    _histogram("logcluster_event_loop_lag_seconds", "How late the event loop ran a timer that is due every 100 ms."),
+    _gauge(
+        "logcluster_identity_info",
+        "Cluster ID, node ID, rack and roles of the node. Always 1.",
+        "cluster_id",
+        "node_id",
+        "rack",
+        "roles",
+    ),
+    _gauge("logcluster_node_ready", "1 if the node is ready, 0 otherwise."),
+    _gauge("logcluster_metadata_offset", "Offset up to which the node has applied the metadata log."),
+    _gauge("logcluster_metadata_feature_level", "Feature level of the cluster, as known to the node."),
+    _histogram("logcluster_event_loop_lag_seconds", "Delay of an event loop timer that is scheduled every 100 ms."),
     _histogram(
         "logcluster_event_loop_longest_work_seconds",
-        "The longest time in each 100 ms that the event loop worked without looking for I/O; with uvloop to 10 ms.",
+        "Longest time in each 100 ms interval that the event loop ran without polling for I/O. The resolution with "
+        "uvloop is 10 ms.",
     ),
-    _counter("logcluster_event_loop_long_work_total", "Times that work was found to hold the loop for 50 ms.", "work"),
-    _gauge("logcluster_log_directory_free_bytes", "Bytes left on the disk of the log directory."),
-    _gauge("logcluster_log_directory_disk_bytes", "Size of the disk of the log directory."),
-    _gauge("logcluster_log_directory_failed", "1 when the log directory has failed."),
-    _gauge("logcluster_log_directory_full", "1 while the disk has no room for more records of producers."),
-    _gauge("logcluster_tls_certificate_expiry_timestamp_seconds", "When the certificate in use expires, since 1970."),
-    _counter("logcluster_tls_reload_failures_total", "Looks at the certificate's files that found unusable ones."),
-    _gauge("logcluster_series_left_out", "Partitions, group topics or queues without series of their own.", "kind"),
+    _counter(
+        "logcluster_event_loop_long_work_total",
+        "Times a function was detected blocking the event loop for 50 ms.",
+        "work",
+    ),
+    _gauge("logcluster_log_directory_free_bytes", "Free space on the disk of the log directory."),
+    _gauge("logcluster_log_directory_disk_bytes", "Total size of the disk of the log directory."),
+    _gauge("logcluster_log_directory_failed", "1 if the log directory has failed, 0 otherwise."),
+    _gauge(
+        "logcluster_log_directory_full", "1 if produce requests are rejected because the disk is full, 0 otherwise."
+    ),
+    _gauge(
+        "logcluster_tls_certificate_expiry_timestamp_seconds",
+        "Unix time at which the node's certificate expires. For a chain, the earliest expiry.",
+    ),
+    _counter(
+        "logcluster_tls_reload_failures_total", "Certificate reloads that failed because the files were unusable."
+    ),
+    _gauge(
+        "logcluster_series_left_out",
+        "Partitions, group and topic pairs, or queues whose series are omitted by a cardinality limit.",
+        "kind",
+    ),
 )
 
 REQUESTS: Final = (
-    _counter("logcluster_broker_requests_total", "Requests by outcome.", "transport", "api", "code"),
-    _histogram("logcluster_broker_request_duration_seconds", "Time of unary calls that were OK.", "transport", "api"),
-    _counter("logcluster_broker_request_bytes_total", "Bytes of unary requests.", "transport", "api"),
-    _counter("logcluster_broker_response_bytes_total", "Bytes of unary responses.", "transport", "api"),
-    _gauge("logcluster_broker_requests_running", "Requests in a handler that runs as a task.", "transport"),
-    _counter("logcluster_broker_requests_refused_total", "Requests refused because too many run.", "transport"),
-    _counter("logcluster_broker_incidents_total", "Requests that met a bug; the log has each.", "transport"),
-    _counter("logcluster_broker_partition_errors_total", "Partitions refused in an OK answer.", "api", "error"),
-    _gauge("logcluster_produce_waiting", "Produce requests' partitions that wait for their commit."),
-    _gauge("logcluster_lane_connections", "Lane connections that peers and clients have open here."),
-    _counter("logcluster_lane_connections_total", "Lane connections that were accepted."),
-    _gauge("logcluster_lane_client_connections", "Lane connections that hold places of clients."),
-    _gauge("logcluster_lane_client_connections_max", "How many clients may hold."),
-    _counter("logcluster_lane_connections_refused_total", "Lane connections refused for want of a place."),
-    _gauge("logcluster_lane_calls_open", "Lane calls that are open, long polls and streams included."),
-    _gauge("logcluster_request_memory_bytes", "Memory that large requests of clients have reserved."),
-    _gauge("logcluster_request_memory_waiting", "Requests that wait for such memory."),
-    _counter("logcluster_request_memory_evictions_total", "Connections and calls that were ended to free memory."),
-    _gauge("logcluster_kafka_connections", "Connections that clients of Apache Kafka have open here."),
-    _gauge("logcluster_kafka_connections_max", "How many they may have."),
-    _counter("logcluster_kafka_connections_total", "Connections of such clients that were accepted."),
-    _counter("logcluster_kafka_connections_refused_total", "Connections of such clients refused for want of a place."),
-    _counter("logcluster_kafka_connections_ended_total", "Connections ended because of what such a client sent."),
-    _counter("logcluster_broker_throttled_seconds_total", "What clients over a quota were told to wait.", "quota"),
-    _gauge("logcluster_storage_quotas_used_up", "Topic prefixes that take no more records; 0 where all have room."),
-    _counter("logcluster_authentication_failures_total", "Attempts that did not prove who it is.", "listener"),
+    _counter("logcluster_broker_requests_total", "Completed requests, by status code.", "transport", "api", "code"),
+    _histogram(
+        "logcluster_broker_request_duration_seconds", "Duration of successful unary requests.", "transport", "api"
+    ),
+    _counter("logcluster_broker_request_bytes_total", "Bytes received in unary requests.", "transport", "api"),
+    _counter("logcluster_broker_response_bytes_total", "Bytes sent in unary responses.", "transport", "api"),
+    _gauge(
+        "logcluster_broker_requests_running", "Requests currently being handled by an asynchronous task.", "transport"
+    ),
+    _counter(
+        "logcluster_broker_requests_refused_total",
+        "Requests rejected because the concurrent request limit was reached.",
+        "transport",
+    ),
+    _counter(
+        "logcluster_broker_incidents_total",
+        "Requests that failed with an internal error. Each one is logged.",
+        "transport",
+    ),
+    _counter(
+        "logcluster_broker_partition_errors_total",
+        "Per-partition errors in responses whose overall status was OK.",
+        "api",
+        "error",
+    ),
+    _gauge("logcluster_produce_waiting", "Partition writes of produce requests that are waiting to be committed."),
+    _gauge("logcluster_lane_connections", "Open lane connections from clients and other nodes."),
+    _counter("logcluster_lane_connections_total", "Lane connections accepted."),
+    _gauge(
+        "logcluster_lane_client_connections", "Open lane connections that count toward the client connection limit."
+    ),
+    _gauge("logcluster_lane_client_connections_max", "Maximum number of lane connections from clients."),
+    _counter(
+        "logcluster_lane_connections_refused_total",
+        "Lane connections refused because the connection limit was reached.",
+    ),
+    _gauge("logcluster_lane_calls_open", "Lane calls in progress, including long polls and streams."),
+    _gauge("logcluster_request_memory_bytes", "Memory reserved by large client requests."),
+    _gauge("logcluster_request_memory_waiting", "Requests waiting to reserve memory."),
+    _counter("logcluster_request_memory_evictions_total", "Connections and calls closed to free request memory."),
+    _gauge("logcluster_kafka_connections", "Open connections from Kafka clients."),
+    _gauge("logcluster_kafka_connections_max", "Maximum number of connections from Kafka clients."),
+    _counter("logcluster_kafka_connections_total", "Kafka client connections accepted."),
+    _counter(
+        "logcluster_kafka_connections_refused_total",
+        "Kafka client connections refused because the connection limit was reached.",
+    ),
+    _counter(
+        "logcluster_kafka_connections_ended_total",
+        "Kafka client connections closed because of an invalid or unsupported request.",
+    ),
+    _counter(
+        "logcluster_broker_throttled_seconds_total", "Throttle time imposed on clients that exceeded a quota.", "quota"
+    ),
+    _gauge(
+        "logcluster_storage_quotas_used_up",
+        "Topic prefixes that reject records because their storage quota is exhausted.",
+    ),
+    _counter("logcluster_authentication_failures_total", "Failed authentication attempts.", "listener"),
 )
 
 LOGS: Final = (
-    _gauge("logcluster_log_size_bytes", "Bytes in all logs."),
-    _gauge("logcluster_log_segments", "Segments of all logs."),
-    _gauge("logcluster_log_replicas_failed", "Replicas here whose log is damaged."),
+    _gauge("logcluster_log_size_bytes", "Total size of the logs on the broker."),
+    _gauge("logcluster_log_segments", "Log segments on the broker."),
+    _gauge("logcluster_log_replicas_failed", "Replicas on the broker whose log is damaged."),
     _counter("logcluster_log_appended_bytes_total", "Bytes appended to logs.", "role"),
     _counter("logcluster_log_appended_records_total", "Records appended to logs.", "role"),
-    _histogram("logcluster_log_flush_duration_seconds", "Time of a group commit to the disk."),
-    _gauge("logcluster_log_flushes_waiting", "Logs that wait for a flush, those of flush.mode=async included."),
-    _gauge("logcluster_compaction_remaining_bytes", "What the compaction of a log under way has still to read."),
-    _counter("logcluster_compaction_logs_total", "Logs compacted."),
-    _counter("logcluster_compaction_read_bytes_total", "Bytes that compaction has read."),
-    _counter("logcluster_compaction_removed_bytes_total", "Bytes that compaction has removed from logs."),
-    _counter("logcluster_compaction_removed_records_total", "Records that compaction has removed from logs."),
-    _gauge("logcluster_producers", "Producers that replicas here remember."),
-    _counter("logcluster_producers_evicted_total", "Producers forgotten because there were too many."),
-    _counter("logcluster_producers_expired_total", "Producers forgotten because they were silent for long."),
+    _histogram("logcluster_log_flush_duration_seconds", "Duration of a disk flush, which may cover several logs."),
+    _gauge("logcluster_log_flushes_waiting", "Logs waiting to be flushed, including logs with flush.mode=async."),
+    _gauge("logcluster_compaction_remaining_bytes", "Bytes that the running log compaction has yet to read."),
+    _counter("logcluster_compaction_logs_total", "Completed log compactions."),
+    _counter("logcluster_compaction_read_bytes_total", "Bytes read by log compaction."),
+    _counter("logcluster_compaction_removed_bytes_total", "Bytes removed by log compaction."),
+    _counter("logcluster_compaction_removed_records_total", "Records removed by log compaction."),
+    _gauge("logcluster_producers", "Producer IDs tracked by the replicas on the broker."),
+    _counter(
+        "logcluster_producers_evicted_total", "Producer IDs evicted because the limit on tracked producers was reached."
+    ),
+    _counter("logcluster_producers_expired_total", "Producer IDs expired because of inactivity."),
 )
 
 REPLICATION: Final = (
-    _gauge("logcluster_partitions", "Partition replicas hosted."),
-    _gauge("logcluster_partitions_led", "Partitions led."),
-    _gauge("logcluster_partitions_under_replicated", "Led partitions with fewer in-sync replicas than replicas."),
-    _gauge("logcluster_partitions_under_min_in_sync", "Led partitions that cannot commit."),
-    _gauge("logcluster_partitions_at_min_in_sync", "Led partitions that cannot lose another in-sync replica."),
-    _gauge("logcluster_replication_uncommitted_records", "Most records above the high watermark of a led partition."),
+    _gauge("logcluster_partitions", "Partition replicas on the broker."),
+    _gauge("logcluster_partitions_led", "Partitions for which the broker is the leader."),
+    _gauge("logcluster_partitions_under_replicated", "Partitions with fewer in-sync replicas than replicas."),
     _gauge(
-        "logcluster_replication_follower_lag_records", "Most records a follower lacks of one partition.", "follower"
+        "logcluster_partitions_under_min_in_sync",
+        "Partitions with fewer in-sync replicas than the minimum. They cannot commit records.",
     ),
-    _gauge("logcluster_replication_follower_lag_seconds", "Longest time a follower is not caught up.", "follower"),
+    _gauge(
+        "logcluster_partitions_at_min_in_sync",
+        "Under-replicated partitions with exactly the minimum number of in-sync replicas.",
+    ),
+    _gauge(
+        "logcluster_replication_uncommitted_records",
+        "Maximum number of records above the high watermark in any partition.",
+    ),
+    _gauge(
+        "logcluster_replication_follower_lag_records",
+        "Maximum lag of the follower in any partition, in records.",
+        "follower",
+    ),
+    _gauge(
+        "logcluster_replication_follower_lag_seconds",
+        "Maximum time since the follower was last caught up in any partition.",
+        "follower",
+    ),
 )
 
 PARTITIONS: Final = (
-    _gauge("logcluster_partition_log_start_offset", "First offset.", "topic", "partition"),
-    _gauge("logcluster_partition_log_end_offset", "Next offset to be written.", "topic", "partition"),
-    _gauge("logcluster_partition_high_watermark", "Everything below is committed.", "topic", "partition"),
-    _gauge("logcluster_partition_size_bytes", "Bytes of the log.", "topic", "partition"),
-    _gauge("logcluster_partition_segments", "Segments of the log.", "topic", "partition"),
-    _gauge("logcluster_partition_leader", "1 when led here.", "topic", "partition"),
-    _gauge("logcluster_partition_leader_epoch", "Leader epoch known here.", "topic", "partition"),
-    _gauge("logcluster_partition_replicas", "Replicas; from the leader.", "topic", "partition"),
-    _gauge("logcluster_partition_replicas_in_sync", "In-sync replicas; from the leader.", "topic", "partition"),
-    _gauge("logcluster_partition_follower_lag_records", "From the leader.", "topic", "partition", "follower"),
-    _counter("logcluster_partition_appended_bytes_total", "Bytes appended, in either role.", "topic", "partition"),
-    _counter("logcluster_partition_appended_records_total", "Records appended, in either role.", "topic", "partition"),
+    _gauge("logcluster_partition_log_start_offset", "First readable offset.", "topic", "partition"),
+    _gauge("logcluster_partition_log_end_offset", "Offset of the next record to be written.", "topic", "partition"),
+    _gauge(
+        "logcluster_partition_high_watermark", "Offset below which all records are committed.", "topic", "partition"
+    ),
+    _gauge("logcluster_partition_size_bytes", "Size of the partition's log.", "topic", "partition"),
+    _gauge("logcluster_partition_segments", "Segments in the partition's log.", "topic", "partition"),
+    _gauge(
+        "logcluster_partition_leader", "1 if the broker is the partition's leader, 0 otherwise.", "topic", "partition"
+    ),
+    _gauge("logcluster_partition_leader_epoch", "Leader epoch, as known to the broker.", "topic", "partition"),
+    _gauge("logcluster_partition_replicas", "Assigned replicas. Reported by the leader.", "topic", "partition"),
+    _gauge("logcluster_partition_replicas_in_sync", "In-sync replicas. Reported by the leader.", "topic", "partition"),
+    _gauge(
+        "logcluster_partition_follower_lag_records",
+        "Lag of the follower, in records. Reported by the leader.",
+        "topic",
+        "partition",
+        "follower",
+    ),
+    _counter(
+        "logcluster_partition_appended_bytes_total", "Bytes appended as leader or follower.", "topic", "partition"
+    ),
+    _counter(
+        "logcluster_partition_appended_records_total", "Records appended as leader or follower.", "topic", "partition"
+    ),
 )
 
 CONTROLLER: Final = (
-    _gauge("logcluster_controller_active", "1 on the active controller."),
-    _gauge("logcluster_controller_requests_waiting", "Requests that wait for their commit; active controller only."),
-    _gauge("logcluster_controller_brokers", "Brokers; active controller only.", "state"),
-    _gauge("logcluster_controller_topics", "Topics; active controller only."),
-    _gauge("logcluster_controller_partitions", "Partitions; active controller only."),
-    _gauge("logcluster_controller_partitions_offline", "Partitions without a leader; active controller only."),
-    _gauge("logcluster_controller_partitions_misplaced", "Not led by the first replica; active controller only."),
-    _counter("logcluster_controller_elections_total", "Changes of a partition's leader while active here.", "kind"),
-    _counter("logcluster_controller_in_sync_changes_total", "Changes of in-sync sets while active here.", "kind"),
+    _gauge("logcluster_controller_active", "1 if the node is the active controller, 0 otherwise."),
+    _gauge("logcluster_controller_requests_waiting", "Requests waiting for a metadata commit. Active controller only."),
+    _gauge("logcluster_controller_brokers", "Registered brokers, by state. Active controller only.", "state"),
+    _gauge("logcluster_controller_topics", "Topics in the cluster. Active controller only."),
+    _gauge("logcluster_controller_partitions", "Partitions in the cluster. Active controller only."),
+    _gauge("logcluster_controller_partitions_offline", "Partitions without a leader. Active controller only."),
+    _gauge(
+        "logcluster_controller_partitions_misplaced",
+        "Partitions whose leader is not the preferred (first) replica. Active controller only.",
+    ),
+    _counter(
+        "logcluster_controller_elections_total",
+        "Partition leader changes while the node was the active controller.",
+        "kind",
+    ),
+    _counter(
+        "logcluster_controller_in_sync_changes_total", "ISR changes while the node was the active controller.", "kind"
+    ),
 )
 
 RAFT: Final = (
-    _gauge("logcluster_raft_term", "Newest term known."),
-    _gauge("logcluster_raft_role", "1 for the role this voter has.", "role"),
-    _gauge("logcluster_raft_has_leader", "1 when this voter knows a leader of its term."),
-    _gauge("logcluster_raft_voters", "Voters in force."),
-    _gauge("logcluster_raft_commit_index", "Last committed entry known."),
-    _gauge("logcluster_raft_applied_index", "Last entry applied."),
-    _gauge("logcluster_raft_last_log_index", "Last entry of the log."),
-    _gauge("logcluster_raft_snapshot_index", "Last entry of the newest snapshot."),
-    _gauge("logcluster_raft_peer_lag_entries", "Entries that a voter lacks; from the leader.", "peer"),
+    _gauge("logcluster_raft_term", "Highest Raft term known to the voter."),
+    _gauge("logcluster_raft_role", "1 for the voter's current Raft role, 0 for the other roles.", "role"),
+    _gauge("logcluster_raft_has_leader", "1 if the voter knows the leader of the current term, 0 otherwise."),
+    _gauge("logcluster_raft_voters", "Voters in the current quorum configuration."),
+    _gauge("logcluster_raft_commit_index", "Index of the last entry known to be committed."),
+    _gauge("logcluster_raft_applied_index", "Index of the last applied entry."),
+    _gauge("logcluster_raft_last_log_index", "Index of the last entry in the metadata log."),
+    _gauge("logcluster_raft_snapshot_index", "Index of the last entry included in the latest snapshot."),
+    _gauge(
+        "logcluster_raft_peer_lag_entries", "Lag of a voter, in log entries. Reported by the quorum leader.", "peer"
+    ),
 )
 
 COORDINATORS: Final = (
-    _gauge("logcluster_coordinator_shards", "Shards of __consumer_offsets hosted here.", "state"),
-    _histogram("logcluster_coordinator_load_duration_seconds", "From leadership to the first answer."),
-    _gauge("logcluster_coordinator_loading_seconds", "How long the slowest load has taken so far; 0 without one."),
-    _gauge("logcluster_groups", "Groups in memory here.", "state"),
-    _gauge("logcluster_group_members", "Members of all groups coordinated here."),
-    _counter("logcluster_group_rebalances_total", "New group epochs."),
-    _counter("logcluster_group_commits_total", "Offsets of partitions that were committed."),
-    _gauge("logcluster_group_lag_records", "Records not read yet.", "group", "topic"),
-    _gauge("logcluster_group_lag_seconds", "Age of the first unread batch; the largest one.", "group", "topic"),
-    _gauge("logcluster_group_lag_unknown", "Partitions whose log is not hosted here.", "group", "topic"),
+    _gauge("logcluster_coordinator_shards", "Partitions of __consumer_offsets on the broker, by state.", "state"),
+    _histogram(
+        "logcluster_coordinator_load_duration_seconds",
+        "Time from becoming a shard's leader to being ready to serve it.",
+    ),
+    _gauge(
+        "logcluster_coordinator_loading_seconds",
+        "Elapsed time of the longest shard load in progress, or 0 if there is none.",
+    ),
+    _gauge(
+        "logcluster_groups", "Groups held in memory, by state: those that have members or were used recently.", "state"
+    ),
+    _gauge("logcluster_group_members", "Members of the groups that the broker coordinates."),
+    _counter("logcluster_group_rebalances_total", "Group rebalances (increments of a group epoch)."),
+    _counter("logcluster_group_commits_total", "Offsets committed, counted per partition."),
+    _gauge(
+        "logcluster_group_lag_records",
+        "Records between the group's committed offsets and the high watermarks.",
+        "group",
+        "topic",
+    ),
+    _gauge(
+        "logcluster_group_lag_seconds",
+        "Maximum age of the first unread batch in any partition, based on the batch's timestamp.",
+        "group",
+        "topic",
+    ),
+    _gauge(
+        "logcluster_group_lag_unknown",
+        "Partitions whose lag is unknown because the broker has no replica of them.",
+        "group",
+        "topic",
+    ),
 )
 
 QUEUES: Final = (
-    _gauge("logcluster_queue_depth_records", "Unfinished records in the partitions led here.", "group", "topic"),
-    _gauge("logcluster_queue_in_flight_records", "Those that a worker has.", "group", "topic"),
-    _gauge("logcluster_queue_delayed_records", "Those that failed, and wait.", "group", "topic"),
-    _gauge("logcluster_queue_archiving_records", "Those on their way to the dead letters.", "group", "topic"),
-    _gauge("logcluster_queue_oldest_seconds", "Age of the oldest one's batch; 0 without one.", "group", "topic"),
-    _gauge("logcluster_queue_partitions_blocked", "Partitions that wait for an operator's decision.", "group", "topic"),
-    _gauge("logcluster_queue_partitions_stalled", "Partitions in which a fault stalls the queue.", "group", "topic"),
-    _gauge("logcluster_queue_workers", "Workers that are connected here.", "group", "topic"),
-    _counter("logcluster_queue_deliveries_total", "Records that were handed out.", "group", "topic"),
-    _counter("logcluster_queue_redeliveries_total", "Those that were handed out before.", "group", "topic"),
-    _counter("logcluster_queue_settlements_total", "Deliveries by how they ended.", "group", "topic", "outcome"),
-    _counter("logcluster_queue_dead_letters_total", "Records copied to the dead letters.", "group", "topic"),
-    _counter("logcluster_queue_dropped_total", "Records given up without a copy.", "group", "topic"),
+    _gauge(
+        "logcluster_queue_depth_records",
+        "Unfinished records in the partitions that the broker leads.",
+        "group",
+        "topic",
+    ),
+    _gauge("logcluster_queue_in_flight_records", "Unfinished records currently held by workers.", "group", "topic"),
+    _gauge("logcluster_queue_delayed_records", "Failed records waiting for redelivery.", "group", "topic"),
+    _gauge(
+        "logcluster_queue_archiving_records",
+        "Records waiting to be written to the dead-letter topic.",
+        "group",
+        "topic",
+    ),
+    _gauge(
+        "logcluster_queue_oldest_seconds",
+        "Age of the batch that contains the oldest unfinished record, or 0 if there is none.",
+        "group",
+        "topic",
+    ),
+    _gauge(
+        "logcluster_queue_partitions_blocked",
+        "Blocked partitions, which require an operator's decision.",
+        "group",
+        "topic",
+    ),
+    _gauge(
+        "logcluster_queue_partitions_stalled", "Partitions in which a fault has stalled the queue.", "group", "topic"
+    ),
+    _gauge("logcluster_queue_workers", "Workers connected to the broker.", "group", "topic"),
+    _counter(
+        "logcluster_queue_deliveries_total", "Records delivered to workers, including redeliveries.", "group", "topic"
+    ),
+    _counter(
+        "logcluster_queue_redeliveries_total", "Deliveries of records that had been delivered before.", "group", "topic"
+    ),
+    _counter("logcluster_queue_settlements_total", "Completed deliveries, by outcome.", "group", "topic", "outcome"),
+    _counter("logcluster_queue_dead_letters_total", "Records written to the dead-letter topic.", "group", "topic"),
+    _counter(
+        "logcluster_queue_dropped_total",
+        "Records discarded without being written to a dead-letter topic.",
+        "group",
+        "topic",
+    ),
 )
 
 TRANSACTIONS: Final = (
-    _gauge("logcluster_transactions_open", "Transactions that are open, or not ended everywhere.", "state"),
-    _gauge("logcluster_transaction_oldest_seconds", "Age of the oldest of them; 0 without one."),
-    _gauge("logcluster_transaction_overdue_seconds", "The longest time that one is open beyond its timeout."),
-    _gauge("logcluster_transaction_participants_waiting", "Partitions and groups that have to be told of an end."),
-    _gauge("logcluster_transactions_undecided", "Prepared transactions that wait for a decision."),
-    _gauge("logcluster_transaction_undecided_oldest_seconds", "Age of the oldest of them; 0 without one."),
-    _counter("logcluster_transactions_ended_total", "Transactions by outcome, and who ended them.", "outcome", "cause"),
+    _gauge(
+        "logcluster_transactions_open", "Transactions that are ongoing or still being committed or aborted.", "state"
+    ),
+    _gauge("logcluster_transaction_oldest_seconds", "Age of the oldest open transaction, or 0 if there is none."),
+    _gauge(
+        "logcluster_transaction_overdue_seconds", "Longest time by which an open transaction has exceeded its timeout."
+    ),
+    _gauge(
+        "logcluster_transaction_participants_waiting",
+        "Partitions and groups that have yet to be notified of a transaction's outcome.",
+    ),
+    _gauge("logcluster_transactions_undecided", "Prepared transactions waiting for a decision."),
+    _gauge(
+        "logcluster_transaction_undecided_oldest_seconds",
+        "Age of the oldest undecided prepared transaction, or 0 if there is none.",
+    ),
+    _counter(
+        "logcluster_transactions_ended_total", "Completed transactions, by outcome and cause.", "outcome", "cause"
+    ),
 )
 
 SCHEDULES: Final = (
-    _gauge("logcluster_schedules_pending", "Records that wait for their time here."),
-    _gauge("logcluster_schedules_late", "Records that should have come more than a second ago."),
-    _gauge("logcluster_schedule_late_seconds", "How late the record is that waits longest; 0 when none is due."),
-    _counter("logcluster_schedules_delivered_total", "Records that came at their time."),
+    _gauge("logcluster_schedules_pending", "Scheduled records that have not been delivered yet."),
+    _gauge("logcluster_schedules_late", "Scheduled records that are more than one second overdue."),
+    _gauge("logcluster_schedule_late_seconds", "Delay of the most overdue scheduled record, or 0 if none is due."),
+    _counter("logcluster_schedules_delivered_total", "Scheduled records delivered to their partitions."),
 )
 
 PROCESS: Final = (
-    _counter("process_cpu_seconds_total", "Processor time."),
-    _gauge("process_resident_memory_bytes", "Resident memory."),
-    _gauge("process_virtual_memory_bytes", "Virtual memory."),
-    _gauge("process_start_time_seconds", "When the process began, since 1970."),
+    _counter("process_cpu_seconds_total", "User and system CPU time."),
+    _gauge("process_resident_memory_bytes", "Resident memory size."),
+    _gauge("process_virtual_memory_bytes", "Virtual memory size."),
+    _gauge("process_start_time_seconds", "Unix time at which the process started."),
     _gauge("process_open_fds", "Open file descriptors."),
-    _gauge("process_max_fds", "How many may be open."),
-    _counter("python_gc_collections_total", "Runs of the garbage collector.", "generation"),
-    _counter("python_gc_objects_collected_total", "Objects it collected.", "generation"),
-    _counter("python_gc_objects_uncollectable_total", "Objects it could not collect.", "generation"),
+    _gauge("process_max_fds", "Maximum number of open file descriptors."),
+    _counter("python_gc_collections_total", "Garbage collector runs.", "generation"),
+    _counter("python_gc_objects_collected_total", "Objects collected by the garbage collector.", "generation"),
+    _counter(
+        "python_gc_objects_uncollectable_total", "Uncollectable objects found by the garbage collector.", "generation"
+    ),
 )
 
 SECTIONS: Final[dict[str, tuple[Definition, ...]]] = {
@@ -241,7 +406,7 @@ CATALOGUE: Final[dict[str, Definition]] = {
 
 
 def series_names() -> frozenset[str]:
-    """Names as they are scraped and queried: a histogram has three."""
+    """The series names as they are scraped and queried. A histogram has three."""
     names: set[str] = set()
     for definition in CATALOGUE.values():
         if definition.kind == "histogram":

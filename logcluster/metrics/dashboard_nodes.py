@@ -1,4 +1,4 @@
-"""The dashboards of the cluster as a whole and of its nodes."""
+"""The cluster overview dashboard and the node dashboard."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ CLUSTER: Final = Dashboard(
     title="logcluster / Cluster",
     rows=(
         Row(
-            title="Is it well?",
+            title="Health",
             panels=(
                 number("Nodes ready", "sum(logcluster_node_ready{$nodes})", bad_below=1),
                 number("Active controllers", "sum(logcluster_controller_active{$nodes})", bad_below=1),
                 number("Offline partitions", "max(logcluster_controller_partitions_offline{$nodes})", bad_above=0),
-                number("Under min in-sync", "sum(logcluster_partitions_under_min_in_sync{$nodes})", bad_above=0),
+                number("Under min ISR", "sum(logcluster_partitions_under_min_in_sync{$nodes})", bad_above=0),
                 number("Under-replicated", "sum(logcluster_partitions_under_replicated{$nodes})", bad_above=0),
-                number("Brokers fenced", 'max(logcluster_controller_brokers{state="fenced", $nodes})', bad_above=0),
+                number("Fenced brokers", 'max(logcluster_controller_brokers{state="fenced", $nodes})', bad_above=0),
             ),
         ),
         Row(
@@ -33,7 +33,7 @@ CLUSTER: Final = Dashboard(
                     "Bytes in",
                     (rate("logcluster_log_appended_bytes_total", "instance", 'role="leader"'), "{{instance}}"),
                     unit="Bps",
-                    help_text="As stored: compressed, with batch headers.",
+                    help_text="Stored size: after compression, including batch headers.",
                 ),
                 graph(
                     "Bytes out to consumers",
@@ -49,7 +49,7 @@ CLUSTER: Final = Dashboard(
                     unit="reqps",
                 ),
                 graph(
-                    "Time of a Produce request",
+                    "Produce latency",
                     (
                         quantile(0.5, "logcluster_broker_request_duration_seconds", "instance", 'api="Produce"'),
                         "p50 {{instance}}",
@@ -59,14 +59,14 @@ CLUSTER: Final = Dashboard(
                         "p99 {{instance}}",
                     ),
                     unit="s",
-                    help_text="With acks=all it includes the wait for the replicas.",
+                    help_text="With acks=all, this includes the time spent waiting for replicas.",
                 ),
                 graph(
                     "Errors",
                     (rate("logcluster_broker_requests_total", "api, code", 'code!="OK"'), "{{api}} {{code}}"),
                     (rate("logcluster_broker_partition_errors_total", "api, error"), "{{api}} {{error}}"),
                     unit="ops",
-                    help_text="Of whole calls, and of single partitions in calls that were OK.",
+                    help_text="Failed requests, and per-partition errors in otherwise successful responses.",
                 ),
             ),
         ),
@@ -79,15 +79,15 @@ CLUSTER: Final = Dashboard(
                     unit="s",
                 ),
                 graph(
-                    "Elections and in-sync changes",
+                    "Leader elections and ISR changes",
                     (rate("logcluster_controller_elections_total", "kind"), "election {{kind}}"),
-                    (rate("logcluster_controller_in_sync_changes_total", "kind"), "in-sync {{kind}}"),
+                    (rate("logcluster_controller_in_sync_changes_total", "kind"), "ISR {{kind}}"),
                     unit="ops",
                 ),
                 graph(
-                    "Partitions led",
+                    "Leader count",
                     ("logcluster_partitions_led{$nodes}", "{{instance}}"),
-                    ("max(logcluster_controller_partitions_misplaced{$nodes})", "misplaced"),
+                    ("max(logcluster_controller_partitions_misplaced{$nodes})", "not on preferred replica"),
                 ),
             ),
         ),
@@ -101,22 +101,24 @@ NODES: Final = Dashboard(
         Row(
             title="Requests",
             panels=(
-                graph("By API", (rate("logcluster_broker_requests_total", "api"), "{{api}}"), unit="reqps"),
                 graph(
-                    "Time, p99 by API",
+                    "Request rate by API", (rate("logcluster_broker_requests_total", "api"), "{{api}}"), unit="reqps"
+                ),
+                graph(
+                    "p99 latency by API",
                     (quantile(0.99, "logcluster_broker_request_duration_seconds", "api"), "{{api}}"),
                     unit="s",
                 ),
                 graph(
-                    "Open and refused",
+                    "Active and rejected requests",
                     ("logcluster_lane_calls_open{$nodes}", "open {{instance}}"),
                     ("logcluster_broker_requests_running{$nodes}", "running {{transport}} {{instance}}"),
-                    (rate("logcluster_broker_requests_refused_total", "instance"), "refused/s {{instance}}"),
-                    (rate("logcluster_broker_incidents_total", "instance"), "incidents/s {{instance}}"),
+                    (rate("logcluster_broker_requests_refused_total", "instance"), "rejected/s {{instance}}"),
+                    (rate("logcluster_broker_incidents_total", "instance"), "internal errors/s {{instance}}"),
                 ),
-                graph("Memory of requests", ("logcluster_request_memory_bytes{$nodes}", "{{instance}}"), unit="bytes"),
+                graph("Request memory", ("logcluster_request_memory_bytes{$nodes}", "{{instance}}"), unit="bytes"),
                 graph(
-                    "Requests short of memory",
+                    "Request memory pressure",
                     ("logcluster_request_memory_waiting{$nodes}", "waiting {{instance}}"),
                     (rate("logcluster_request_memory_evictions_total", "instance"), "evicted/s {{instance}}"),
                 ),
@@ -131,25 +133,28 @@ NODES: Final = Dashboard(
                     unit="Bps",
                 ),
                 graph(
-                    "Connections",
+                    "Lane connections",
                     ("logcluster_lane_connections{$nodes}", "open {{instance}}"),
                     (rate("logcluster_lane_connections_total", "instance"), "new/s {{instance}}"),
                     (rate("logcluster_lane_connections_refused_total", "instance"), "refused/s {{instance}}"),
                 ),
                 graph(
-                    "Connections of Kafka's clients",
+                    "Kafka client connections",
                     ("logcluster_kafka_connections{$nodes}", "open {{instance}}"),
                     (rate("logcluster_kafka_connections_total", "instance"), "new/s {{instance}}"),
                     (rate("logcluster_kafka_connections_refused_total", "instance"), "refused/s {{instance}}"),
-                    (rate("logcluster_kafka_connections_ended_total", "instance"), "bad input/s {{instance}}"),
+                    (
+                        rate("logcluster_kafka_connections_ended_total", "instance"),
+                        "closed on invalid request/s {{instance}}",
+                    ),
                 ),
                 graph(
                     "Quotas",
-                    (rate("logcluster_broker_throttled_seconds_total", "quota"), "seconds told to wait/s {{quota}}"),
-                    ("logcluster_storage_quotas_used_up{$nodes}", "prefixes without room {{instance}}"),
+                    (rate("logcluster_broker_throttled_seconds_total", "quota"), "throttle seconds/s {{quota}}"),
+                    ("logcluster_storage_quotas_used_up{$nodes}", "exhausted storage quotas {{instance}}"),
                 ),
                 graph(
-                    "Failed authentications",
+                    "Authentication failures",
                     (rate("logcluster_authentication_failures_total", "listener"), "{{listener}}"),
                 ),
             ),
@@ -158,40 +163,40 @@ NODES: Final = Dashboard(
             title="Logs",
             panels=(
                 graph(
-                    "Flush time",
+                    "Flush latency",
                     (quantile(0.5, "logcluster_log_flush_duration_seconds", "instance"), "p50 {{instance}}"),
                     (quantile(0.99, "logcluster_log_flush_duration_seconds", "instance"), "p99 {{instance}}"),
                     unit="s",
                 ),
                 graph(
-                    "Waiting",
+                    "Pending commits and flushes",
                     ("logcluster_produce_waiting{$nodes}", "produce {{instance}}"),
                     ("logcluster_log_flushes_waiting{$nodes}", "flushes {{instance}}"),
                 ),
                 graph(
-                    "Appended",
+                    "Bytes appended",
                     (rate("logcluster_log_appended_bytes_total", "instance, role"), "{{role}} {{instance}}"),
                     unit="Bps",
                 ),
-                graph("Size", ("logcluster_log_size_bytes{$nodes}", "{{instance}}"), unit="bytes"),
+                graph("Log size", ("logcluster_log_size_bytes{$nodes}", "{{instance}}"), unit="bytes"),
                 graph(
-                    "Compaction",
+                    "Compaction throughput",
                     (rate("logcluster_compaction_read_bytes_total", "instance"), "read {{instance}}"),
                     (rate("logcluster_compaction_removed_bytes_total", "instance"), "removed {{instance}}"),
                     unit="Bps",
                 ),
                 graph(
-                    "Compacted",
+                    "Compacted logs and removed records",
                     (rate("logcluster_compaction_logs_total", "instance"), "logs/s {{instance}}"),
                     (rate("logcluster_compaction_removed_records_total", "instance"), "records removed/s {{instance}}"),
                 ),
                 graph(
-                    "Compaction to do",
+                    "Compaction backlog",
                     ("logcluster_compaction_remaining_bytes{$nodes}", "{{instance}}"),
                     unit="bytes",
                 ),
                 graph(
-                    "Disk free",
+                    "Free disk space",
                     (
                         "logcluster_log_directory_free_bytes{$nodes} / logcluster_log_directory_disk_bytes{$nodes}",
                         "{{instance}}",
@@ -214,24 +219,24 @@ NODES: Final = Dashboard(
                     (quantile(0.5, "logcluster_event_loop_lag_seconds", "instance"), "p50 {{instance}}"),
                     (quantile(0.999, "logcluster_event_loop_lag_seconds", "instance"), "p99.9 {{instance}}"),
                     unit="s",
-                    help_text="Everything a node does runs on one loop; one that stands still stops everything.",
+                    help_text="A node runs on one event loop, so lag delays all requests and heartbeats.",
                 ),
                 graph(
-                    "Longest work on the event loop",
+                    "Longest event loop blocking time",
                     (quantile(0.999, "logcluster_event_loop_longest_work_seconds", "instance"), "p99.9 {{instance}}"),
                     unit="s",
-                    help_text="Between two looks at the network; nobody is answered meanwhile.",
+                    help_text="Time between two polls for I/O. The node sends no responses during this time.",
                 ),
                 graph(
-                    "What held the event loop",
+                    "Functions that blocked the event loop",
                     ("sum by (work) (increase(logcluster_event_loop_long_work_total{$nodes}[5m]))", "{{work}}"),
-                    help_text="How often work was found to hold the loop for 50 ms, in 5 minutes.",
+                    help_text="Times each function was detected blocking the loop for 50 ms, per 5 minutes.",
                 ),
                 graph(
-                    "Processor",
+                    "CPU usage",
                     ("rate(process_cpu_seconds_total{$nodes}[5m])", "{{instance}}"),
                     unit="percentunit",
-                    help_text="100 % is one core.",
+                    help_text="100% corresponds to one core.",
                 ),
                 graph("Memory", ("process_resident_memory_bytes{$nodes}", "{{instance}}"), unit="bytes"),
                 graph(
@@ -249,7 +254,7 @@ NODES: Final = Dashboard(
                     ("logcluster_tls_certificate_expiry_timestamp_seconds{$nodes} - time()", "{{instance}}"),
                     (rate("logcluster_tls_reload_failures_total", "instance"), "reload failures/s {{instance}}"),
                     unit="s",
-                    help_text="Empty without TLS.",
+                    help_text="No data unless TLS is enabled.",
                 ),
                 graph("Version", ("count by (version) (logcluster_build_info{$nodes})", "{{version}}")),
             ),

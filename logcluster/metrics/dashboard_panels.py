@@ -1,7 +1,7 @@
-"""What Grafana dashboards are made of: panels with queries, laid out in rows of 24 columns, rendered as Grafana's JSON.
+"""Building blocks of Grafana dashboards: panels with queries, laid out in rows of 24 columns and rendered as JSON.
 
-Only what our dashboards need. Every query is limited to the nodes that the variable `instance` names, by writing
-`$nodes` in its selectors; the data source is a variable, too, so the files fit any Grafana.
+`$nodes` in a selector restricts the query to the nodes selected by the `instance` variable. The data source is also a
+variable, so the files work in any Grafana installation.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Unit = Literal["short", "bytes", "Bps", "ops", "s", "percentunit", "reqps"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Query:
-    """One PromQL expression and what its series are called (`{{label}}` is a label's value)."""
+    """A PromQL expression and the legend of its series, in which `{{label}}` stands for a label's value."""
 
     expression: str
     legend: str
@@ -105,7 +105,7 @@ class Row:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Dashboard:
-    """One dashboard; `name` is also its uid and its file's name."""
+    """A dashboard. `name` is also its UID and its file name."""
 
     name: str
     title: str

@@ -1,4 +1,4 @@
-"""The dashboards of what nodes do beside serving partitions: quorum, groups, transactions; and of topics."""
+"""The dashboards for the metadata quorum, groups, transactions and topics."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ QUORUM: Final = Dashboard(
             panels=(
                 graph("Role", ("logcluster_raft_role{$nodes} == 1", "{{instance}} {{role}}")),
                 graph("Term", ("logcluster_raft_term{$nodes}", "{{instance}}")),
-                graph("Knows a leader", ("logcluster_raft_has_leader{$nodes}", "{{instance}}")),
+                graph("Has leader", ("logcluster_raft_has_leader{$nodes}", "{{instance}}")),
                 graph("Commits", ("rate(logcluster_raft_commit_index{$nodes}[5m])", "{{instance}}"), unit="ops"),
                 graph(
-                    "Behind",
+                    "Replication and apply lag",
                     ("logcluster_raft_peer_lag_entries{$nodes}", "voter {{peer}}"),
                     (
                         "logcluster_raft_commit_index{$nodes} - logcluster_raft_applied_index{$nodes}",
@@ -26,7 +26,7 @@ QUORUM: Final = Dashboard(
                     ),
                 ),
                 graph(
-                    "Entries since the snapshot",
+                    "Entries since the last snapshot",
                     ("logcluster_raft_last_log_index{$nodes} - logcluster_raft_snapshot_index{$nodes}", "{{instance}}"),
                 ),
             ),
@@ -34,24 +34,24 @@ QUORUM: Final = Dashboard(
         Row(
             title="Controller",
             panels=(
-                graph("Active", ("logcluster_controller_active{$nodes}", "{{instance}}")),
+                graph("Active controller", ("logcluster_controller_active{$nodes}", "{{instance}}")),
                 graph("Brokers", ("max by (state) (logcluster_controller_brokers{$nodes})", "{{state}}")),
-                graph("Requests waiting", ("logcluster_controller_requests_waiting{$nodes}", "{{instance}}")),
+                graph("Pending requests", ("logcluster_controller_requests_waiting{$nodes}", "{{instance}}")),
                 graph(
                     "Topics and partitions",
                     ("max(logcluster_controller_topics{$nodes})", "topics"),
                     ("max(logcluster_controller_partitions{$nodes})", "partitions"),
                 ),
                 graph(
-                    "Metadata behind",
+                    "Metadata lag",
                     (
                         "scalar(max(logcluster_metadata_offset{$nodes})) - logcluster_metadata_offset{$nodes}",
                         "{{instance}}",
                     ),
-                    help_text="Entries of metadata that a node has not applied and another one has.",
+                    help_text="Metadata entries by which each node lags behind the most up-to-date node.",
                 ),
                 graph(
-                    "Elections",
+                    "Leader elections",
                     (rate("logcluster_controller_elections_total", "kind"), "{{kind}}"),
                     unit="ops",
                 ),
@@ -64,9 +64,9 @@ _BY_QUEUE: Final = "{{group}} {{topic}}"
 _QUEUES: Final = Row(
     title="Queues",
     panels=(
-        graph("To do", ("sum by (group, topic) (logcluster_queue_depth_records{$nodes})", _BY_QUEUE), width=8),
+        graph("Queue depth", ("sum by (group, topic) (logcluster_queue_depth_records{$nodes})", _BY_QUEUE), width=8),
         graph(
-            "Age of the oldest",
+            "Age of the oldest unfinished record",
             ("max by (group, topic) (logcluster_queue_oldest_seconds{$nodes})", _BY_QUEUE),
             unit="s",
             width=8,
@@ -80,29 +80,32 @@ _QUEUES: Final = Row(
         graph(
             "Deliveries",
             (rate("logcluster_queue_deliveries_total", "group, topic"), _BY_QUEUE),
-            (rate("logcluster_queue_redeliveries_total", "group, topic"), f"again {_BY_QUEUE}"),
+            (rate("logcluster_queue_redeliveries_total", "group, topic"), f"redeliveries {_BY_QUEUE}"),
             unit="ops",
             width=8,
         ),
         graph(
-            "How they end",
+            "Delivery outcomes",
             (rate("logcluster_queue_settlements_total", "group, outcome"), "{{outcome}} {{group}}"),
             unit="ops",
             width=8,
         ),
         graph("Workers", ("max by (group, topic) (logcluster_queue_workers{$nodes})", _BY_QUEUE), width=8),
         graph(
-            "Given up",
+            "Dead-lettered and dropped records",
             (rate("logcluster_queue_dead_letters_total", "group, topic"), f"dead letters {_BY_QUEUE}"),
             (rate("logcluster_queue_dropped_total", "group, topic"), f"dropped {_BY_QUEUE}"),
             unit="ops",
             width=12,
         ),
         graph(
-            "Not getting on",
+            "Blocked partitions and pending dead letters",
             ("sum by (group, topic) (logcluster_queue_partitions_blocked{$nodes}) > 0", f"blocked {_BY_QUEUE}"),
-            ("sum by (group, topic) (logcluster_queue_archiving_records{$nodes}) > 0", f"to dead letters {_BY_QUEUE}"),
-            help_text="Partitions that wait for a decision, and records whose copies are not written yet.",
+            (
+                "sum by (group, topic) (logcluster_queue_archiving_records{$nodes}) > 0",
+                f"pending dead letters {_BY_QUEUE}",
+            ),
+            help_text="Partitions waiting for an operator's decision, and dead letters not yet written.",
             width=12,
         ),
     ),
@@ -116,30 +119,30 @@ GROUPS: Final = Dashboard(
             title="Lag",
             panels=(
                 graph(
-                    "In records",
+                    "Lag in records",
                     ("topk(20, sum by (group, topic) (logcluster_group_lag_records{$nodes}))", "{{group}} {{topic}}"),
                     width=12,
                 ),
                 graph(
-                    "In time",
+                    "Lag in time",
                     ("topk(20, max by (group, topic) (logcluster_group_lag_seconds{$nodes}))", "{{group}} {{topic}}"),
                     unit="s",
                     width=12,
                 ),
                 graph(
-                    "Growth",
+                    "Lag growth",
                     (
                         "topk(20, sum by (group, topic) (deriv(logcluster_group_lag_records{$nodes}[5m])))",
                         "{{group}} {{topic}}",
                     ),
                     unit="ops",
-                    help_text="Records a second; below zero the group catches up.",
+                    help_text="Records per second. A negative value means that the group is catching up.",
                     width=12,
                 ),
                 graph(
-                    "Not known",
+                    "Partitions with unknown lag",
                     ("sum by (group, topic) (logcluster_group_lag_unknown{$nodes}) > 0", "{{group}} {{topic}}"),
-                    ('sum(logcluster_series_left_out{kind="group_topic", $nodes})', "not shown"),
+                    ('sum(logcluster_series_left_out{kind="group_topic", $nodes})', "omitted series"),
                     width=12,
                 ),
             ),
@@ -160,21 +163,21 @@ GROUPS: Final = Dashboard(
                     ("sum by (instance, state) (logcluster_coordinator_shards{$nodes})", "{{state}} {{instance}}"),
                 ),
                 graph(
-                    "Load time, p99",
+                    "p99 shard load time",
                     (quantile(0.99, "logcluster_coordinator_load_duration_seconds", "instance"), "{{instance}}"),
-                    ("logcluster_coordinator_loading_seconds{$nodes}", "under way {{instance}}"),
+                    ("logcluster_coordinator_loading_seconds{$nodes}", "in progress {{instance}}"),
                     unit="s",
                 ),
             ),
         ),
         _QUEUES,
         Row(
-            title="Records that come later",
+            title="Scheduled records",
             panels=(
                 graph(
                     "Pending",
                     ("sum(logcluster_schedules_pending{$nodes})", "records"),
-                    ("sum(logcluster_schedules_late{$nodes})", "late by more than a second"),
+                    ("sum(logcluster_schedules_late{$nodes})", "more than 1 s overdue"),
                     width=8,
                 ),
                 graph(
@@ -184,10 +187,10 @@ GROUPS: Final = Dashboard(
                     width=8,
                 ),
                 graph(
-                    "Late",
-                    ("max(logcluster_schedule_late_seconds{$nodes})", "the record that waits longest"),
+                    "Delivery delay",
+                    ("max(logcluster_schedule_late_seconds{$nodes})", "most overdue record"),
                     unit="s",
-                    help_text="A partition takes nothing, or a coordinator is behind.",
+                    help_text="Grows when a partition rejects writes or a coordinator falls behind.",
                     width=8,
                 ),
             ),
@@ -203,35 +206,39 @@ TRANSACTIONS: Final = Dashboard(
             title="Transactions",
             panels=(
                 graph(
-                    "Ended",
+                    "Completed transactions",
                     (rate("logcluster_transactions_ended_total", "outcome, cause"), "{{outcome}} by {{cause}}"),
                     unit="ops",
                     width=12,
                 ),
-                graph("Open", ("sum by (state) (logcluster_transactions_open{$nodes})", "{{state}}"), width=12),
                 graph(
-                    "Age of the oldest",
-                    ("max(logcluster_transaction_oldest_seconds{$nodes})", "since it began"),
-                    ("max(logcluster_transaction_overdue_seconds{$nodes})", "beyond its timeout"),
+                    "Open transactions",
+                    ("sum by (state) (logcluster_transactions_open{$nodes})", "{{state}}"),
+                    width=12,
+                ),
+                graph(
+                    "Age of the oldest open transaction",
+                    ("max(logcluster_transaction_oldest_seconds{$nodes})", "age"),
+                    ("max(logcluster_transaction_overdue_seconds{$nodes})", "time past its timeout"),
                     unit="s",
-                    help_text="Readers with read_committed wait for it in the partitions that it has written to.",
+                    help_text="An open transaction blocks read_committed consumers of the partitions it wrote to.",
                     width=12,
                 ),
                 graph(
-                    "Not told yet",
+                    "Participants not yet notified",
                     ("logcluster_transaction_participants_waiting{$nodes}", "{{instance}}"),
-                    help_text="Partitions and groups that do not know how a transaction ended.",
+                    help_text="Partitions and groups that have yet to be notified of a transaction's outcome.",
                     width=12,
                 ),
                 graph(
-                    "Prepared and undecided",
+                    "Undecided prepared transactions",
                     ("sum(logcluster_transactions_undecided{$nodes})", "transactions"),
-                    help_text="Their records wait beside the coordinator. They hold up no reader.",
+                    help_text="The coordinator stores their records, so they do not block consumers.",
                     width=12,
                 ),
                 graph(
-                    "Age of the oldest undecided",
-                    ("max(logcluster_transaction_undecided_oldest_seconds{$nodes})", "since it was prepared"),
+                    "Age of the oldest undecided transaction",
+                    ("max(logcluster_transaction_undecided_oldest_seconds{$nodes})", "age"),
                     unit="s",
                     width=12,
                 ),
@@ -245,7 +252,7 @@ TOPICS: Final = Dashboard(
     title="logcluster / Topics",
     rows=(
         Row(
-            title="Largest and busiest (needs series per partition: metrics.per_partition)",
+            title="Largest and busiest topics (requires per-partition series: metrics.per_partition)",
             panels=(
                 graph(
                     "Records in",
@@ -266,12 +273,12 @@ TOPICS: Final = Dashboard(
                     unit="Bps",
                 ),
                 graph(
-                    "Size, all replicas",
+                    "Size of all replicas",
                     ("topk(20, sum by (topic) (logcluster_partition_size_bytes{$nodes}))", "{{topic}}"),
                     unit="bytes",
                 ),
                 graph(
-                    "Not in sync",
+                    "Out-of-sync replicas",
                     (
                         "sum by (topic) (logcluster_partition_replicas{$nodes}"
                         " - logcluster_partition_replicas_in_sync{$nodes}) > 0",
@@ -279,7 +286,7 @@ TOPICS: Final = Dashboard(
                     ),
                 ),
                 graph(
-                    "Uncommitted",
+                    "Uncommitted records",
                     (
                         "topk(20, max by (topic) ((logcluster_partition_log_end_offset{$nodes}"
                         " - logcluster_partition_high_watermark{$nodes})"
@@ -295,7 +302,7 @@ TOPICS: Final = Dashboard(
                     ),
                 ),
                 graph(
-                    "Records kept",
+                    "Retained records",
                     (
                         "topk(20, sum by (topic) ((logcluster_partition_high_watermark{$nodes}"
                         " - logcluster_partition_log_start_offset{$nodes})"
@@ -305,7 +312,7 @@ TOPICS: Final = Dashboard(
                 ),
                 graph("Segments", ("topk(20, sum by (topic) (logcluster_partition_segments{$nodes}))", "{{topic}}")),
                 graph(
-                    "Partitions not shown",
+                    "Partitions with omitted series",
                     ('logcluster_series_left_out{kind="partition", $nodes}', "{{instance}}"),
                 ),
             ),

@@ -1,8 +1,8 @@
-"""How late the event loop is, and what keeps it: a timer that is due every 100 ms, and by how much it missed.
+"""Measures event loop lag: the delay of a timer that is scheduled every 100 ms.
 
-A loop that was blocked for two seconds shows one value of about two seconds. Everything that this process does for
-anybody is late by as much, heartbeats included. Beside it stands how long the loop worked at a stretch, and what it was
-found at.
+A loop that was blocked for two seconds produces one sample of about two seconds. All other work of the process,
+including heartbeats, is delayed by the same amount. The module also reports the longest uninterrupted run of the loop
+and the functions that blocked it.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""From sources to the text that Prometheus reads; exposition itself is prometheus-client's.
+"""Collects values from sources and renders them with prometheus-client.
 
-A source is asked at every scrape and puts values under names of the catalogue. A name that is not there, or another
-number of labels, is a programmer's error. Every metric of the catalogue shows its help and type, with or without
-values, so that what exists does not depend on what has happened.
+Every source is called at each scrape and reports values under names from the catalogue. An unknown name or a wrong
+number of labels is a programming error. The help and type of every metric are always exported, even without values,
+so the set of metrics does not depend on past activity.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _FAMILIES: Final = {"gauge": GaugeMetricFamily, "counter": CounterMetricFamily, 
 
 
 class Sink:
-    """Takes the values of one scrape."""
+    """Collects the values of one scrape."""
 
     def __init__(self, definitions: Iterable[Definition]) -> None:
         self._places: dict[str, tuple[Metric, int]] = {
@@ -84,7 +84,7 @@ class _Collector(Collector):
 
 
 class Metrics:
-    """All sources of one node, and what prometheus-client says of the process."""
+    """All metric sources of a node, including the process metrics of prometheus-client."""
 
     def __init__(self) -> None:
         self._sources: list[Source] = []

@@ -1,8 +1,8 @@
-"""How far the groups are behind that this broker coordinates: looked at every 15 seconds, shown at every scrape.
+"""The lag of the groups that this broker coordinates, sampled every 15 seconds.
 
-Lag is what `logcluster group lag` shows: records between the committed offset and the high watermark, and the age of
-the first unread one. Both come from replicas hosted here, leader or follower; a partition whose log is elsewhere is
-counted as unknown, never guessed. The age is that of the batch in which the first unread record is (`batch_times`).
+Lag is defined as in `logcluster group lag`: the records between the committed offset and the high watermark, and the
+age of the batch that contains the first unread record (`batch_times`). Both come from local replicas, leader or
+follower. A partition without a local replica is counted as unknown and never estimated.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ INTERVAL_MS: Final = 15_000
 
 @dataclass(slots=True)
 class TopicLag:
-    """One group in one topic."""
+    """The lag of one group in one topic."""
 
     records: int = 0
     oldest_ms: int | None = None
@@ -35,13 +35,13 @@ class TopicLag:
 
 
 class GroupLags:
-    """Looks at the groups of this broker; `run` it in a scope.
+    """Samples the lag of this broker's groups. Call `run` in a scope.
 
     Args:
-        shards: every hosted one.
-        find: the replica hosted here; raises a LogClusterError when there is none.
-        topic_name: None when the topic is gone.
-        series_max: groups times topics that are shown; of more, the ones that lag most.
+        shards: returns all hosted shards.
+        find: returns the local replica, or raises a LogClusterError if there is none.
+        topic_name: returns None if the topic was deleted.
+        series_max: the maximum number of group and topic pairs to export; those with the highest lag are chosen.
     """
 
     def __init__(

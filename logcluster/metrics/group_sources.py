@@ -1,4 +1,4 @@
-"""Coordinator shards and groups of this broker, as a scrape reads them, and what committed changes did to groups."""
+"""Metrics of this broker's coordinator shards and groups."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ LOAD_BOUNDS_SECONDS: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5
 class GroupChanges(Listener):
     """Counts new group epochs.
 
-    A group whose epoch was not known, after a change of coordinator or a start, counts from its next one on.
+    After a start or a coordinator change, a group whose previous epoch is unknown is counted from its next epoch.
     """
 
     def __init__(self) -> None:
@@ -47,7 +47,7 @@ class GroupChanges(Listener):
 
 
 class ShardLoads(Listener):
-    """How long shards take from leadership to their first answer."""
+    """Measures the time from becoming a shard's leader to being ready to serve it."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -69,7 +69,7 @@ class ShardLoads(Listener):
 
 
 class GroupSource:
-    """Shards and groups."""
+    """Reports shard and group metrics at scrape time."""
 
     def __init__(
         self, shards: Callable[[], Iterable[Shard]], *, host: LocalGroupHost, changes: GroupChanges, loads: ShardLoads

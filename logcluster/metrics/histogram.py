@@ -1,6 +1,7 @@
-"""A histogram for the hot path: a bisection, two additions, no lock, no label.
+"""A histogram for hot paths: one bisection and two additions, without locks or labels.
 
-`prometheus_client.Histogram` takes a lock and walks its buckets; this one costs a fifth. It belongs to one thread.
+It costs a fifth of `prometheus_client.Histogram`, which takes a lock and iterates over its buckets. It is not
+thread-safe.
 """
 
 from __future__ import annotations

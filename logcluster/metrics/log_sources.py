@@ -1,7 +1,7 @@
-"""Logs and replication of the hosted partitions, as a scrape reads them: sums, and on wish each partition.
+"""Log and replication metrics of the hosted partitions: totals and, optionally, series per partition.
 
-Series per partition multiply by brokers and metrics; above `metrics.per_partition_max` replicas there are none,
-unless `metrics.per_partition` says "always". Of a leader's followers the farthest one counts.
+Per-partition series are omitted above `metrics.per_partition_max` replicas, unless `metrics.per_partition` is "always".
+Follower lag is the maximum over the partitions that this broker leads.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def _counters(partition: Partition) -> tuple[int, ...]:
 
 
 class _Sums:
-    """What is added up over the hosted partitions."""
+    """Totals over the hosted partitions."""
 
     def __init__(self, now_ms: int) -> None:
         self._now_ms = now_ms
@@ -72,9 +72,10 @@ class _Sums:
 
 
 class LogSource:
-    """Sums over all hosted replicas.
+    """Reports totals over all hosted replicas.
 
-    `look` before `collect` adds up thousands of them in many turns of the event loop; else `collect` does it in one.
+    Calling `look` before `collect` spreads the summation over several event loop turns. Otherwise `collect` does it in
+    one.
     """
 
     def __init__(self, replicas: ReplicaManager, clock: Clock) -> None:
@@ -146,7 +147,7 @@ def _missing(leader: LeaderState, remote: ReplicaProgress) -> int:
 
 
 class PartitionSource:
-    """Every hosted replica by itself, or none: see the top of the file."""
+    """Reports series for each hosted replica, subject to `metrics.per_partition`."""
 
     def __init__(self, partitions: Callable[[], Iterable[Partition]], section: MetricsSection) -> None:
         self._partitions = partitions

@@ -1,4 +1,4 @@
-"""The node as a whole, its log directory's disk and its listeners, as a scrape reads them."""
+"""Metrics of the node, the disk of its log directory, and its listeners."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from logcluster.runtime.interpreter import running_interpreter
 
 
 class NodeView(NamedTuple):
-    """What the node says of itself."""
+    """The node's current status."""
 
     is_ready: bool
     metadata_offset: int
@@ -28,7 +28,7 @@ class NodeView(NamedTuple):
 
 
 class Statistics(Protocol):
-    """A server with counts by name."""
+    """A server that provides named counters."""
 
     def statistics(self) -> dict[str, int]:
         """See `Boundary.statistics`."""
@@ -103,7 +103,7 @@ def lane_source(lane: LaneServer) -> Source:
 
 
 class KafkaServer(Statistics, Protocol):
-    """What is shown of the port for Kafka's clients; `KafkaListener` is one."""
+    """The statistics of the Kafka listener. Implemented by `KafkaListener`."""
 
     connections_max: int
 
@@ -123,7 +123,7 @@ def kafka_source(listener: KafkaServer) -> Source:
 
 
 class FailureCounts(Protocol):
-    """What is shown of authentication; `Authenticator` is one."""
+    """Authentication failure counts. Implemented by `Authenticator`."""
 
     def failures(self) -> dict[str, int]: ...
 
@@ -152,7 +152,7 @@ def quota_source(throttled_ms: Counter[str], storage: StorageQuotas) -> Source:
 
 
 class Certificate(Protocol):
-    """What is shown of a node's certificate; `NodeTls` is one."""
+    """The status of a node's certificate. Implemented by `NodeTls`."""
 
     @property
     def expires_at_s(self) -> float:

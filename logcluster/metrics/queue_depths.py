@@ -1,8 +1,8 @@
-"""How much there is to do in the queues of the partitions led here: looked at every 15 seconds, shown at every scrape.
+"""The depth of the queues in the partitions that this broker leads, sampled every 15 seconds.
 
-A queue without workers is forgotten by the leader after a minute, just when it matters most. So what was seen last is
-kept as long as the leadership, and grows with the log. Of partitions that this broker has begun to lead, whoever keeps
-the state of queues is asked, a few in each look, and what nobody here knows yet is loaded once.
+The leader unloads a queue without workers after a minute, which is when its depth matters most. The last sample is
+therefore kept for the duration of the leadership and grows with the log. For newly led partitions, a few in each
+sample, the queue state coordinators are queried, and each queue that is not known here yet is loaded once.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ OUTCOMES: Final = ("accepted", "failed", "lost", "rejected", "returned")
 
 
 class _Seen(NamedTuple):
-    """A queue in one partition at the last look at it."""
+    """The last sample of a queue in one partition."""
 
     description: QueueDescription
     read_offset: int
@@ -40,10 +40,10 @@ class _Seen(NamedTuple):
 
 @dataclass(slots=True)
 class _Led:
-    """A partition that is led here.
+    """A partition that this broker leads.
 
     Attributes:
-        asked_ms: when somebody said which queues there are; below zero: never.
+        asked_ms: when a coordinator last listed the partition's queues; negative if never.
         queues: by group.
     """
 
@@ -53,7 +53,7 @@ class _Led:
 
 @dataclass(slots=True)
 class QueueDepth:
-    """One group on one topic, in the partitions led here."""
+    """The depth of one group's queue on one topic, in the partitions that this broker leads."""
 
     depth: int = 0
     in_flight: int = 0
@@ -68,11 +68,11 @@ class QueueDepth:
 
 
 class QueueDepths:
-    """Looks at the queues of this broker; `run` it in a scope.
+    """Samples the queues of this broker. Call `run` in a scope.
 
     Args:
-        has_queues: whether the cluster has any.
-        series_max: groups times topics that are shown; of more, those with the most to do.
+        has_queues: returns whether the cluster has any queues.
+        series_max: the maximum number of group and topic pairs to export; those with the greatest depth are chosen.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""The controller and the metadata quorum, as a scrape reads them, and what committed metadata did."""
+"""Metrics of the controller and the metadata quorum."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ BROKER_STATES = ("active", "draining", "shutting-down", "fenced")
 
 
 class MetadataChanges:
-    """Counts what entries changed that were committed while this node was the active controller."""
+    """Counts the changes that were committed while this node was the active controller."""
 
     def __init__(self) -> None:
         self.elections = {"clean": 0, "unclean": 0}
@@ -36,7 +36,7 @@ class MetadataChanges:
 
 
 class ControllerSource:
-    """The controller on this voter, active or not."""
+    """Reports the state of this voter's controller, whether active or not."""
 
     def __init__(self, driver: ControllerDriver) -> None:
         self._driver = driver

@@ -1,8 +1,8 @@
-"""Requests as they are served: how many, how they ended, how long they took, how large they were.
+"""Request metrics: count, status, duration and size.
 
-One `ApiMeasure` exists per carrier and method; it is bound when the method is, so a call looks nothing up. The lane
-calls it from `rpc.lane.context`, where a call's only exit is; grpc.aio has `MeasuringInterceptor`. Streams are counted,
-neither timed nor sized: how long one lives says nothing, and what replica streams carry is counted by the logs.
+There is one `ApiMeasure` per transport and method. It is bound together with the method, so a call needs no lookup. The
+lane calls it from `rpc.lane.context`, the single exit point of a call; grpc.aio uses `MeasuringInterceptor`. Streams
+are only counted: their lifetime is not meaningful, and the log metrics count the data of replica streams.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ INTERNAL: Final = grpc.StatusCode.INTERNAL.value[0]
 
 
 class ApiMeasure:
-    """One method on one carrier; the counters are plain integers of the event loop's thread."""
+    """The measurements of one method on one transport. The counters belong to the event loop's thread."""
 
     __slots__ = (
         "_ok_streams",
@@ -93,7 +93,7 @@ class ApiMeasure:
 
 
 class RequestMeasures:
-    """All methods of one carrier.
+    """The measurements of all methods of one transport.
 
     Args:
         transport: "lane", "grpc" or "kafka".
@@ -127,7 +127,7 @@ class RequestMeasures:
 
 
 class MeasuringInterceptor:
-    """Measures the calls of grpc.aio; it stands inside of the boundary, which maps errors to statuses."""
+    """Measures grpc.aio calls. It runs inside the boundary interceptor, which maps errors to statuses."""
 
     def __init__(self, measures: RequestMeasures) -> None:
         self._measures = measures

@@ -1,8 +1,8 @@
-"""Sums of counters whose owners come and go.
+"""Monotonic sums of counters whose owners are added and removed.
 
-A partition that leaves this broker takes its counters with it; a plain sum over partitions would go back, and
-Prometheus would read that as a restart and count everything again. Here the sum only grows: at every look it takes
-what each owner has counted since the last one. What is counted between the last look and the end of an owner is lost.
+When a partition leaves this broker, a plain sum over partitions would decrease, and Prometheus would interpret that as
+a counter reset. These totals instead add each owner's increase since the previous sample. Increments between the last
+sample and the removal of an owner are lost.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ class RunningTotals(Generic[Owner]):
     """Totals of several counters over all owners.
 
     Args:
-        read: the counters of one owner, always as many; each grows, or begins at 0 again.
+        read: returns the counters of one owner, always the same number of them. Each one increases or restarts at 0.
 
     Attributes:
-        totals: as of the last look; empty before there was any owner.
+        totals: the values at the last sample; empty until there has been an owner.
     """
 
     def __init__(self, read: Callable[[Owner], tuple[int, ...]]) -> None:
@@ -41,7 +41,7 @@ class RunningTotals(Generic[Owner]):
 
 
 class Look(Generic[Owner]):
-    """One look at all owners: `add` them, then `end`; the totals stay as they were until then."""
+    """One sample of all owners: `add` each, then call `end`. The totals do not change until then."""
 
     def __init__(self, totals: RunningTotals[Owner]) -> None:
         self._totals = totals

@@ -1,4 +1,4 @@
-"""Records that come later and wait on this broker, as a scrape reads them."""
+"""Metrics of the scheduled records that this broker stores."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from logcluster.metrics.exposition import Sink
 
 
 class ScheduleSource:
-    """See the top of the file."""
+    """Reports pending, overdue and delivered scheduled records at scrape time."""
 
     def __init__(self, keeper: ScheduleDispatcher) -> None:
         self._keeper = keeper

@@ -1,4 +1,4 @@
-"""Transactions that this broker coordinates, as a scrape reads them."""
+"""Metrics of the transactions that this broker coordinates."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from logcluster.runtime.clock import Clock
 
 
 class TransactionSource:
-    """See the top of the file."""
+    """Reports open, undecided and completed transactions at scrape time."""
 
     def __init__(
         self,

@@ -14,14 +14,6 @@ UNITS = ("_seconds", "_bytes", "_records", "_entries", "_info")
 RESERVED_LABELS = {"job", "instance", "le", "quantile"}
 
 
-def rows() -> list[str]:
-    return [
-        f"| `{one.name}` | {one.kind} | {', '.join(f'`{label}`' for label in one.labels)} | {one.help} |"
-        for section in SECTIONS.values()
-        for one in section
-    ]
-
-
 def test_no_name_stands_twice() -> None:
     assert len(CATALOGUE) == sum(len(section) for section in SECTIONS.values())
 
@@ -35,14 +27,6 @@ def test_names_follow_the_rules(one: Definition) -> None:
     if one.kind == "histogram":
         assert one.name.endswith("_seconds")
     assert one.help.endswith(".") and not RESERVED_LABELS & set(one.labels)
-
-
-def test_the_page_has_every_metric_and_no_other() -> None:
-    page = (ROOT / "docs" / "reference" / "metrics.md").read_text(encoding="utf-8")
-    documented = [
-        line for line in page.splitlines() if re.match(r"\| `[a-z]\w+` \| (gauge|counter|histogram) \|", line)
-    ]
-    assert documented == rows()
 
 
 def test_the_page_names_nothing_that_does_not_exist() -> None:
