@@ -1,6 +1,7 @@
-"""The admin service: changes of the cluster, and what a broker hosts. Decodes, asks `broker.requests.admin`, encodes.
+"""The admin service: decodes requests, calls `broker.requests.admin`, and encodes responses.
 
-`DescribeReplicas` and `DeleteRecords` concern the broker asked; for the rest it does not matter which one that is.
+`DescribeReplicas` and `DeleteRecords` apply to the broker that receives them. Any broker can handle the other
+calls.
 """
 
 from __future__ import annotations
@@ -23,10 +24,10 @@ Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class AdminServicer(change_servicer(ADMIN_SERVICE)):  # type: ignore[misc]
-    """Serves changes of the cluster, settings, and descriptions of replicas.
+    """Serves the admin calls. The methods for changes are derived from their `AdminOperation` values.
 
     Args:
-        replicas: what this broker hosts.
+        replicas: describes the replicas that this broker hosts.
     """
 
     _requests: AdminRequests

@@ -1,8 +1,8 @@
-"""Who is calling, over the lane and gRPC.
+"""Authenticates clients on the lane and over gRPC.
 
-Over the lane a proof speaks for the connection. The servicer remembers which connections were proved, and has those go
-that would not come in any more: their clients connect again, and prove it with what they have then. Over gRPC the
-proof is a token in the metadata of each call.
+On the lane, authentication applies to the whole connection. The servicer tracks authenticated connections and
+closes those whose credentials are no longer valid; their clients reconnect and authenticate with their current
+credentials. Over gRPC, each call carries a token in its metadata.
 """
 
 from __future__ import annotations
@@ -34,17 +34,17 @@ AUTHENTICATE_AGAIN: Final = "authenticate again"
 
 
 class _Proven(NamedTuple):
-    """What a connection has proved."""
+    """The identity with which a connection has authenticated."""
 
     identity: Identity
     caller: Caller
 
 
 class AuthenticationServicer(authentication_pb2_grpc.AuthenticationServiceServicer):
-    """See the top of the file.
+    """Serves `AuthenticationService`, and closes connections whose credentials are no longer valid.
 
     Args:
-        rights: what the metadata say now; None while this node does not know them.
+        rights: returns the current users and ACLs, or None until this node has loaded them.
         now_ms: the wall clock.
     """
 

@@ -1,4 +1,4 @@
-"""What brokers ask of the active controller: protobuf in, controller requests out, and the session stream."""
+"""The controller service: translates the requests and session streams of brokers for the active controller."""
 
 from __future__ import annotations
 

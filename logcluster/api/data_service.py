@@ -1,6 +1,6 @@
-"""The data service: produce, fetch, offsets, epochs, producer ids. Decodes, calls the broker, encodes.
+"""The data service: produce, fetch, offset and epoch lookups, and producer ids.
 
-Errors of one partition travel in its part of the answer; the status speaks for the whole call.
+The error of one partition is returned in its part of the response. The gRPC status applies to the whole call.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ _POSITIONS: Final = {
 
 
 class DataServicer(data_pb2_grpc.DataServiceServicer):
-    """Serves clients; any broker answers, for what it leads."""
+    """Serves clients for the partitions that this broker leads."""
 
     def __init__(
         self,

@@ -1,8 +1,8 @@
-"""Partitions as an answer says them, encoded once for all clients that ask.
+"""Caches the encoded partitions of metadata responses, so that they are encoded once for all clients.
 
-After a failover every client asks at the same time, and again until it knows all new leaders. What is kept belongs to
-the chunks of a topic's map, which successive images share: only what changed is encoded anew, a part of it per turn of
-the event loop.
+After a failover, all clients request metadata at the same time, and repeat until they know all new leaders. The
+cache is keyed by the chunks of a topic's partition map, which successive images share. Only changed chunks are
+encoded again, a few in each turn of the event loop.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ Encoded = dict[int, tuple[Chunk[PartitionRegistration], bytes]]
 
 
 class EncodedPartitions:
-    """See the top of the file.
+    """A cache of encoded partition chunks.
 
     Args:
-        cost: of encoding one chunk, in the unit of `LoopBudget`.
+        cost: the cost of encoding one chunk, in the unit of `LoopBudget`.
     """
 
     def __init__(self, turns: LoopBudget, encode: Encode, *, cost: int) -> None:

@@ -1,4 +1,4 @@
-"""Topics as `GetMetadata` says them; see `encoded_partitions`."""
+"""Encodes the topics of `GetMetadata` responses; see `encoded_partitions`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CHUNK_COST: Final = 150
 
 
 class EncodedTopics:
-    """See the top of the file."""
+    """Encodes topics for `GetMetadata`, reusing the cached encoding of unchanged partitions."""
 
     def __init__(self, turns: LoopBudget) -> None:
         self._partitions = EncodedPartitions(turns, _encode_chunk, cost=CHUNK_COST)

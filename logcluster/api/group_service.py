@@ -1,6 +1,7 @@
-"""The group service: memberships, committed offsets, and what people ask of groups. Decodes, calls the host, encodes.
+"""The group service: membership, committed offsets and group administration.
 
-Errors of one partition or group travel in its part of the answer; the status speaks for the whole call.
+The error of one partition or group is returned in its part of the response. The gRPC status applies to the whole
+call.
 """
 
 from __future__ import annotations
@@ -31,10 +32,10 @@ Answer = TypeVar("Answer")
 
 
 class GroupServicer(groups_pb2_grpc.GroupServiceServicer):
-    """Serves members and tools; all but `FindCoordinators` only for the groups that this broker coordinates.
+    """Serves members and tools. Except for `FindCoordinators`, this broker must be the group's coordinator.
 
     Args:
-        coordinator_id: this broker.
+        coordinator_id: the id of this broker.
     """
 
     def __init__(self, groups: GroupRequests, *, coordinator_id: int) -> None:

@@ -1,7 +1,8 @@
-"""The small HTTP port of a node: `/livez`, `/readyz`, `/metrics`, in plain text or over TLS.
+"""The HTTP listener of a node, for `/livez`, `/readyz` and `/metrics`, in plaintext or over TLS.
 
-Parsing is h11's. One request at a time per connection; GET and HEAD only; requests are bounded in size and time,
-so that garbage on the port harms nobody. Answers are computed when asked, never stored.
+h11 parses the requests. Each connection handles one request at a time, and only GET and HEAD are supported.
+Requests are limited in size and duration, so invalid traffic cannot harm the node. Responses are computed on
+demand and never cached.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ Headers = tuple[tuple[str, str], ...]
 
 
 class Visitor(NamedTuple):
-    """Who asks for a page, as far as connection and request tell."""
+    """What the connection and the request reveal about the client."""
 
     address: str
     is_encrypted: bool
@@ -41,7 +42,7 @@ class Visitor(NamedTuple):
 
 
 class Refusal(NamedTuple):
-    """Why a page is not shown."""
+    """The response to a request that is denied."""
 
     answer: Answer
     headers: Headers = ()
@@ -57,13 +58,13 @@ def json_page(status: int, value: object) -> tuple[int, str, bytes]:
 
 
 class HttpEndpoint:
-    """Serves fixed paths from callables. `async with` is not needed: `start` and `stop`.
+    """Serves fixed paths from callables. Use `start` and `stop`.
 
     Args:
-        gate: decides who sees the pages; None: everybody does.
-        open_paths: those that everybody sees anyway.
-        ssl: None: plain text.
-        network: another one than TCP, which may take plain text beside TLS.
+        gate: authorizes requests; None allows all of them.
+        open_paths: paths that need no authorization.
+        ssl: the server context, or None for plaintext.
+        network: replaces plain TCP, for example to accept both plaintext and TLS.
     """
 
     def __init__(

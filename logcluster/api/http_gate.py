@@ -1,7 +1,7 @@
-"""Who sees the pages of the HTTP port: whoever may describe the cluster, and in a cluster without users everybody.
+"""Authorizes HTTP requests. A client needs permission to describe the cluster, unless the cluster has no users.
 
-Somebody says who it is by the certificate, or by the header `authorization`, as over gRPC. Who needs no right is not
-asked: scrapers may send a password before there are users.
+A client authenticates with its certificate or with the `authorization` header, as over gRPC. Credentials are not
+checked when no permission is required, so a scraper may send a password before the first user is created.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ _SCHEMES: Final = {PLAIN: 'Basic realm="logcluster", charset="UTF-8"', OAUTHBEAR
 
 
 class HttpGate:
-    """The gate of one node; see `http_endpoint.Gate`.
+    """The `http_endpoint.Gate` of one node.
 
     Args:
-        may_have_users: False: the cluster has none for sure, whatever this node knows yet.
+        may_have_users: False if the cluster certainly has no users, even before this node has loaded the metadata.
     """
 
     def __init__(

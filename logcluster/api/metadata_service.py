@@ -1,4 +1,4 @@
-"""Who is in the cluster and who leads what: any broker answers from its own image of the metadata."""
+"""The metadata service. Any broker describes brokers, topics and leaders from its own metadata image."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ LOST_LEADERS_MAX: Final = 1_000
 
 
 class MetadataServicer(metadata_pb2_grpc.MetadataServiceServicer):
-    """Serves metadata, the quorum and the node status.
+    """Serves the cluster metadata, the quorum description and the node status.
 
     Args:
-        node_status: what this node says about itself.
-        turns: shared by all long work on this event loop.
+        node_status: reports the status of this node.
+        turns: the budget that all long-running work on this event loop shares.
     """
 
     def __init__(

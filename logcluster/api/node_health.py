@@ -1,14 +1,14 @@
-"""How a node is, from what its components say: alive, started, ready, and which of its services may be called.
+"""Derives a node's health from its components: live, started, ready, and which services are available.
 
-Three questions of different depth, each answered with reasons (docs/kubernetes.md says who asks which):
+There are three probes, and each reports its reasons for failing (docs/kubernetes.md explains their use):
 
-    /livez     does the event loop answer, and has nothing fatal happened? Never about other nodes.
-    /startupz  are the logs recovered and the listeners open? Never about other nodes either.
-    /readyz    joined, unfenced, heard by the controller, and in sync wherever it has a replica.
+    /livez     The event loop responds and no fatal error has occurred. Independent of other nodes.
+    /startupz  The logs are recovered and the listeners are open. Independent of other nodes.
+    /readyz    The node is registered, unfenced, in contact with the controller, and all its replicas are in sync.
 
-Readiness must not lie. What the controller last said is believed only for as long as it cannot have given up on this
-node since: a session timeout after the newest heartbeat that it has answered was sent. And a process that stood still
-does not speak of before: `HealthWatch` notices that its own ticks are late.
+Readiness must never be stale. The controller's last response is trusted only while the controller cannot have
+fenced this node: for one session timeout after the latest acknowledged heartbeat was sent. A process that was
+paused does not report its earlier state either; `HealthWatch` detects a pause from its own late ticks.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ WHOLE_SERVER: Final = ""
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Observed:
-    """What the components of a node say at one moment."""
+    """The state of a node's components at one moment."""
 
     is_broker: bool
     is_controller: bool
@@ -152,12 +152,12 @@ def partitions_behind(image: MetadataImage, broker_id: int) -> tuple[str, ...]:
 
 
 class HealthWatch:
-    """Tells the standard gRPC health service what changed, and notices when the process stood still.
+    """Publishes changes to the standard gRPC health service, and detects pauses of the process.
 
     Args:
-        observe: asked at every tick; must not wait.
-        set_serving: takes the name of a service and whether it may be called.
-        standstill_ms_min: a tick that is so late means that the process did not run.
+        observe: called at every tick; must not block.
+        set_serving: receives the name of a service and whether it is available.
+        standstill_ms_min: a tick that is late by this much means that the process was paused.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Asks a node's components how they are, for `node_health`, and shows the answers on the HTTP port."""
+"""Collects the state of a node's components for `node_health`, and serves the result over HTTP."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from logcluster.storage.log_manager import LogManager
 
 
 class ObservedNode(Protocol):
-    """What is looked at; `node.Node` is one."""
+    """The parts of a node that are observed; `node.Node` implements it."""
 
     @property
     def config(self) -> NodeConfig: ...
@@ -58,7 +58,7 @@ class ObservedNode(Protocol):
 
 
 class NodeObserver:
-    """See the top of the file. `watch` is set when there is a gRPC port to tell."""
+    """Observes one node and serves its health pages. `watch` is set if the node has a gRPC listener."""
 
     def __init__(self, node: ObservedNode) -> None:
         self.watch: HealthWatch | None = None

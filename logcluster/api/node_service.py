@@ -1,4 +1,4 @@
-"""Answers probes: who this process is, and who leads the quorum as far as it knows."""
+"""Responds to probes with the identity of this process and the quorum leader that it knows."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ Context = grpc.aio.ServicerContext[object, object]
 
 
 class ControllerView(NamedTuple):
-    """Who the active controller is (None: not known), and in which term."""
+    """The active controller (None if unknown) and its term."""
 
     controller_id: int | None
     term: int
 
 
 class NodeServicer(controller_pb2_grpc.NodeServiceServicer):
-    """See the top of the file.
+    """Serves `NodeService.Probe`.
 
     Args:
-        controller: this node's present view. A voter that won an election but does not serve yet says None.
-        voters: who votes, as this node knows; None without the role controller.
+        controller: returns this node's current view. A voter that won an election but is not active yet reports None.
+        voters: returns the voters that this node knows; None if the node does not have the controller role.
     """
 
     def __init__(

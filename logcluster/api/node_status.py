@@ -1,4 +1,4 @@
-"""What a node says about itself: ready or not and why, and how it does; the same facts for gRPC, HTTP and metrics."""
+"""The status of a node: readiness with its reasons, and statistics. gRPC, HTTP and metrics share these facts."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ class NodeFacts(NamedTuple):
 
 
 class NodeStatus:
-    """Combines the components' facts with those of the process.
+    """Combines the state of the components with that of the process.
 
     Args:
-        facts: asked each time; must not wait.
+        facts: called for each request; must not block.
     """
 
     def __init__(self, *, node_id: int, cluster_id: str, clock: Clock, facts: Callable[[], NodeFacts]) -> None:

@@ -1,7 +1,7 @@
-"""Every RPC, and what a caller has to be allowed for it: this is what tells services of nodes from those of clients.
+"""The permission that each RPC requires. It also distinguishes the services for nodes from those for clients.
 
-What clients ask for is checked where the topic or group that it is about is known, in `broker.requests`.
-What nodes ask for is about no single thing: it is checked once for each connection, by `guard`.
+Client requests are authorized in `broker.requests`, where the topic or group is known. Requests of nodes concern
+no single resource, so `guard` authorizes them once per connection.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The part of the transaction service that is about prepared transactions. Decodes, calls the requests, encodes."""
+"""The methods of the transaction service for prepared transactions."""
 
 from __future__ import annotations
 

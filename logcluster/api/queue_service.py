@@ -1,6 +1,6 @@
-"""The queue service: sessions of workers, records for them, and how these ended. Decodes, calls the requests, encodes.
+"""The queue service: worker sessions, and acquiring and settling records.
 
-Errors of one partition travel in its part of the answer; the status speaks for the whole call.
+The error of one partition is returned in its part of the response. The gRPC status applies to the whole call.
 """
 
 from __future__ import annotations

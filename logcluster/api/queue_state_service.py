@@ -1,4 +1,4 @@
-"""What leaders of partitions ask the broker that keeps the state of their queues. Decodes, calls the host, encodes."""
+"""The queue state service, through which partition leaders read and write the stored state of their queues."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ Context = Any
 
 
 class QueueStateHost(Protocol):
-    """See `broker.coordinators.queues.host`."""
+    """The queue state that this broker stores; see `broker.coordinators.queues.host`."""
 
     async def read(self, queue: QueuePartitionKey, leader_epoch: int, *, timeout_ms: int) -> StoredQueue:
         """Give a leader what there is."""
@@ -59,7 +59,7 @@ class QueueStateHost(Protocol):
 
 
 class QueueStateServicer(queues_pb2_grpc.QueueStateServiceServicer):
-    """Peers only."""
+    """Serves `QueueStateService` to other brokers."""
 
     def __init__(self, host: QueueStateHost) -> None:
         self._host = host

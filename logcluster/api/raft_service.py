@@ -1,7 +1,7 @@
-"""The inbound side of the quorum's calls: checks the cluster, translates, asks the driver; puts snapshots together.
+"""The Raft service: checks the cluster id, translates requests for the driver, and reassembles snapshots.
 
-Raises our own errors; the interceptors turn them into statuses. One snapshot is received at a time: a chunk of
-another one, or out of place, is answered with the position that is wanted.
+It raises `LogClusterError`, which the interceptors convert to a status. One snapshot is received at a time. The
+response to a chunk of another snapshot, or to one out of order, contains the expected position.
 """
 
 from __future__ import annotations
@@ -53,12 +53,12 @@ class _Incoming:
 
 
 class RaftService(raft_pb2_grpc.RaftServiceServicer):
-    """Servicer of `RaftService` on one node.
+    """Serves `RaftService` on one node.
 
     Args:
-        driver: who decides.
-        cluster_id: requests of another cluster are refused.
-        feature_level_max, demands_proof_of_nodes: told to the leader with every answer.
+        driver: handles the requests.
+        cluster_id: requests from another cluster are rejected.
+        feature_level_max, demands_proof_of_nodes: reported to the leader in every response.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Hosted replicas as the admin service shows them: protobuf around what the replica manager knows."""
+"""Describes the replicas of the replica manager as protobuf messages for the admin service."""
 
 from __future__ import annotations
 

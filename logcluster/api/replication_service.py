@@ -1,4 +1,4 @@
-"""The replica stream's servicer: checks who calls, and gives the stream to a `ReplicaFeed`. Peers only, on the lane."""
+"""The replication service: validates a follower's stream and passes it to a `ReplicaFeed`. Lane only."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ SERVICE: Final = "logcluster.internal.v1.ReplicationService"
 
 
 class FeedHost(Protocol):
-    """What the servicer asks of the replica manager."""
+    """The part of the replica manager that the servicer uses."""
 
     @property
     def broker_id(self) -> int: ...
@@ -51,7 +51,7 @@ def add_replication_service(servicer: ReplicationServicer, lane: Any) -> None:
 
 
 class ReplicationServicer:
-    """Followers pull from the partitions led here."""
+    """Serves the followers of the partitions that this broker leads."""
 
     def __init__(self, host: FeedHost) -> None:
         self._host = host

@@ -1,4 +1,4 @@
-"""The rights service: users, access lists, quotas, blocked certificates. Decodes, asks `broker.requests`, encodes."""
+"""The rights service: users, ACLs, quotas and blocked certificates."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class RightsServicer(change_servicer(RIGHTS_SERVICE)):  # type: ignore[misc]
-    """See the top of the file.
+    """Serves `RightsService`. The methods for changes are derived from their `AdminOperation` values.
 
     Args:
-        changes: makes the changes.
-        rights: says what is there.
+        changes: applies changes.
+        rights: reads the current users, ACLs, quotas and blocked certificates.
     """
 
     def __init__(self, changes: AdminRequests, rights: RightsRequests) -> None:

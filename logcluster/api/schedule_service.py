@@ -1,4 +1,4 @@
-"""The schedule service: records that come into their partition at a time. Decodes, calls the requests, encodes."""
+"""The schedule service: records that are delivered to their partition at a later time."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ Context = Any
 
 
 class ScheduleServicer(schedules_pb2_grpc.ScheduleServiceServicer):
-    """Serves producers and tools; all but `FindScheduleCoordinators` only for what this broker coordinates."""
+    """Serves producers and tools. Except for `FindScheduleCoordinators`, this broker must be the coordinator."""
 
     def __init__(self, requests: ScheduleRequests) -> None:
         self._requests = requests

@@ -1,5 +1,6 @@
-"""What a coordinator of transactions asks of every broker: markers in partitions, the end of offsets in groups, and of
-records that were accepted from queues.
+"""The service through which a transaction coordinator completes a transaction on its participants.
+
+It writes markers to partitions, and commits or aborts pending group offsets and accepted queue records.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ Context = Any
 
 
 class MarkerWriter(Protocol):
-    """See `broker.requests.markers`."""
+    """Writes transaction markers; see `broker.requests.markers`."""
 
     async def write(
         self, markers: Iterable[tuple[TransactionEnd, TopicIdPartition]], *, timeout_ms: int = 0
@@ -54,7 +55,7 @@ class QueueHost(Protocol):
 
 
 class TransactionParticipantServicer(transactions_pb2_grpc.TransactionParticipantServiceServicer):
-    """Peers only."""
+    """Serves `TransactionParticipantService` to other brokers."""
 
     def __init__(self, *, markers: MarkerWriter, offsets: OffsetHost, queues: QueueHost) -> None:
         self._markers = markers

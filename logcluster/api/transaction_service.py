@@ -1,6 +1,7 @@
-"""The transaction services: for producers and tools, and for brokers. Decodes, calls the requests, encodes.
+"""The transaction services: one for producers and tools, and one for brokers.
 
-Errors of one transactional id travel in its part of the answer; the status speaks for the whole call.
+The error of one transactional id is returned in its part of the response. The gRPC status applies to the whole
+call.
 """
 
 from __future__ import annotations
@@ -43,10 +44,10 @@ TOPIC_ID_SIZE_BYTES: Final = 16
 
 
 class TransactionServicer(PreparedTransactionMethods):
-    """Serves producers and tools; all but `FindTransactionCoordinators` only for the ids that this broker coordinates.
+    """Serves producers and tools. Except for `FindTransactionCoordinators`, this broker must be the coordinator.
 
     Args:
-        coordinator_id: this broker.
+        coordinator_id: the id of this broker.
     """
 
     def __init__(self, requests: TransactionRequests, prepared: PreparedRequests, *, coordinator_id: int) -> None:
@@ -187,7 +188,7 @@ class TransactionServicer(PreparedTransactionMethods):
 
 
 class TransactionCoordinatorServicer(internal.TransactionCoordinatorServiceServicer):
-    """Serves brokers that are about to write something of a transaction; on the lane only."""
+    """Serves brokers that add a participant to a transaction before they write to it. Lane only."""
 
     def __init__(self, host: TransactionHost) -> None:
         self._host = host

@@ -1,4 +1,4 @@
-"""Typed records of the data service: read out of requests, and written into answers in steps, for there may be many."""
+"""Reads typed records from requests and writes them to responses, in steps because there may be many."""
 
 from __future__ import annotations
 

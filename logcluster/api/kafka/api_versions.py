@@ -1,6 +1,6 @@
-"""ApiVersions: what this listener serves. Every client asks first, and goes by the answer.
+"""ApiVersions: the APIs and versions that this listener supports. Every client sends this request first.
 
-Clients take one thing more from here: whether the cluster has transactions of the newer kind (docs/adr/0018).
+The response also reports whether the cluster supports the newer transaction protocol (docs/adr/0018).
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ TRANSACTION_FEATURE_LEVEL: Final = 2
 
 
 class ApiVersions:
-    """The answers, made once.
+    """Builds the ApiVersions responses once and reuses them.
 
     Args:
-        apis: everything that is served beside ApiVersions itself.
-        cluster_id: of this broker's cluster.
-        has_transactions: whether every broker of the cluster knows transactions.
+        apis: all supported APIs other than ApiVersions.
+        cluster_id: the id of this broker's cluster.
+        has_transactions: whether every broker of the cluster supports transactions.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""What a client may do with a thing, as Kafka numbers operations."""
+"""Encodes the operations that a client may perform on a resource as Kafka's bit field."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where Kafka's clients reach the brokers: the same ids, hosts and ports in every answer."""
+"""The Kafka endpoints of the brokers, so that all responses use the same ids, hosts and ports."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ NO_BROKER_ID = -1
 
 
 class KafkaBroker(NamedTuple):
-    """One broker that listens for these clients."""
+    """A broker that has a Kafka listener."""
 
     broker_id: int
     host: str
@@ -23,7 +23,7 @@ class KafkaBroker(NamedTuple):
 
 
 class NamesLeader(Protocol):
-    """What an answer says of a partition."""
+    """The part of a response that describes one partition."""
 
     @property
     def leader(self) -> Leader | None:
@@ -32,10 +32,10 @@ class NamesLeader(Protocol):
 
 
 class KafkaBrokers:
-    """The brokers of the cluster as they are now.
+    """The current Kafka endpoints of the cluster.
 
     Args:
-        broker_id: this one.
+        broker_id: the id of this broker.
     """
 
     def __init__(self, image: Callable[[], MetadataImage], *, broker_id: int) -> None:

@@ -1,8 +1,8 @@
-"""One connection of a Kafka client: requests in, answers out in the order of the requests.
+"""One connection of a Kafka client. Responses are sent in the order of the requests.
 
-Like Kafka, this side works on one request of a connection at a time, so that what a client sends in order happens in
-order. Produce requests are the exception: they are appended in their order without waiting for one another's replicas.
-A client that sends faster than it is served, or takes no answers, is read no further.
+Like Kafka, the broker handles one request of a connection at a time, so requests take effect in order. Produce
+requests are the exception: they are appended in order, but do not wait for the replication of earlier ones. The
+broker stops reading from a client that sends faster than it is served, or that does not read its responses.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ OPEN_REQUESTS_MAX: Final = 100
 WAITING_SIZE_BYTES_MAX: Final = 16 * 1024 * 1024
 """Of requests that wait for their turn; beyond them it is not read."""
 UNAUTHENTICATED_WAITING_BYTES_MAX: Final = 16 * 1024
-"""The same before the client has authenticated."""
+"""The corresponding limit before the client has authenticated."""
 TOGETHER_SIZE_BYTES_MAX: Final = 256 * 1024
 """Answers of this size leave, and do not wait for others."""
 REQUESTS_PER_TURN: Final = 100
@@ -74,7 +74,7 @@ log = get_logger("kafka")
 
 
 class _Exchange:
-    """One request that is being answered, or is answered behind another that is not."""
+    """A request that is in progress, or whose response waits behind an earlier request."""
 
     __slots__ = (
         "answer",
@@ -102,7 +102,7 @@ class _Exchange:
 
 
 class KafkaConnection(LaneProtocol):
-    """See the top of the file. Made by its listener.
+    """Reads requests from one Kafka client, dispatches them and writes the responses. Created by the listener.
 
     Args:
         space: see `FrameReader`.

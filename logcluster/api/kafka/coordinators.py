@@ -1,4 +1,4 @@
-"""FindCoordinator: which broker answers for a group, a transactional id, or what a share group has of a partition."""
+"""FindCoordinator: finds the coordinator of a group, a transactional id or a share partition."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ Place = CoordinatorAddress | LogClusterError
 
 
 class CoordinatorRequests:
-    """Answers from this broker's own image of the cluster; internal topics are made when they are first needed."""
+    """Finds coordinators in this broker's metadata, and creates internal topics when they are first needed."""
 
     def __init__(
         self, brokers: KafkaBrokers, *, groups: GroupRequests, transactions: TransactionRequests, queues: QueueRequests

@@ -1,4 +1,4 @@
-"""Our errors as Kafka's numbers: most have the same one; clients know what to do about each."""
+"""Maps our errors to Kafka's error codes. Most have the same code; the rest get one that clients can handle."""
 
 from __future__ import annotations
 

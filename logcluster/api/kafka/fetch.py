@@ -1,9 +1,9 @@
-"""Fetch: what is committed, and a wait for more.
+"""Fetch: returns committed records, and waits for more if there are too few.
 
-There are no fetch sessions: clients then name each time all that they read.
+Fetch sessions are not supported, so clients list all their partitions in every request.
 
-When a broker has come or gone, waits are short. kafkajs reads on from the brokers that are left only when the last of
-its fetches is answered, by default after 5 s, and hangs for ever when it is stopped in between.
+After a broker joins or leaves, waits are shortened. kafkajs resumes reading from the remaining brokers only when
+its last fetch completes, by default after 5 s, and it hangs forever if it is stopped in the meantime.
 """
 
 from __future__ import annotations
@@ -44,10 +44,10 @@ PART_ENVELOPE_SIZE_BYTES: Final = 64
 
 
 class FetchRequests:
-    """Answers fetch requests.
+    """Handles Fetch requests.
 
     Args:
-        quotas: of those who take records.
+        quotas: throttles consumers.
     """
 
     def __init__(
@@ -122,7 +122,7 @@ class FetchRequests:
 
 
 class _Writer:
-    """Translates the partitions of one request, there and back."""
+    """Translates the partitions of one request and of its response."""
 
     def __init__(self, asked: FetchRequest) -> None:
         self._is_committed_only = asked.is_committed_only

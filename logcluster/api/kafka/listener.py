@@ -1,4 +1,4 @@
-"""The port for Kafka's clients: takes connections within a bound, and ends them with the node."""
+"""The Kafka listener: accepts connections up to a limit, and closes them when the node stops."""
 
 from __future__ import annotations
 
@@ -41,23 +41,23 @@ log = get_logger("kafka")
 
 
 class KafkaListener:
-    """Serves one port; `start` and `stop` it once.
+    """Serves one port. Call `start` and `stop` once each.
 
     Args:
-        served: what is answered beside ApiVersions.
-        cluster_id: of this broker's cluster; clients that look for another one are told.
-        certificates: says whose certificates are whose, and which are shut out.
-        authentication: says who clients are that prove it by SASL; None: nobody can.
-        access: who may do what.
-        quotas: for how long clients are to be slowed; by default never.
+        served: the APIs other than ApiVersions, with their handlers.
+        cluster_id: the id of this broker's cluster; clients that expect another one get an error.
+        certificates: maps certificates to users, and rejects blocked ones.
+        authentication: authenticates SASL clients; None disables SASL.
+        access: authorizes callers.
+        quotas: decides for how long clients are throttled; by default they never are.
         has_transactions: see `ApiVersions`.
-        ssl: context of the server side, or None for plain TCP.
-        connections_max: the next one is closed at once.
-        idle_ms_max: a connection on which nothing has happened for so long is closed.
-        turns: shared by all long work on this event loop.
-        network: TCP by default; the simulator gives its own.
-        scope: of the requests that are being answered, and of what they leave to be done; it ends with the listener.
-        budget: memory for requests, shared with the node's other ports.
+        ssl: the server context, or None for plaintext.
+        connections_max: further connections are closed immediately.
+        idle_ms_max: a connection that is idle for this long is closed.
+        turns: the budget that all long-running work on this event loop shares.
+        network: TCP by default; the simulator passes its own.
+        scope: owns the tasks of requests and their follow-up work; it closes with the listener.
+        budget: memory for requests, shared with the node's other listeners.
     """
 
     def __init__(  # noqa: PLR0913 - everything that a port has

@@ -1,4 +1,4 @@
-"""Metadata: who is there, and who leads what."""
+"""Metadata: the brokers, topics and partition leaders of the cluster."""
 
 from __future__ import annotations
 
@@ -42,11 +42,11 @@ LOOK_INTERVAL_MS: Final = 20
 
 
 class KafkaMetadataRequests:
-    """Answers from this broker's own image of the cluster.
+    """Handles Metadata requests from this broker's metadata image.
 
     Args:
-        automatic: makes topics that a client asks for and that are not there.
-        turns: shared by all long work on this event loop.
+        automatic: creates requested topics that do not exist.
+        turns: the budget that all long-running work on this event loop shares.
     """
 
     def __init__(

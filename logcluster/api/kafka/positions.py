@@ -1,4 +1,4 @@
-"""ListOffsets and OffsetForLeaderEpoch: where to begin reading, and whether a log is still the one that was read."""
+"""ListOffsets and OffsetForLeaderEpoch: clients use them to find a start offset and to detect log truncation."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ PARTITION_COST: Final = 40
 
 
 class _Named(NamedTuple):
-    """A partition as the requests behind name it."""
+    """A partition in the form that `broker.requests` expects."""
 
     topic: str
     partition: int
@@ -39,7 +39,7 @@ class _Named(NamedTuple):
 
 
 class PositionRequests:
-    """Answers for partitions that are led here."""
+    """Handles offset lookups for the partitions that this broker leads."""
 
     def __init__(self, offsets: OffsetRequests) -> None:
         self._offsets = offsets

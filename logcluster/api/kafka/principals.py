@@ -1,4 +1,4 @@
-"""Principals as Kafka's tools write them."""
+"""Principals in the notation of Kafka's tools."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Produce: the batches of a request go the way of all others, in their order."""
+"""Produce: passes the batches of a request, in order, to the same produce path as the native protocol."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ _BATCH_SIZE_FROM: Final = 12
 
 
 class ProduceRequests:
-    """Answers produce requests, as soon as each may be."""
+    """Handles Produce requests, and responds as soon as each has the required acknowledgements."""
 
     def __init__(self, produce: ProduceHandler, brokers: KafkaBrokers, *, turns: LoopBudget | None = None) -> None:
         self._turns = turns or LoopBudget()

@@ -1,4 +1,4 @@
-"""What a handler of this listener gets and gives, whatever the request is about."""
+"""The types that all request handlers of the Kafka listener receive and return."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ NEVER: Final = 2**15
 
 
 class Api(NamedTuple):
-    """One kind of request, and the versions of it that are served.
+    """A Kafka API and its supported versions.
 
     Attributes:
-        version_min: the lowest that is advertised; some clients go by it.
+        version_min: the lowest advertised version; some clients infer features from it.
         flexible_from: the first version with tagged fields.
-        served_from: versions below are advertised only for the sake of old clients.
-        throttled_from: the first version whose answer begins with the time for which the client is slowed.
+        served_from: lower versions are advertised only for compatibility with old clients.
+        throttled_from: the first version whose response starts with the throttle time.
     """
 
     key: int
@@ -42,7 +42,7 @@ class Api(NamedTuple):
 
 
 class Presence(Protocol):
-    """A client's connection, to those whose work lasts as long as it."""
+    """A client's connection, as seen by handlers whose state lives as long as the connection."""
 
     on_end: tuple[Callable[[], None], ...]
     """Called once it has ended."""
@@ -53,12 +53,12 @@ class Presence(Protocol):
 
 
 class Request(NamedTuple):
-    """A request as it came; its body begins at `start`.
+    """A received request; its body starts at `start`.
 
     Attributes:
-        turns: shared by all long work on this event loop.
-        throttle_ms: for how long the client is slowed because of this request.
-        over_quota: the error for a Produce request that `Quotas.producing` refused.
+        turns: the budget that all long-running work on this event loop shares.
+        throttle_ms: how long the client is throttled because of this request.
+        over_quota: the error for a Produce request that `Quotas.producing` rejected.
     """
 
     api: Api
@@ -87,16 +87,16 @@ def slow_down(request: Request, error: LogClusterError) -> None:
 
 
 class HangUp(NamedTuple):
-    """Instead of an answer: the connection ends, because the protocol has no other way to say so."""
+    """Closes the connection instead of responding, where the protocol has no other way to report an error."""
 
     reason: str
 
 
 class Refusal(tuple[Buffer, ...]):
-    """An answer that says nothing but why there is no other.
+    """A response that contains only an error.
 
     Attributes:
-        ends_connection: nothing can follow on this connection.
+        ends_connection: the connection is closed after the response.
     """
 
     error: LogClusterError
@@ -121,10 +121,10 @@ For a request that takes long it may return who answers it instead; the next req
 
 
 class Served(NamedTuple):
-    """An API and who answers it: one of the two handlers.
+    """An API and its handler. Exactly one of the two handlers is set.
 
     Attributes:
-        begins_at_once: the handler mostly has nothing to wait for, and then needs no task; see `runtime.begun`.
+        begins_at_once: the handler rarely has to wait, so it usually needs no task; see `runtime.eager_task`.
     """
 
     api: Api

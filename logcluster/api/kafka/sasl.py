@@ -1,7 +1,7 @@
-"""SaslHandshake and SaslAuthenticate: a connection says who it is, and says so again before its session ends.
+"""SaslHandshake and SaslAuthenticate: authenticates a connection, and re-authenticates it before it expires.
 
-As in Kafka, who fails is told so a little later, and then the connection ends. A session that has ended serves nothing
-but a new authentication (KIP-368).
+As in Kafka, a failure is reported after a short delay, and then the connection is closed. An expired session
+accepts only a new authentication (KIP-368).
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ FAILURE_DELAY_MS: Final = 100
 
 
 class Authenticating(Presence, Protocol):
-    """A connection that can become somebody's."""
+    """A connection that can be authenticated."""
 
     session: Session
 
@@ -40,7 +40,7 @@ class Authenticating(Presence, Protocol):
 
 
 class SaslRequests:
-    """See the top of the file."""
+    """Handles the SASL requests of Kafka clients."""
 
     def __init__(self, authentication: Authentication, *, clock: Clock) -> None:
         self._authentication = authentication

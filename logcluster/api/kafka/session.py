@@ -1,4 +1,4 @@
-"""Who is at the other end of a connection, as far as it has said so."""
+"""The authentication state of a Kafka connection."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ SASL_AUTHENTICATE_KEY: Final = 36
 
 
 class Authentication(Protocol):
-    """Knows who may come in; see `Authenticator`."""
+    """Verifies the credentials of clients; see `Authenticator`."""
 
     def mechanisms(self, peer: Peer) -> tuple[str, ...]: ...
     def begin(self, mechanism: str, peer: Peer) -> Exchange: ...
@@ -24,13 +24,14 @@ class Authentication(Protocol):
 
 
 class Session:
-    """Of one connection, from its first byte to its last.
+    """The authentication state of one connection, for its whole lifetime.
 
     Attributes:
-        certificate: that the client has shown, in DER form.
-        identity: what the client has proved by SASL; None: nothing yet.
-        exchange: what it is proving.
-        bare_tokens: after SaslHandshake 0, what handles the frames that follow: they are SASL tokens without a header.
+        certificate: the client's certificate in DER form.
+        identity: the identity established by SASL, or None before authentication.
+        exchange: the SASL exchange in progress.
+        bare_tokens: after SaslHandshake v0, the handler of the following frames, which are SASL tokens without a
+            header.
     """
 
     __slots__ = ("bare_tokens", "certificate", "exchange", "identity", "peer")

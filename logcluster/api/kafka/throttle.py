@@ -1,7 +1,7 @@
-"""Slows a client that takes more than its share, as KIP-219 says.
+"""Throttles a client that exceeds its quota, as specified by KIP-219.
 
-What it asks for is done and answered at once. The answer says for how long it is slowed, and for so long this side
-takes up none of its requests, whether it has understood or not.
+The request is handled and its response is sent immediately. The response contains the throttle time, and the
+broker processes no further requests of the connection for that long, whether or not the client honours it.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ TIME_MS_MAX: Final = 2**31 - 1
 
 
 class Throttle:
-    """Of one connection.
+    """The throttling state of one connection.
 
     Args:
-        resume: called when the client is not slowed any more.
+        resume: called when the throttle time is over.
 
     Attributes:
-        is_on: requests are not taken up.
+        is_on: whether request processing is paused.
     """
 
     __slots__ = ("_due_ms", "_end_s", "_quotas", "_resume", "_timer", "is_on")

@@ -1,1 +1,1 @@
-"""The active controller at work: `driver` commits what `core.controller` decides, `sessions` tell the brokers."""
+"""Runs the active controller: `driver` commits the decisions of `core.controller`, `sessions` update brokers."""

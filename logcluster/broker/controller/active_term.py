@@ -1,4 +1,4 @@
-"""What an active controller holds besides its state machine: entries on their way, who waits for them, who listens."""
+"""The state of an active controller besides its state machine: pending entries, their waiters, and sessions."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from logcluster.core.metadata.records import MetadataRecord
 
 @dataclass(slots=True)
 class Pending:
-    """An entry that is proposed and not yet committed, what it makes of the metadata, and who waits for it."""
+    """An entry that is proposed but not committed, the resulting metadata, and the requests that wait for it."""
 
     records: tuple[MetadataRecord, ...]
     image: MetadataImage
@@ -25,7 +25,7 @@ class Pending:
 
 
 class ActiveTerm:
-    """Working state of an active controller, from the first own commit to the loss of leadership."""
+    """The working state of an active controller, from its first committed entry until it loses leadership."""
 
     def __init__(self, controller: Controller, *, term: int, first_index: int) -> None:
         self.controller = controller

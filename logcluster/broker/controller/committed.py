@@ -1,8 +1,9 @@
-"""The committed metadata on every voter: the image, its indexes, and the newest entries for the brokers' sessions.
+"""The committed metadata on every voter: the image, its indexes, and the latest entries for broker sessions.
 
-Large entries, and many at once, are applied in pieces, so that a voter answers its peers in between; an image appears
-when all of its entries are applied. The indexes are kept on every voter, so that the next active controller begins at
-once. While this node is the active one they run ahead with what it has proposed, and `go_back` takes that from them.
+Large entries and long runs of entries are applied in steps, so that the voter can respond to its peers in between.
+An image is published when all its entries are applied. Every voter maintains the indexes, so that the next active
+controller can start immediately. On the active controller the indexes also include proposed entries; `go_back`
+removes those.
 """
 
 from __future__ import annotations
@@ -28,12 +29,12 @@ LARGE_SNAPSHOT_SIZE_BYTES: Final = 1 * MIB
 
 
 class CommittedMetadata:
-    """See the top of the file.
+    """Applies committed entries and snapshots to the metadata of one voter.
 
     Attributes:
-        image: what is committed.
-        state: the indexes over it, or over what the active controller has proposed since.
-        shared: with the broker of this node.
+        image: the committed metadata.
+        state: the indexes over the image, including the entries that the active controller has proposed since.
+        shared: images shared with the broker of this node.
     """
 
     def __init__(self, *, feature_level_max: int, shared: SharedImages | None = None) -> None:

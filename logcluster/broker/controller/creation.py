@@ -1,4 +1,4 @@
-"""Entries that create topics with many partitions: made turn by turn, while the controller does other things."""
+"""Prepares entries that create topics with many partitions over several turns, without blocking the controller."""
 
 from __future__ import annotations
 

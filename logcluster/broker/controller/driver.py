@@ -1,15 +1,17 @@
-"""Runs the controller state machine over the metadata quorum, on every voter.
+"""Runs the controller state machine on top of the metadata quorum, on every voter.
 
-Every voter applies committed entries to `committed`. On the active controller a `ActiveTerm` holds the working state:
-requests are handled one at a time on the event loop, their records replayed into the working state before they are
-proposed, so that requests in flight together see each other, and their responses are released when the entry is
-committed. A request that changes nothing waits for what it saw to be committed. When leadership ends the reign is
-dropped as a whole, with unknown outcome for whoever waits; the next one starts over committed state, in the same term
-if only a proposal was refused. The tasks here are one that ticks and one probe per dropped session.
+Every voter applies committed entries to `committed`. On the active controller, an `ActiveTerm` holds the working
+state. Requests are handled one at a time on the event loop. Their records are replayed into the working state
+before they are proposed, so that concurrent requests see each other, and their responses are released when the
+entry is committed. A request that changes nothing waits until the state that it read is committed. When leadership
+ends, the `ActiveTerm` is discarded and waiting requests fail with an unknown outcome. The next one starts from the
+committed state, in the same Raft term if only a proposal was rejected. The driver runs one timer task, and one
+probe for each dropped session.
 
-What voters say of the feature levels they know is kept here, too, because the quorum itself has no use for it.
+The feature levels that voters report are also kept here, because the quorum does not use them.
 
-Invariants: one writer; an entry has the index its request was told; `committed` is only moved by committed entries.
+Invariants: there is one writer; an entry gets the index that its request was handled with; only committed entries
+change `committed`.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from typing import Final
 from logcluster.broker.controller.active_term import ActiveTerm, Pending
 from logcluster.broker.controller.committed import CommittedMetadata
 from logcluster.broker.controller.creation import PreparedEntry, prepare_entry
-from logcluster.broker.controller.events import Commit, reason_of, tell
+from logcluster.broker.controller.events import Commit, log_commit, reason_of
 from logcluster.broker.controller.ports import BrokerProber, MetadataQuorum
 from logcluster.broker.controller.sessions import SessionFeed
 from logcluster.broker.controller.snapshot_parts import WrittenSnapshot
@@ -70,15 +72,15 @@ STEPS_UNCOMMITTED_MAX: Final = 8
 
 
 class ControllerDriver:
-    """See the top of the file. `async with` runs its tasks.
+    """Connects the controller state machine to the quorum and to broker sessions. `async with` runs its tasks.
 
     Args:
-        node_id: of this node.
-        prober: looks whether a broker's process is there.
-        random: of the stream "controller".
-        snapshot_interval_entries: a snapshot is written at least every so many entries.
-        shared: with the broker of this node.
-        on_fault: told when a task here fails unexpectedly; the node should stop.
+        node_id: the id of this node.
+        prober: checks whether a broker's process is running.
+        random: the random stream "controller".
+        snapshot_interval_entries: the maximum number of entries between snapshots.
+        shared: images shared with the broker of this node.
+        on_fault: called when a task fails unexpectedly; the node should stop.
     """
 
     def __init__(
@@ -100,7 +102,7 @@ class ControllerDriver:
         self._clock = clock
         self._prober = prober
         self._random = random
-        self._reign: ActiveTerm | None = None
+        self._active: ActiveTerm | None = None
         self._metadata = CommittedMetadata(feature_level_max=config.feature_level_max, shared=shared)
         self._voters = Voters(heartbeat_interval_ms=config.voter_heartbeat_interval_ms)
         self._scope = TaskScope("controller", on_fault=on_fault)
@@ -108,7 +110,6 @@ class ControllerDriver:
         self._snapshots = Snapshots(
             self._metadata, self._turns, work_max=self._work_max, interval_entries=snapshot_interval_entries
         )
-        self.on_reign: Callable[[bool], None] | None = None
         self.on_change: Callable[[MetadataImage, MetadataDelta], None] | None = None
         """On the active controller, told the image before each committed entry, and what the entry changed."""
 
@@ -117,7 +118,7 @@ class ControllerDriver:
         return self
 
     async def __aexit__(self, *details: object) -> None:
-        self._end_reign()
+        self._deactivate()
         await self._scope.close()
 
     @property
@@ -128,12 +129,12 @@ class ControllerDriver:
     @property
     def is_active(self) -> bool:
         """Does this node answer controller requests now?"""
-        return self._reign is not None
+        return self._active is not None
 
     @property
     def waiting_count(self) -> int:
         """Requests that wait for their commit."""
-        return 0 if self._reign is None else self._reign.waiting_count
+        return 0 if self._active is None else self._active.waiting_count
 
     @property
     def leader_id(self) -> int | None:
@@ -158,7 +159,7 @@ class ControllerDriver:
     @property
     def controller(self) -> Controller | None:
         """The working state; None unless active. For inspection only."""
-        return None if self._reign is None else self._reign.controller
+        return None if self._active is None else self._active.controller
 
     # What the quorum says.
 
@@ -172,30 +173,30 @@ class ControllerDriver:
 
     def _apply_all(self, entries: Sequence[CommittedEntry]) -> Steps[None]:
         for entry in entries:
-            reign = self._reign
-            pending = reign.pending.pop(entry.index, None) if reign is not None else None
+            active = self._active
+            pending = active.pending.pop(entry.index, None) if active is not None else None
             self._snapshots.note_entry(len(entry.payload))
-            if reign is None or pending is None:
+            if active is None or pending is None:
                 yield from self._metadata.replay(entry)
             else:
-                self._confirm(reign, entry, pending)
+                self._confirm(active, entry, pending)
                 objects_replaced(len(pending.records))
                 yield 1 + len(pending.records) // 5
         yield from self._metadata.publish()
-        if self._reign is not None:
-            for feed in self._reign.feeds.values():
+        if self._active is not None:
+            for feed in self._active.feeds.values():
                 feed.wake()
         self._maybe_snapshot()
 
-    def _confirm(self, reign: ActiveTerm, entry: CommittedEntry, pending: Pending) -> None:
+    def _confirm(self, active: ActiveTerm, entry: CommittedEntry, pending: Pending) -> None:
         before = self.committed
         self._metadata.confirm(entry, pending.image, pending.delta)
         if self.on_change is not None:
             self.on_change(before, pending.delta)
         duration_ms = self._clock.monotonic_ms() - pending.decided_ms
-        tell(before, self.committed, pending.delta, Commit(pending.records, pending.reason, duration_ms))
+        log_commit(before, self.committed, pending.delta, Commit(pending.records, pending.reason, duration_ms))
         failpoint("controller.apply.before_answers")
-        reign.waiting_count -= len(pending.waiters)
+        active.waiting_count -= len(pending.waiters)
         for future, response in pending.waiters:
             if not future.done():
                 future.set_result(response)
@@ -210,24 +211,24 @@ class ControllerDriver:
             CorruptLog, UnsupportedVersion: it cannot be read: the node must stop.
         """
         probe("controller.metadata.snapshot_loaded")
-        invariant(self._reign is None, "an active controller loads no snapshot", index=snapshot.index)
+        invariant(self._active is None, "an active controller loads no snapshot", index=snapshot.index)
         self._snapshots.loaded(WrittenSnapshot(snapshot.index, snapshot.term, snapshot.payload))
         return begin(group_steps(self._metadata.load(snapshot), work_max=self._work_max))
 
     def on_leadership(self, leadership: Leadership) -> None:
         """Note who leads the quorum; "this node" means also that everything committed before is applied."""
-        if self._reign is not None and (not leadership.is_leader or leadership.term != self._reign.term):
-            self._end_reign()
-        if leadership.is_leader and self._reign is None:
-            self._begin_reign(leadership.term)
+        if self._active is not None and (not leadership.is_leader or leadership.term != self._active.term):
+            self._deactivate()
+        if leadership.is_leader and self._active is None:
+            self._activate(leadership.term)
 
-    def _begin_reign(self, term: int) -> None:
+    def _activate(self, term: int) -> None:
         failpoint("controller.reign.before_begin")
         now_ms = self._clock.monotonic_ms()
         controller = Controller(
             self.committed, config=self._config, random=self._random, now_ms=now_ms, state=self._metadata.state
         )
-        self._reign = ActiveTerm(controller, term=term, first_index=self.committed.offset)
+        self._active = ActiveTerm(controller, term=term, first_index=self.committed.offset)
         image = controller.image
         log.info(
             "controller_elected",
@@ -240,26 +241,22 @@ class ControllerDriver:
             partitions_without_leader=controller.state.leaderless_count,
         )
         for broker in self.committed.brokers.values():
-            self._scope.spawn(self._probe(self._reign, broker), name=f"probe-{broker.broker_id}")
-        if self.on_reign is not None:
-            self.on_reign(True)
+            self._scope.spawn(self._probe(self._active, broker), name=f"probe-{broker.broker_id}")
 
-    def _end_reign(self) -> None:
-        reign, self._reign = self._reign, None
-        if reign is None:
+    def _deactivate(self) -> None:
+        active, self._active = self._active, None
+        if active is None:
             return
-        if reign.pending:
+        if active.pending:
             probe("controller.reign.ended_with_requests")
-        log.info("controller_deposed", term=reign.term, requests_in_doubt=reign.waiting_count)
-        for feed in reign.feeds.values():
+        log.info("controller_deposed", term=active.term, requests_in_doubt=active.waiting_count)
+        for feed in active.feeds.values():
             feed.close(self._not_controller())
-        for pending in reign.pending.values():
+        for pending in active.pending.values():
             for future, _ in pending.waiters:
                 if not future.done():
                     future.set_exception(Disconnected("the active controller changed before the request was committed"))
         self._metadata.go_back()
-        if self.on_reign is not None:
-            self.on_reign(False)
 
     def _not_controller(self) -> NotController:
         leader_id = self._quorum.leader_id
@@ -287,44 +284,48 @@ class ControllerDriver:
 
     def submit_nowait(self, request: Request) -> asyncio.Future[Response]:
         """Handle a request now; the future ends at its commit. Raises as `submit` does, short of `Disconnected`."""
-        reign = self._admit(request)
-        result, committed = self._take_step(reign, request)
-        return self._finish(reign, result, committed)
+        active = self._admit(request)
+        result, committed = self._take_step(active, request)
+        return self._finish(active, result, committed)
 
     def _admit(self, request: Request) -> ActiveTerm:
-        reign = self._reign
-        if reign is None:
+        active = self._active
+        if active is None:
             raise self._not_controller()
-        if reign.waiting_count >= CONTROLLER_QUEUE_LENGTH_MAX:
+        if active.waiting_count >= CONTROLLER_QUEUE_LENGTH_MAX:
             raise Overloaded("the controller has too many pending requests")
         if isinstance(request, CreateTopics):
             # A topic gets the defaults of the newest level that everybody knows by now.
-            self._upgrade_if_due(reign)
-            if self._reign is not reign:
+            self._upgrade_if_due(active)
+            if self._active is not active:
                 raise self._not_controller()
-        return reign
+        return active
 
     def _finish(
-        self, reign: ActiveTerm, result: Result, committed: asyncio.Future[Response]
+        self, active: ActiveTerm, result: Result, committed: asyncio.Future[Response]
     ) -> asyncio.Future[Response]:
-        """See to what is left after a first step; returns what ends with the last one."""
+        """Schedule the remaining steps of a change; returns a future that completes with the last one."""
         if result.more is None:
             return committed
         committed.add_done_callback(_retrieve)
         answer: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
-        self._scope.spawn(self._go_on(reign, result.more, committed, answer), name="large-change")
+        self._scope.spawn(self._go_on(active, result.more, committed, answer), name="large-change")
         return answer
 
-    def _take_step(self, reign: ActiveTerm, request: Request) -> tuple[Result, asyncio.Future[Response]]:
+    def _take_step(self, active: ActiveTerm, request: Request) -> tuple[Result, asyncio.Future[Response]]:
         index = self._quorum.last_log_index + 1
-        result = reign.controller.handle(request, now_ms=self._clock.monotonic_ms(), index=index)
-        committed = self._commit(reign, result, index, reason=reason_of(request))
+        result = active.controller.handle(request, now_ms=self._clock.monotonic_ms(), index=index)
+        committed = self._commit(active, result, index, reason=reason_of(request))
         if isinstance(request, RegisterBroker):
-            self._drop_older_feed(reign, request.broker_id)
+            self._drop_older_feed(active, request.broker_id)
         return result, committed
 
     async def _go_on(
-        self, reign: ActiveTerm, request: Request, committed: asyncio.Future[Response], answer: asyncio.Future[Response]
+        self,
+        active: ActiveTerm,
+        request: Request,
+        committed: asyncio.Future[Response],
+        answer: asyncio.Future[Response],
     ) -> None:
         """Take the further steps of a large change, each in a turn of its own; few of them wait for their commit."""
         uncommitted = deque([committed])
@@ -334,9 +335,9 @@ class ControllerDriver:
                 if len(uncommitted) == STEPS_UNCOMMITTED_MAX:
                     await uncommitted.popleft()
                 await self._turns.next()
-                if self._reign is not reign:
+                if self._active is not active:
                     raise self._not_controller()
-                result, committed = self._take_step(reign, more)
+                result, committed = self._take_step(active, more)
                 committed.add_done_callback(_retrieve)
                 uncommitted.append(committed)
                 more = result.more
@@ -351,22 +352,22 @@ class ControllerDriver:
             if not answer.done():
                 answer.set_exception(Disconnected("the controller stopped before it completed a large change"))
 
-    async def _create(self, reign: ActiveTerm, request: CreateTopics) -> Response:
+    async def _create(self, active: ActiveTerm, request: CreateTopics) -> Response:
         entry = await prepare_entry(
-            reign.controller,
+            active.controller,
             request,
             self._turns,
             work_max=self._work_max,
-            is_over=lambda: self._reign is not reign,
+            is_over=lambda: self._active is not active,
         )
-        if self._reign is not reign:
+        if self._active is not active:
             raise self._not_controller()
         index = self._quorum.last_log_index + 1
-        return await self._commit(reign, entry.topics.result, index, reason="", prepared=entry)
+        return await self._commit(active, entry.topics.result, index, reason="", prepared=entry)
 
     def _commit(
         self,
-        reign: ActiveTerm,
+        active: ActiveTerm,
         result: Result,
         index: int,
         *,
@@ -376,46 +377,46 @@ class ControllerDriver:
         future: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
         if result.records:
             if self._quorum.is_transferring:
-                # Refused before the working state knows of it: the hand-over may fail, and the reign go on.
+                # Refused before the working state knows of it: the hand-over may fail, and the active term go on.
                 probe("controller.refused_while_handing_over")
                 raise NotController("a leadership transfer is in progress", term=self._quorum.term)
             if prepared is None:
-                delta = reign.controller.replay(result.records, index=index, term=reign.term)
+                delta = active.controller.replay(result.records, index=index, term=active.term)
             else:
-                delta = reign.controller.add_topics(prepared.topics, index=index, term=reign.term)
+                delta = active.controller.add_topics(prepared.topics, index=index, term=active.term)
             # Known before it is proposed: a quorum of one may commit at once.
             now_ms = self._clock.monotonic_ms()
-            reign.pending[index] = Pending(
-                result.records, reign.controller.image, delta, reason, now_ms, [(future, result.response)]
+            active.pending[index] = Pending(
+                result.records, active.controller.image, delta, reason, now_ms, [(future, result.response)]
             )
-            reign.waiting_count += 1
+            active.waiting_count += 1
             try:
                 failpoint("controller.commit.before_propose")
                 if prepared is None:
-                    payload = encode_batch(result.records, feature_level=reign.controller.image.feature_level)
+                    payload = encode_batch(result.records, feature_level=active.controller.image.feature_level)
                 else:
                     payload = prepared.payload
                 actual_index, committed = self._quorum.propose_nowait(payload)
             except LogClusterError:
                 # The working state holds what nobody proposed.
-                del reign.pending[index]
-                self._end_reign()
+                del active.pending[index]
+                self._deactivate()
                 raise
             committed.add_done_callback(_retrieve)
             invariant(
                 actual_index == index, "an entry is appended at the expected index", index=index, actual=actual_index
             )
             failpoint("controller.commit.after_propose")
-            reign.last_proposed = index
+            active.last_proposed = index
             return future
-        last = reign.pending.get(reign.last_proposed)
+        last = active.pending.get(active.last_proposed)
         if last is not None:
             probe("controller.read.waits_for_commit")
         if last is None:
             future.set_result(result.response)
         else:
             last.waiters.append((future, result.response))
-            reign.waiting_count += 1
+            active.waiting_count += 1
         return future
 
     # What voters say of themselves.
@@ -426,7 +427,7 @@ class ControllerDriver:
         self._voters.heard(node_id, feature_level_max, demands_proof_of_nodes=demands_proof, now_ms=now_ms)
 
     async def create_user(self, request: CreateUser) -> Response:
-        """As `submit`."""
+        """Add what the other voters report about node authentication, then `submit` the request."""
         now_ms, others = self._clock.monotonic_ms(), {voter.node_id for voter in self._quorum.voters} - {self.node_id}
         voters = {node_id: self._voters.demands_proof(node_id, now_ms=now_ms) for node_id in others}
         return await self.submit(replace(request, voters=voters))
@@ -445,8 +446,8 @@ class ControllerDriver:
         assert isinstance(response, UpgradeClusterResult)
         return response
 
-    def _upgrade_if_due(self, reign: ActiveTerm) -> None:
-        request = reign.controller.upgrade_due(self._voter_levels())
+    def _upgrade_if_due(self, active: ActiveTerm) -> None:
+        request = active.controller.upgrade_due(self._voter_levels())
         if request is not None and not self._quorum.is_transferring:
             self._submit_own(request)
 
@@ -463,11 +464,11 @@ class ControllerDriver:
         Raises:
             NotController, StaleBrokerEpoch: the broker must look elsewhere, or register.
         """
-        reign = self._reign
-        if reign is None:
+        active = self._active
+        if active is None:
             raise self._not_controller()
-        self._heard(reign, heartbeat)
-        earlier = reign.feeds.pop(heartbeat.broker_id, None)
+        self._heard(active, heartbeat)
+        earlier = active.feeds.pop(heartbeat.broker_id, None)
         if earlier is not None:
             probe("controller.session.replaced")
             earlier.close(Disconnected("the broker opened another session"))
@@ -478,12 +479,12 @@ class ControllerDriver:
             position_term=metadata_term,
             tail=self._metadata.tail,
             committed=lambda: self.committed,
-            may_shut_down=reign.controller.may_shut_down,
-            sessions=reign.controller.sessions,
+            may_shut_down=active.controller.may_shut_down,
+            sessions=active.controller.sessions,
             snapshots=self._snapshots.for_brokers if takes_snapshot_parts else None,
             turns=self._turns,
         )
-        reign.feeds[heartbeat.broker_id] = feed
+        active.feeds[heartbeat.broker_id] = feed
         log.info("broker_session_opened", broker_id=feed.broker_id, broker_epoch=feed.broker_epoch)
         return feed
 
@@ -493,82 +494,84 @@ class ControllerDriver:
         Raises:
             NotController, StaleBrokerEpoch: the session is over.
         """
-        reign = self._reign
-        if reign is None:
+        active = self._active
+        if active is None:
             raise self._not_controller()
-        self._heard(reign, heartbeat)
+        self._heard(active, heartbeat)
         # A member that waits to leave waits for the others to catch up.
-        for other in reign.feeds.values():
+        for other in active.feeds.values():
             if other.wants_shutdown:
                 other.wake()
 
-    def _heard(self, reign: ActiveTerm, heartbeat: Heartbeat) -> None:
+    def _heard(self, active: ActiveTerm, heartbeat: Heartbeat) -> None:
         index = self._quorum.last_log_index + 1
-        result = reign.controller.handle(heartbeat, now_ms=self._clock.monotonic_ms(), index=index)
+        result = active.controller.handle(heartbeat, now_ms=self._clock.monotonic_ms(), index=index)
         if result.records or result.more is not None:
-            committed = self._commit(reign, result, index, reason=reason_of(heartbeat))
-            self._finish(reign, result, committed).add_done_callback(_retrieve)
+            committed = self._commit(active, result, index, reason=reason_of(heartbeat))
+            self._finish(active, result, committed).add_done_callback(_retrieve)
 
     def close_session(self, feed: SessionFeed) -> None:
         """Note that the stream of a session ended; its broker is probed, then fenced unless it comes back."""
         feed.close(Disconnected("the session was closed"))
-        reign = self._reign
-        if reign is None or reign.feeds.get(feed.broker_id) is not feed:
+        active = self._active
+        if active is None or active.feeds.get(feed.broker_id) is not feed:
             return
-        del reign.feeds[feed.broker_id]
+        del active.feeds[feed.broker_id]
         log.info("broker_session_lost", broker_id=feed.broker_id, broker_epoch=feed.broker_epoch)
-        reign.controller.sessions.dropped(
+        active.controller.sessions.dropped(
             feed.broker_id, broker_epoch=feed.broker_epoch, now_ms=self._clock.monotonic_ms()
         )
-        broker = reign.controller.image.brokers.get(feed.broker_id)
+        broker = active.controller.image.brokers.get(feed.broker_id)
         if broker is not None and broker.broker_epoch == feed.broker_epoch and not self._scope.is_closed:
-            self._scope.spawn(self._probe(reign, broker), name=f"probe-{broker.broker_id}")
+            self._scope.spawn(self._probe(active, broker), name=f"probe-{broker.broker_id}")
 
-    def _drop_older_feed(self, reign: ActiveTerm, broker_id: int) -> None:
-        feed = reign.feeds.get(broker_id)
-        broker = reign.controller.image.brokers.get(broker_id)
+    def _drop_older_feed(self, active: ActiveTerm, broker_id: int) -> None:
+        feed = active.feeds.get(broker_id)
+        broker = active.controller.image.brokers.get(broker_id)
         if feed is not None and broker is not None and feed.broker_epoch != broker.broker_epoch:
-            del reign.feeds[broker_id]
+            del active.feeds[broker_id]
             feed.close(Disconnected("the broker registered again"))
 
-    async def _probe(self, reign: ActiveTerm, broker: BrokerRegistration) -> None:
+    async def _probe(self, active: ActiveTerm, broker: BrokerRegistration) -> None:
         """Look once whether a broker without a session runs; when it surely does not, fence it at once."""
-        if broker.broker_id in reign.feeds:
+        if broker.broker_id in active.feeds:
             return
         outcome = await self._prober.probe(broker)
         is_gone = outcome.is_refused or outcome.incarnation_id not in (None, broker.incarnation_id)
-        if self._reign is not reign or not is_gone or broker.broker_id in reign.feeds:
+        if self._active is not active or not is_gone or broker.broker_id in active.feeds:
             return
         probe("controller.probe.found_dead")
-        reign.controller.sessions.gone(broker.broker_id, broker_epoch=broker.broker_epoch)
-        self._run_due(reign)
+        active.controller.sessions.gone(broker.broker_id, broker_epoch=broker.broker_epoch)
+        self._run_due(active)
 
     async def _tick(self) -> None:
         while True:
             await self._clock.sleep_ms(TICK_INTERVAL_MS)
-            if self._reign is not None and not self._quorum.is_leader:
+            if self._active is not None and not self._quorum.is_leader:
                 # A quorum driver that stopped on a fault says nothing.
-                self._end_reign()
-            if self._reign is None and self._may_reign_again():
+                self._deactivate()
+            if self._active is None and self._may_reactivate():
                 probe("controller.reign.began_again")
-                self._begin_reign(self._quorum.term)
-            if self._reign is not None:
-                self._run_due(self._reign)
+                self._activate(self._quorum.term)
+            if self._active is not None:
+                self._run_due(self._active)
 
-    def _may_reign_again(self) -> bool:
-        """After a refused proposal the reign is over and leadership is not: go on from what is committed by then."""
+    def _may_reactivate(self) -> bool:
+        """After a refused proposal the active term is over and leadership is not: go on from what is committed
+        by then.
+        """
         quorum = self._quorum
         return quorum.is_leader and not quorum.is_transferring and quorum.applied_index == quorum.last_log_index
 
-    def _run_due(self, reign: ActiveTerm) -> None:
-        for request in reign.controller.due(self._clock.monotonic_ms()):
-            if self._reign is not reign:
+    def _run_due(self, active: ActiveTerm) -> None:
+        for request in active.controller.due(self._clock.monotonic_ms()):
+            if self._active is not active:
                 return
             if isinstance(request, FenceBroker):
                 failpoint("controller.fence.before")
             self._submit_own(request)
-        if self._reign is reign:
-            self._upgrade_if_due(reign)
+        if self._active is active:
+            self._upgrade_if_due(active)
 
     def _submit_own(self, request: Request) -> None:
         """Make a request that nobody waits for; what is refused now is due again later."""

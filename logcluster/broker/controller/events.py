@@ -1,8 +1,8 @@
-"""What the active controller tells of each entry it committed: brokers that come and go, leaders that are elected.
+"""Logs the effects of each entry that the active controller commits: broker changes and leader elections.
 
-It tells what is committed, not what was decided, so that a story never has a step that did not happen. A failover of
-thousands of partitions is one line with sums; which partitions, says DEBUG. What partitions make of it on their
-brokers, `replication.role_events` tells.
+Events are logged after the commit, so the log never shows a change that did not happen. A failover of thousands of
+partitions is one event with totals; the individual partitions are logged at DEBUG. `replication.role_events` logs
+the resulting role changes on the brokers.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ class Commit(NamedTuple):
     """A committed entry of the active controller.
 
     Args:
-        reason: why the request was made, as far as it says so.
-        duration_ms: from the decision to the commit.
+        reason: the reason for the request, if it has one.
+        duration_ms: the time from the decision to the commit.
     """
 
     records: tuple[MetadataRecord, ...]
@@ -44,12 +44,12 @@ def reason_of(request: Request) -> str:
     return ""
 
 
-def tell(before: MetadataImage, after: MetadataImage, delta: MetadataDelta, commit: Commit) -> None:
+def log_commit(before: MetadataImage, after: MetadataImage, delta: MetadataDelta, commit: Commit) -> None:
     """Tell what an entry changed."""
     if after.feature_level != before.feature_level:
         log.info("feature_level_raised", feature_level=after.feature_level, previous_feature_level=before.feature_level)
     for broker_id in delta.changed_broker_ids:
-        _tell_broker(before.brokers.get(broker_id), after.brokers.get(broker_id), commit.reason)
+        _log_broker(before.brokers.get(broker_id), after.brokers.get(broker_id), commit.reason)
     for topic in delta.created_topics:
         log.info("topic_created", topic=topic.name, partitions=len(topic.partitions))
     for topic in delta.removed_topics:
@@ -60,10 +60,10 @@ def tell(before: MetadataImage, after: MetadataImage, delta: MetadataDelta, comm
         if earlier is not None and earlier.leader_epoch != partition.leader_epoch
     ]
     if elections:
-        _tell_elections(after, elections, commit)
+        _log_elections(after, elections, commit)
 
 
-def _tell_broker(before: BrokerRegistration | None, after: BrokerRegistration | None, reason: str) -> None:
+def _log_broker(before: BrokerRegistration | None, after: BrokerRegistration | None, reason: str) -> None:
     if after is None:
         if before is not None:
             log.info("broker_unregistered", broker_id=before.broker_id, broker_epoch=before.broker_epoch)
@@ -102,7 +102,7 @@ class _Election(NamedTuple):
         return self.after.is_recovering and not self.before.is_recovering
 
 
-def _tell_elections(after: MetadataImage, elections: Sequence[_Election], commit: Commit) -> None:
+def _log_elections(after: MetadataImage, elections: Sequence[_Election], commit: Commit) -> None:
     def name(partition: PartitionRegistration) -> str:
         return f"{after.topics[partition.topic_id].name}-{partition.partition}"
 

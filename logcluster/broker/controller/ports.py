@@ -1,4 +1,4 @@
-"""What surrounds the controller's driver: the quorum below it, and a look at the processes of brokers."""
+"""The interfaces that the controller driver depends on: the quorum, and probes of broker processes."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from logcluster.core.raft.messages import Voter
 
 
 class MetadataQuorum(Protocol):
-    """What this file needs of the Raft driver."""
+    """The part of the Raft driver that the controller driver uses."""
 
     @property
     def is_leader(self) -> bool: ...
@@ -45,7 +45,7 @@ class ProbeOutcome(Protocol):
 
 
 class BrokerProber(Protocol):
-    """Looks whether a broker's process is there."""
+    """Checks whether a broker's process is running."""
 
     async def probe(self, broker: BrokerRegistration) -> ProbeOutcome:
         """Ask once, within a fraction of a second; never raises for a broker that does not answer."""

@@ -1,7 +1,7 @@
-"""Asks a broker's lane endpoint who is there, to tell a dead process from a broken connection.
+"""Probes a broker's lane endpoint, to distinguish a dead process from a broken connection.
 
-A refused port proves that the process which registered is gone; so does an answer of another process. Silence proves
-nothing.
+A refused connection proves that the registered process has exited, and so does a response from another process. A
+timeout proves nothing.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ PROBE_ATTEMPTS: Final = 2
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
-    """What a probe showed; see `controller_driver.ProbeOutcome`."""
+    """The result of a probe; see `ports.ProbeOutcome`."""
 
     is_refused: bool = False
     incarnation_id: bytes | None = None

@@ -1,8 +1,8 @@
-"""Changes who votes in the metadata quorum, on the active controller: looks at the node's disk, then asks the quorum.
+"""Changes the voters of the metadata quorum on the active controller, after checking the node's disk.
 
-One change at a time. A disk that has to catch up does so after the command was answered; the same command again tells
-how it stands. Nothing of this is stored: a controller that takes over knows the voters, and the same command does what
-is left to do.
+Only one change runs at a time. A new voter may still be catching up when the response is sent; repeating the
+request reports the progress. Nothing is stored: a new controller knows the voters, and the same request performs
+the remaining steps.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ FEATURE_LEVEL_OF_ADDING: Final = 2
 
 
 class VoterChange(StrEnum):
-    """What is to become of a voter."""
+    """The kinds of voter changes."""
 
     ADD = "add"
     REMOVE = "remove"
@@ -45,7 +45,7 @@ class VoterChange(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeVoter:
-    """A request for such a change; see `QuorumChanges.change`."""
+    """A request to change a voter; see `QuorumChanges.change`."""
 
     change: VoterChange
     node_id: int
@@ -53,7 +53,7 @@ class ChangeVoter:
 
 
 class ChangeableQuorum(Protocol):
-    """What this file needs of the Raft driver."""
+    """The part of the Raft driver that voter changes use."""
 
     @property
     def voters(self) -> tuple[Voter, ...]: ...
@@ -71,12 +71,12 @@ class _Running:
 
 
 class QuorumChanges:
-    """See the top of the file.
+    """Adds, removes and replaces voters, one at a time.
 
     Args:
-        configured: where a node listens according to `quorum.voters`, which counts more than the log.
-        metadata: the committed image, which knows where brokers listen.
-        silence_ms_min: a lost disk counts as gone when it has been silent for so long.
+        configured: returns a node's address from `quorum.voters`, which takes precedence over the log.
+        metadata: returns the committed image, which has the addresses of the brokers.
+        silence_ms_min: a voter's old disk counts as lost after it has not responded for this long.
     """
 
     def __init__(

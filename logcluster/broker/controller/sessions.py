@@ -1,8 +1,8 @@
-"""The controller's side of broker sessions: recent committed entries in memory, and each broker's place in them.
+"""The controller's side of broker sessions: recent committed entries, and each broker's position in them.
 
-A feed is a cursor: it holds no copy of what it has yet to send, so a slow broker costs nothing but a snapshot when the
-tail has moved on without it. A snapshot is written once for all, and goes out in parts, some in each turn of the event
-loop; brokers of the first release take it as one message only.
+A feed is a cursor and holds no copy of unsent entries, so a slow broker costs only a snapshot once the tail has
+moved past it. A snapshot is written once for all brokers and sent in parts, a few in each turn of the event loop.
+Brokers of the first release accept it only as a single message.
 """
 
 from __future__ import annotations
@@ -108,7 +108,7 @@ class CommittedTail:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SessionUpdate:
-    """One message to a broker: entries, or a whole image or a part of one instead, and how the broker stands."""
+    """One message to a broker: its state, and either entries, a whole image or a part of an image."""
 
     entries: list[TailEntry]
     snapshot: MetadataImage | None
@@ -124,7 +124,7 @@ class SessionUpdate:
 
 
 class SessionFeed:
-    """Where one broker's session stands; made by `ControllerDriver.open_session`."""
+    """The position of one broker's session. Created by `ControllerDriver.open_session`."""
 
     def __init__(
         self,

@@ -1,7 +1,7 @@
-"""Snapshots of the metadata, written in many turns: for the quorum's log, and for brokers that begin with nothing.
+"""Writes metadata snapshots over many turns, for the quorum's log and for brokers that have no metadata.
 
-Writing a large one takes seconds of work. So brokers get the newest that was written, as long as the entries after it
-are still at hand, and a hundred brokers that start together share one.
+A large snapshot takes seconds to write. Brokers therefore receive the latest existing snapshot while the entries
+after it are still available, and brokers that start together share one.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ SNAPSHOT_SIZE_BYTES: Final = 20 * 1024 * 1024
 
 
 class Snapshots:
-    """See the top of the file.
+    """Decides when a snapshot is due, writes it, and keeps the latest one for brokers.
 
     Attributes:
-        interval_entries: one is due for the log at least every so many entries.
+        interval_entries: the maximum number of log entries between snapshots.
     """
 
     def __init__(self, metadata: CommittedMetadata, turns: LoopBudget, *, work_max: int, interval_entries: int) -> None:

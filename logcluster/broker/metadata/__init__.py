@@ -1,1 +1,1 @@
-"""A broker's place in the cluster: its `session` with the controller, and its copy of the metadata, by `loader`."""
+"""A broker's membership: its `session` with the controller, and the `loader` of its copy of the metadata."""

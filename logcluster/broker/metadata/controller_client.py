@@ -1,8 +1,8 @@
-"""Finds the active controller and calls it: discovery, caching, retries within a deadline. One per node.
+"""Finds and calls the active controller, with caching and retries within a deadline. Each node has one client.
 
-Where the controller is comes from four sources: the last success, the `leader_id` that a `NotController` names, this
-node's own voter, and a probe of all voters at once, of which only one runs at a time. A request whose outcome is
-unknown is sent again only where that does no harm.
+The controller's location comes from four sources: the last successful call, the `leader_id` of a `NotController`
+error, this node's own voter, and a probe of all voters, of which only one runs at a time. A request with an
+unknown outcome is retried only if that is safe.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ Answer = TypeVar("Answer")
 
 
 class Channels(Protocol):
-    """Where channels to peers come from."""
+    """Provides channels to peers."""
 
     def channel(self, endpoint: Endpoint) -> grpc.aio.Channel:
         """The channel to an endpoint; cheap, connects on use."""
@@ -48,13 +48,13 @@ class Channels(Protocol):
 
 
 class ControllerClient:
-    """See the top of the file.
+    """The client through which a node calls the active controller.
 
     Args:
-        voters: lane endpoints of the quorum's nodes, as configured; those that came later are learned from the others.
-        random: jitter.
-        broker_id: on whose behalf; None for a node without a broker.
-        quorum_leader: whom this node's voter, if it has one, takes for the leader; it may know late of a failure.
+        voters: the configured lane endpoints of the voters. Voters that were added later are learned from the others.
+        random: the source of jitter.
+        broker_id: the id of this node's broker, or None if it has none.
+        quorum_leader: returns the leader according to this node's voter, if it has one. It may be out of date.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""What the metadata say of users and rights, as soon as this node can know it."""
+"""Provides the users and ACLs of the metadata once this node has caught up."""
 
 from __future__ import annotations
 
@@ -9,13 +9,15 @@ from logcluster.core.metadata.rights_image import RightsImage
 
 
 class KnownRights:
-    """Gives the newest rights; None while this node catches up.
+    """Returns the latest users and ACLs, or None while this node is catching up.
 
-    A node that starts applies old metadata first: those of a time without users would let everybody in.
+    A starting node applies old metadata first. Metadata from before the first user would give every client full
+    access.
 
     Args:
-        image: the newest metadata of this node.
-        is_caught_up: whether an image has all that was committed before this node started; not asked again after a yes.
+        image: returns the latest metadata of this node.
+        is_caught_up: whether an image contains everything committed before this node started. It is not called again
+            once it has returned True.
     """
 
     def __init__(self, image: Callable[[], MetadataImage], is_caught_up: Callable[[MetadataImage], bool]) -> None:

@@ -1,7 +1,7 @@
-"""The broker's copy of the metadata: committed entries in, images and deltas out, in one order for everybody.
+"""The broker's copy of the metadata: applies committed entries, and publishes images and deltas in order.
 
-The loader keeps its own position, so that a session which breaks goes on where it stopped, with whichever controller
-is active then. It never goes back: what is older than the position is skipped.
+The loader tracks its own position, so a broken session resumes there, with whichever controller is active. It
+never moves backwards: older entries are skipped.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ RECORDS_PER_TURN: Final = 300
 
 
 class MetadataPublisher(Protocol):
-    """Somebody who follows the metadata."""
+    """A component that is notified of metadata changes."""
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         """Take the next image and what changed since the one before; called on the event loop, must not block."""
@@ -33,11 +33,11 @@ class MetadataPublisher(Protocol):
 
 
 class MetadataLoader:
-    """Applies what the active controller sends. Small entries that arrive together make one image and one delta.
+    """Applies the entries from the active controller. Small entries that arrive together produce one image.
 
     Args:
-        feature_level_max: the newest level that this node knows; metadata above it are refused.
-        shared: with the voter of this node, if it has one.
+        feature_level_max: the highest level that this node supports; metadata of a higher level is rejected.
+        shared: images shared with the voter of this node, if it has one.
     """
 
     def __init__(self, *, feature_level_max: int = FEATURE_LEVEL_MAX, shared: SharedImages | None = None) -> None:

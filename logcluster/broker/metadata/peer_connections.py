@@ -1,7 +1,7 @@
-"""Connections to all brokers, opened before anybody needs them.
+"""Opens connections to all brokers before they are needed.
 
-When a leader is lost, its followers turn to another broker, and brokers to another controller. Writes wait meanwhile,
-so every round trip counts, and so do those by which nodes prove to one another what they are.
+When a leader fails, its followers switch to another broker, and brokers switch to another controller. Writes wait
+in the meantime, so every round trip matters, including those of node authentication.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from logcluster.runtime.scope import TaskScope
 
 
 class Channels(Protocol):
-    """What gives the channel to a peer; `ChannelPool` is one."""
+    """Provides the channel to a peer; `ChannelPool` implements it."""
 
     def channel(self, endpoint: Endpoint) -> Any: ...
 
 
 class PeerConnections:
-    """A metadata publisher that has this node meet every broker that registers, itself too; `close` it."""
+    """A metadata publisher that connects to every registered broker, including this one. Call `close` when done."""
 
     def __init__(self, channels: Channels) -> None:
         self._channels = channels

@@ -1,4 +1,4 @@
-"""Producer ids for this broker's clients, from blocks that the controller gives to nobody else."""
+"""Allocates producer ids from blocks that the controller assigns exclusively to this broker."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from logcluster.runtime.failpoints import failpoint
 
 
 class ProducerIdSource(Protocol):
-    """Where blocks come from."""
+    """Provides blocks of producer ids."""
 
     async def allocate_producer_ids(self) -> tuple[int, int]:
         """First id and how many; raises LogClusterError."""
@@ -17,7 +17,7 @@ class ProducerIdSource(Protocol):
 
 
 class ProducerIds:
-    """Hands out ids one by one; one request to the controller at a time, however many clients wait."""
+    """Allocates ids one by one. At most one request to the controller is in flight, however many clients wait."""
 
     def __init__(self, source: ProducerIdSource) -> None:
         self._source = source

@@ -1,7 +1,8 @@
-"""Committed entries in, the next images of the metadata out: the same on voters and brokers.
+"""Builds metadata images from committed entries, in the same way on voters and brokers.
 
-Small entries that come together make one image, since each image costs copies of the maps above what changed. A large
-one makes an image of its own, in pieces, so that others have their turn in between; the image appears at once.
+Small entries that arrive together produce one image, because each image copies the maps that contain a change. A
+large entry produces its own image in steps, so that other tasks can run in between; the image is published
+atomically.
 """
 
 from __future__ import annotations
@@ -24,12 +25,12 @@ RECORDS_PER_IMAGE_MAX: Final = 1_000
 
 
 class Replay:
-    """See the top of the file. Every iterator yields what its pieces cost, in records that are applied.
+    """Applies entries and publishes the images. Each iterator yields the cost of its steps, in applied records.
 
     Args:
-        newest: gives the image that was shown last.
-        show: takes the next image, and what changed since the one before; also costs something.
-        shared: what this node's voter and broker need not both apply.
+        newest: returns the image that was published last.
+        show: publishes the next image and its delta; it also has a cost.
+        shared: results that this node's voter and broker share, so that only one of them applies an entry.
     """
 
     def __init__(

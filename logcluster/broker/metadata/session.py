@@ -1,10 +1,11 @@
-"""Life of this broker in the cluster: registration, the session with the active controller, controlled shutdown.
+"""The lifecycle of this broker: registration, the session with the active controller, and controlled shutdown.
 
-The session is one stream: heartbeats out, committed metadata in. When it breaks, or goes silent for a session timeout,
-the broker looks for the active controller at once and goes on from its own position. `StaleBrokerEpoch` means that the
-registration is not the current one: it registers again. Some refusals end the broker: another live process under its
-id (after two session timeouts, since its own predecessor may still count as alive), another cluster, metadata that
-this version cannot read, and settings that the cluster does not allow.
+The session is one stream that sends heartbeats and receives committed metadata. When it breaks, or is silent for a
+session timeout, the broker immediately looks for the active controller and resumes from its own position.
+`StaleBrokerEpoch` means that the registration is outdated, and the broker registers again. Some errors are fatal:
+another live process has the same id (after two session timeouts, because the broker's own predecessor may still
+count as alive), the cluster id differs, this version cannot read the metadata, or the cluster does not allow the
+broker's settings.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ UNANSWERED_MAX: Final = 1_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BrokerIdentity:
-    """Who this broker is, where it listens and what it knows; `incarnation_id` is random per process."""
+    """This broker's identity, addresses and capabilities. `incarnation_id` is random for each process."""
 
     cluster_id: str
     broker_id: int
@@ -70,14 +71,16 @@ class BrokerIdentity:
 
 
 class BrokerLifecycle:
-    """See the top of the file. `async with` runs it; leaving the block ends the session without a controlled shutdown.
+    """Registers a broker and maintains its session.
+
+    `async with` runs it. Leaving the block closes the session without a controlled shutdown.
 
     Args:
         previous_broker_epoch: from the clean-shutdown marker; None after an unclean stop.
-        on_fatal: told when this broker can never be a member, or cannot go on; the node should stop.
-        failed_replicas: replicas whose log is damaged, with leader epochs; every heartbeat carries them. Call
+        on_fatal: called when this broker cannot join the cluster or cannot continue; the node should stop.
+        failed_replicas: returns the replicas whose log is damaged, with their leader epochs, for every heartbeat. Call
             `heartbeat_soon` when they change.
-        is_disk_full: whether others should lead users' topics; as above.
+        is_disk_full: whether other brokers should lead user topics. Call `heartbeat_soon` when it changes.
     """
 
     def __init__(
@@ -103,7 +106,7 @@ class BrokerLifecycle:
         self.storage_use: Callable[[], Mapping[str, int]] = dict
         """What the partitions take that are led here, by topic prefix; every heartbeat carries it."""
         self.waiting_use: Callable[[], Mapping[str, int]] = dict
-        """The same for the scheduled and prepared records that are coordinated here."""
+        """Returns the storage used by the scheduled and prepared records that this broker coordinates."""
         self.on_exhausted: Callable[[Iterable[str], Iterable[str]], None] = lambda exhausted, reserved: None
         """Called for every response with the topic prefixes that have no room; see `StorageUses`."""
         self._identity = identity

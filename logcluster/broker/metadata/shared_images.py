@@ -1,8 +1,8 @@
-"""Images of the committed metadata that a node's voter and its broker share, so that each entry is applied once.
+"""Shares committed metadata images between a node's voter and its broker, so that each entry is applied once.
 
-Both get every entry: the voter from the quorum, the broker from the active controller, in any order. Whoever is first
-to apply one leaves here what came of it. That is the same for both: an entry's index and term name all that is before
-it, and only what is committed comes here.
+Both receive every entry, in either order: the voter from the quorum, and the broker from the active controller.
+The first to apply an entry stores the result here. The result is the same for both, because an entry's index and
+term identify all entries before it, and only committed entries are stored.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ STEPS_MAX: Final = 32
 
 
 class Step(NamedTuple):
-    """What an entry made of the image before it."""
+    """The result of applying one entry to the previous image."""
 
     image: MetadataImage
     delta: MetadataDelta
 
 
 class SharedImages:
-    """See the top of the file.
+    """A cache of the images that recent entries produced.
 
     Attributes:
-        voters: the newest image that the voter has.
+        voters: the latest image of the voter.
     """
 
     def __init__(self) -> None:

@@ -1,1 +1,1 @@
-"""One voter of the metadata quorum at work: `driver` performs the effects of `core.raft`, `peer` calls the others."""
+"""Runs one voter of the metadata quorum: `driver` performs the effects of `core.raft`, `peer` calls the others."""

@@ -1,8 +1,8 @@
-"""Tells the application of the log what is committed and who leads, in order, and gives it time.
+"""Notifies the log's application of committed entries and leadership changes, in order.
 
-A snapshot or a large entry may take the application many turns of the event loop. Meanwhile the quorum goes on: it
-votes, follows and answers. Only news of the application's own wait, leadership included, so that an application that
-leads knows everything before.
+The application may need many turns of the event loop for a snapshot or a large entry. The quorum continues to
+vote, replicate and respond in the meantime. Only the notifications wait, including those of leadership, so that an
+application that becomes the leader has applied all earlier entries.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ News = Apply | ApplySnapshot | LeadershipChanged
 
 
 class CommitDispatcher:
-    """See the top of the file.
+    """Queues the notifications for a `RaftListener` and delivers them in order.
 
     Args:
-        scope: of the task that goes on with what takes long.
-        on_applied: called with entries that the listener has applied.
-        announce: tells the listener of leadership.
+        scope: owns the task that continues long-running work.
+        on_applied: called with the entries that the listener has applied.
+        announce: notifies the listener of a leadership change.
 
     Attributes:
-        applied_index: last index that the listener was told of, and is done with.
+        applied_index: the last index that the listener has finished applying.
     """
 
     def __init__(
@@ -48,24 +48,24 @@ class CommitDispatcher:
         self._announce = announce
         self._turns = LoopBudget()
         self._news: deque[News] = deque()
-        self._is_telling = False
+        self._is_dispatching = False
         self._has_stopped = False
 
     def stop(self) -> None:
         """Tell nothing more."""
         self._has_stopped = True
 
-    def tell(self, news: News) -> None:
+    def dispatch(self, news: News) -> None:
         """Tell it now, or after what is being told."""
         self._news.append(news)
-        if self._is_telling:
+        if self._is_dispatching:
             return
-        self._is_telling = True
+        self._is_dispatching = True
         rest: Remainder | None = None
         while self._news and rest is None:
             rest = begin(self._steps(self._news.popleft()))
         if rest is None:
-            self._is_telling = False
+            self._is_dispatching = False
         else:
             probe("raft.listener.takes_turns")
             self._scope.spawn(self._go_on(rest), name="listener")
@@ -76,7 +76,7 @@ class CommitDispatcher:
             if self._has_stopped:
                 return
             rest = begin(self._steps(self._news.popleft()) if rest is None else rest)
-        self._is_telling = False
+        self._is_dispatching = False
 
     def _steps(self, news: News) -> Remainder:
         match news:

@@ -1,9 +1,9 @@
-"""Runs `core.raft.node` on real time, disk and peers: persists, then sends what depends on it, then applies.
+"""Runs `core.raft.node` with a real clock, disk and peers: persists, sends the dependent messages, then applies.
 
-The node is stepped synchronously on the event loop, so a proposer learns its index before it awaits anything. Answers
-that promise durability wait for `writer`; a leader's own append requests do not. A write that failed, or a violated
-invariant, stops the driver for good: what is on disk is then unknown, and only a restart finds out. Neighbours:
-`writer`, `teller`, `peer`, `api.raft_service`.
+The node is stepped synchronously on the event loop, so a proposer learns its index before it awaits anything.
+Responses that promise durability wait for `writer`; a leader's own append requests do not. A failed write or a
+violated invariant stops the driver permanently, because the state on disk is then unknown until a restart. Related
+modules: `writer`, `commit_dispatcher`, `peer`, `api.raft_service`.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from logcluster.broker.raft.ports import (
     ask_peer,
     hindrance,
     is_refused,
+    log_bootstrap_event,
     refusal_error,
-    tell_operator,
 )
 from logcluster.broker.raft.writer import RaftWriter
 from logcluster.core.raft.config import RaftConfig
@@ -89,14 +89,14 @@ log = get_logger("raft")
 
 
 class RaftDriver:
-    """One voter (or a node that waits to become one) at work; `async with driver:` runs it.
+    """Runs one voter, or a node that is waiting to become one. Use `async with driver:`.
 
     Args:
         config: settings and identity.
         store: its durable state; the caller closes it after the driver.
-        peers: gives the port to a node; asked for each call, so the caller may replace connections.
-        listener: told what is committed and who leads, synchronously, in order, on the event loop.
-        on_fault: told once when the driver had to stop; by default leaving the block raises the cause.
+        peers: returns the `RaftPeer` of a node. It is called for each request, so the caller may replace connections.
+        listener: notified of commits and leadership changes, synchronously and in order, on the event loop.
+        on_fault: called once if the driver has to stop; by default, leaving the block raises the cause.
     """
 
     def __init__(
@@ -125,7 +125,7 @@ class RaftDriver:
         self._failure: BaseException | None = None
         self._effects: deque[Effect] = deque()
         self._is_draining = False
-        self._teller = CommitDispatcher(
+        self._dispatcher = CommitDispatcher(
             listener, self._scope, on_applied=self._answer_proposers, announce=self._announce
         )
         self._writer = RaftWriter(
@@ -208,7 +208,7 @@ class RaftDriver:
     @property
     def applied_index(self) -> int:
         """Last index that the listener was told of."""
-        return self._teller.applied_index
+        return self._dispatcher.applied_index
 
     @property
     def last_log_index(self) -> int:
@@ -432,9 +432,9 @@ class RaftDriver:
             case SendAfterDurable():
                 self._writer.send_after_write(effect)
             case Apply() | ApplySnapshot() | LeadershipChanged():
-                self._teller.tell(effect)
+                self._dispatcher.dispatch(effect)
             case BootstrapChanged() | StrangerNoticed():
-                tell_operator(effect, self._config.node_id)
+                log_bootstrap_event(effect, self._config.node_id)
             case Accepted(causality_id=causality_id, index=index):
                 self._accepted(causality_id, index)
             case Refused():
@@ -550,7 +550,7 @@ class RaftDriver:
             return
         self._is_stopped = True
         self._writer.stop()
-        self._teller.stop()
+        self._dispatcher.stop()
         self._fail_uncommitted("the node stopped before the commit; the outcome is unknown")
         for inbound in self._inbound.values():
             if not inbound.done():

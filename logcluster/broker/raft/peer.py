@@ -1,4 +1,4 @@
-"""The real `RaftPeer`: generated stubs over whatever carrier the stub was built on; cuts snapshots into chunks."""
+"""The production `RaftPeer`: calls generated stubs over any transport, and splits snapshots into chunks."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ Answer = TypeVar("Answer")
 
 
 class RaftStub(Protocol):
-    """What is used of the generated `RaftServiceStub`; each takes a request and `timeout` in seconds."""
+    """The methods of `RaftServiceStub` that are used. Each takes a request and a `timeout` in seconds."""
 
     Vote: Callable[..., Any]
     AppendEntries: Callable[..., Any]
@@ -60,11 +60,11 @@ class StubRaftPeer:
     """Calls one node through generated stubs.
 
     Args:
-        stub: gives the stub for each call, so that the connection may be replaced.
+        stub: returns the stub for each call, so that the connection may be replaced.
         cluster_id: sent with every request and checked by the peer.
-        translate: turns a carrier's error into ours.
-        on_answer: told with every answer to `append_entries` the newest feature level that the peer knows, and whether
-            it lets only nodes do what is for nodes.
+        translate: converts a transport error to a `LogClusterError`.
+        on_answer: called for every response to `append_entries` with the highest feature level that the peer supports,
+            and whether the peer authenticates other nodes.
     """
 
     def __init__(

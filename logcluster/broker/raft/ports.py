@@ -1,4 +1,4 @@
-"""What surrounds a `RaftDriver`: the application it tells, the peers it calls, and how its refusals read as errors."""
+"""The interfaces of a `RaftDriver` to its application and its peers, and its messages for operators."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class CommittedEntry:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Leadership:
-    """Who leads the quorum; `is_leader` means this node leads and its applied state is complete."""
+    """The leader of the quorum. `is_leader` means that this node leads and its applied state is complete."""
 
     term: int
     leader_id: int | None
@@ -71,8 +71,8 @@ def begin(steps: Remainder) -> Remainder | None:
 class RaftListener(Protocol):
     """The application of the log. Called synchronously on the event loop, in order; must not block or raise.
 
-    It may call `propose_nowait` and `compact` of the driver from within a call. What takes long it may do in steps: it
-    is told nothing more before they are done, while the quorum goes on.
+    It may call the driver's `propose_nowait` and `compact` from within a call. It may do long work in steps, and
+    receives no further notification until they are done; the quorum continues in the meantime.
     """
 
     def on_committed(self, entries: Sequence[CommittedEntry]) -> Remainder | None:
@@ -95,8 +95,8 @@ class RaftListener(Protocol):
 class RaftPeer(Protocol):
     """Calls to one other node.
 
-    All raise LogClusterError or OSError if no answer came within `timeout_ms`, whether or not the request arrived.
-    Cancellation: the request may have arrived.
+    Every method raises LogClusterError or OSError if there is no response within `timeout_ms`, whether or not the
+    request arrived. Cancellation: the request may have arrived.
     """
 
     async def vote(self, request: VoteRequest, *, timeout_ms: int) -> VoteResponse: ...
@@ -159,7 +159,9 @@ _REFUSAL_MESSAGES: dict[RefusalReason, str] = {
     RefusalReason.WRONG_DIRECTORY: "the request is addressed to a different disk of this node",
 }
 _REFUSAL_HINTS: dict[RefusalReason, str] = {
-    RefusalReason.CHANGE_IN_PROGRESS: "wait for the change to complete; `logcluster cluster quorum describe` shows its progress",
+    RefusalReason.CHANGE_IN_PROGRESS: (
+        "wait for the change to complete; `logcluster cluster quorum describe` shows its progress"
+    ),
     RefusalReason.NOT_CAUGHT_UP: (
         "check that the node is running and that the leader can reach its lane port, then try again"
     ),
@@ -180,7 +182,7 @@ def refusal_error(refused: Refused) -> LogClusterError:
     return error_type(message, hint=hint, leader_id=refused.leader_id)
 
 
-def founding_reason(report: BootstrapReport) -> str:
+def bootstrap_reason(report: BootstrapReport) -> str:
     """Why this voter takes no part in elections yet, for people."""
     if report.obstacles:
         return "; ".join(f"voter {node_id}: {obstacle.value}" for node_id, obstacle in report.obstacles)
@@ -191,11 +193,11 @@ def founding_reason(report: BootstrapReport) -> str:
 
 def hindrance(node: RaftNode) -> str | None:
     """What may keep the quorum without a leader, or this node out of it, for people; None if nothing is known."""
-    report = node.founding
+    report = node.bootstrap_report
     if report is not None and is_refused(node):
-        return f"{founding_reason(report)}; next: {next_steps(report, node.node_id)}"
+        return f"{bootstrap_reason(report)}; next: {next_steps(report, node.node_id)}"
     if report is not None:
-        return founding_reason(report)
+        return bootstrap_reason(report)
     if is_refused(node):
         return f"this node is registered as a voter with a different disk; next: {_replace(node.node_id)}"
     if node.strangers:
@@ -205,8 +207,10 @@ def hindrance(node: RaftNode) -> str | None:
 
 def is_refused(node: RaftNode) -> bool:
     """Whether the voters know another disk of this node, or not this node."""
-    if node.founding is not None:
-        return any(obstacle in {Obstacle.NOT_A_VOTER, Obstacle.NOT_ADDED} for _, obstacle in node.founding.obstacles)
+    if node.bootstrap_report is not None:
+        return any(
+            obstacle in {Obstacle.NOT_A_VOTER, Obstacle.NOT_ADDED} for _, obstacle in node.bootstrap_report.obstacles
+        )
     return any(voter.node_id == node.node_id for voter in node.voters) and not node.is_voter
 
 
@@ -248,7 +252,7 @@ def stranger_warning(node_id: int) -> str:
     )
 
 
-def tell_operator(effect: BootstrapChanged | StrangerNoticed, node_id: int) -> None:
+def log_bootstrap_event(effect: BootstrapChanged | StrangerNoticed, node_id: int) -> None:
     """Log what an operator should know of a cluster that cannot begin, or of a voter that would begin anew."""
     if isinstance(effect, StrangerNoticed):
         log.warning("voter_without_history", voter_id=effect.node_id, reason=stranger_warning(effect.node_id))
@@ -257,6 +261,6 @@ def tell_operator(effect: BootstrapChanged | StrangerNoticed, node_id: int) -> N
     if report is None:
         log.info("quorum_joined")
     elif report.obstacles:
-        log.warning("quorum_not_founded", reason=founding_reason(report), hint=next_steps(report, node_id))
+        log.warning("quorum_not_founded", reason=bootstrap_reason(report), hint=next_steps(report, node_id))
     else:
-        log.info("quorum_waits", reason=founding_reason(report))
+        log.info("quorum_waits", reason=bootstrap_reason(report))

@@ -1,7 +1,7 @@
-"""What a voter has to have on disk before it may say so: writes in order, and the messages that wait for them.
+"""Writes a voter's state to disk in order, and holds back the messages that depend on those writes.
 
-All writes that are ready are stored as one synced batch off the event loop (group commit). What promises durability is
-held back until its write is on disk.
+All pending writes are stored as one synced batch off the event loop (group commit). A message that promises
+durability is sent only after its write is on disk.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from logcluster.storage.raft_store import RaftStore
 
 
 class RaftWriter:
-    """See the top of the file; `run` it in a task, and `stop` it.
+    """The write queue of one voter. Call `run` in a task, and `stop` to finish.
 
     Args:
         release: sends a message whose write is on disk.
-        on_written: called with the newest write that is on disk, after what waited for it was sent.
+        on_written: called with the latest durable write, after the messages that waited for it were sent.
     """
 
     def __init__(

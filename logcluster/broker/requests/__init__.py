@@ -1,1 +1,1 @@
-"""What clients may ask of a broker."""
+"""Client requests, independent of the protocol. ACLs, quotas, limits and auditing are applied here."""

@@ -1,8 +1,8 @@
-"""Who may do what: one decision, asked for wherever a request comes in, before anything is looked up for it.
+"""Authorizes requests. Every request is checked here before any resource is looked up for it.
 
-The rules are those of the metadata (`core.rights.authorizer`), in Kafka's terms (`NEEDS`). A node of the cluster may do
-everything, and what is for nodes no rule can give. Until this node knows the metadata, nobody else gets more than the
-node's status: who asks may turn out to have no right.
+The ACLs come from the metadata (`core.rights.authorizer`), and `NEEDS` maps operations to Kafka's terms. Cluster
+nodes have full access, and no ACL can grant the operations that are reserved for them. Until this node has loaded
+the metadata, other callers can only read its status, because their permissions are unknown.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ DECISIONS_REMEMBERED_MAX: Final = 20_000
 
 
 class Operation(IntEnum):
-    """What a caller wants to do, and with what kind of thing; its name is given beside it."""
+    """An action on a type of resource. The name of the resource is passed separately."""
 
     READ_TOPIC = auto()
     WRITE_TOPIC = auto()
@@ -121,14 +121,15 @@ _WITHOUT_USERS: Final = RightsImage()
 
 
 class Access:
-    """Decides for one node.
+    """Authorizes the requests of one node.
 
     Args:
-        rights: what the metadata say now; None while this node does not know them. By default a cluster without users.
-        demands_proof_of_nodes: nobody is a node who did not prove it. Otherwise anybody may act as one as long as the
-            cluster has no users.
+        rights: returns the current users and ACLs, or None until this node has loaded them. The default is a cluster
+            without users.
+        demands_proof_of_nodes: only callers that authenticated as nodes are nodes. Otherwise any caller may act as a
+            node while the cluster has no users.
         requires_authentication: anonymous callers may only authenticate.
-        on_refused: told who wanted to do what, and with which thing; not of those who only wanted to look.
+        on_refused: called with the caller, operation and resource of each denied request, except describe operations.
     """
 
     def __init__(
@@ -162,7 +163,7 @@ class Access:
         if self._rights() is self._decided_by and self._decisions.get((caller, operation, name)):
             return
         if not self._is_known():
-            self._check_unknowing(caller, operation)
+            self._check_without_metadata(caller, operation)
             return
         if operation in _NEVER_INTERNAL and is_internal(name):
             raise InvalidTopic(f"{name!r} is an internal topic; only brokers may write to it", hint=INTERNAL_TOPIC_HINT)
@@ -176,7 +177,7 @@ class Access:
             BrokerNotAvailable, NotReady: this node does not know yet.
         """
         if not self._is_known():
-            self._check_unknowing(caller, operation)
+            self._check_without_metadata(caller, operation)
             return True
         return not (operation in _NEVER_INTERNAL and is_internal(name)) and self._is_allowed(caller, operation, name)
 
@@ -187,11 +188,11 @@ class Access:
             BrokerNotAvailable: this node does not know yet.
         """
         if not self._is_known():
-            raise _unknowing(BrokerNotAvailable)
+            raise _metadata_not_loaded(BrokerNotAvailable)
         return self._authorizer.decide(question)
 
     def must_authenticate(self, principal: str) -> bool:
-        """See `Authorizer.must_authenticate`."""
+        """Whether this principal is anonymous on a node that requires authentication."""
         return self._authorizer.must_authenticate(principal)
 
     def sees_all(self, caller: Caller) -> bool:
@@ -201,7 +202,7 @@ class Access:
             BrokerNotAvailable, NotReady: this node does not know yet.
         """
         if not self._is_known():
-            self._check_unknowing(caller, Operation.DESCRIBE_CLUSTER)
+            self._check_without_metadata(caller, Operation.DESCRIBE_CLUSTER)
         return caller.is_node or self._authorizer.may_do_all(caller.principal)
 
     def allowed_operations(
@@ -248,7 +249,7 @@ class Access:
             self._decisions.clear()
         return rights is not None
 
-    def _check_unknowing(self, caller: Caller, operation: Operation) -> None:
+    def _check_without_metadata(self, caller: Caller, operation: Operation) -> None:
         """Decide before the metadata are known: nodes have to come in, for without them they never will be."""
         if operation is Operation.AUTHENTICATE or caller.is_node:
             return
@@ -257,7 +258,7 @@ class Access:
         if operation is not Operation.ACT_AS_NODE:
             # Who only looks for brokers learns that this one is starting; others have to look for brokers again.
             error_type = NotReady if operation is Operation.CONNECT else BrokerNotAvailable
-            raise _unknowing(error_type)
+            raise _metadata_not_loaded(error_type)
         if self._demands_proof:
             raise self._refuse(caller, operation, "")
 
@@ -313,7 +314,7 @@ def _question(
     )
 
 
-def _unknowing(error_type: type[LogClusterError]) -> LogClusterError:
+def _metadata_not_loaded(error_type: type[LogClusterError]) -> LogClusterError:
     return error_type(
         "this node has not loaded the cluster's users and ACLs yet", hint="retry later, or connect to another node"
     )

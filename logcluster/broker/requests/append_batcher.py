@@ -1,9 +1,9 @@
-"""Appends what clients brought in one turn of the event loop: the batches of each partition together, in their order.
+"""Appends the batches that arrived in one turn of the event loop, grouped by partition and in order.
 
-Writing, offering to followers, moving on and answering are done for all of them at once. That costs a batch a fraction
-of what it would alone, and a batch that comes alone no more.
+Writing, offering to followers, advancing the high watermark and responding happen once per group. This reduces the
+cost per batch under load, and adds none for a single batch.
 
-Invariant: who leads is asked when the batches are appended, in the same turn.
+Invariant: leadership is checked in the same turn in which the batches are appended.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ TOGETHER_SIZE_BYTES_MAX: Final = 256 * KIB
 
 
 class Call(Protocol):
-    """The request that brought a batch; see `produce.ProduceCall`."""
+    """The request that contained a batch; see `produce.ProduceCall`."""
 
     acks_all: bool
     count: int
@@ -52,7 +52,7 @@ class Call(Protocol):
 
 
 class Produced(NamedTuple):
-    """Where a batch stands in the log."""
+    """The position of an appended batch in the log."""
 
     base_offset: int
     log_append_time_ms: int
@@ -66,7 +66,7 @@ Member = tuple[Call, Any]
 
 
 class Place:
-    """Where a caller's batches for one partition go in one turn; what is the same for all of them."""
+    """The destination of one caller's batches for one partition in one turn, and the state that they share."""
 
     __slots__ = ("caller", "is_new", "leadership", "partition", "waiting", "watches_keys")
 
@@ -83,11 +83,11 @@ class Place:
 
 
 class AppendBatcher:
-    """See the top of the file.
+    """Collects the batches of one turn and appends them per partition.
 
     Args:
-        turns: told what it costs to begin a log.
-        end_turn: sends followers what they were offered; called with the last batches of a turn.
+        turns: is charged for the cost of creating a log.
+        end_turn: sends the offered batches to followers; called with the last batches of a turn.
     """
 
     def __init__(self, *, clock: Clock, turns: LoopBudget, end_turn: Callable[[], None] | None = None) -> None:

@@ -1,8 +1,8 @@
-"""Who did what: one event for each change that somebody asked for, told by the node that decided it.
+"""The audit log: one event for each requested change, logged by the node that decided it.
 
-What a broker passes on to the active controller is told there, with the caller that the broker names. Who was refused
-for want of a right is told by the node that refused, so seldom that nobody can flood the log. Passwords, and what they
-are verified with, never stand here.
+A forwarded request is logged by the active controller, with the original caller. A denied request is logged by the
+node that denied it, with a rate limit so that clients cannot flood the log. Passwords and verifiers are never
+logged.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _PRINCIPAL_LENGTH_MAX: Final = 1_000
 
 
 class AuditRecord(NamedTuple):
-    """What somebody did, or wanted to do."""
+    """A change that a caller made or requested."""
 
     action: str
     """A stable name: `create_topic`."""
@@ -90,7 +90,7 @@ def audited(caller: Caller, action: str, *targets: str, **change: object) -> Ite
 
 
 class Refusals:
-    """Tells who was refused for want of a right."""
+    """Logs denied requests, with a rate limit."""
 
     def __init__(self, clock: Clock) -> None:
         self._rate_limit = KeyedLogRateLimit(clock, REFUSALS_INTERVAL_MS, per_interval_max=REFUSALS_PER_INTERVAL_MAX)
@@ -119,7 +119,7 @@ def caller_to_text(caller: Caller) -> str:
 
 
 def caller_from_text(text: str) -> Caller | None:
-    """The same, read again; None if it is not understood."""
+    """Parse the output of `caller_to_text`; None if it is malformed."""
     try:
         parts = json.loads(text)
     except ValueError:

@@ -1,7 +1,7 @@
-"""Topics that are made because a client asked for them, as Kafka's brokers do.
+"""Creates topics automatically when a client requests them, as Kafka's brokers do.
 
-Clients ask again every 100 ms until the topic is there, and many ask at once. The controller gets one request at a time
-from this broker, whoever asks and how often, and none for a moment after it has refused.
+Clients repeat their request every 100 ms until the topic exists, and many may do so at once. This broker has at
+most one request in flight to the controller, and pauses briefly after a rejection.
 """
 
 from __future__ import annotations
@@ -36,12 +36,12 @@ log = get_logger("kafka")
 
 
 class AutomaticTopics:
-    """See the top of the file.
+    """Creates requested topics in the background.
 
     Args:
-        is_on: otherwise nothing is ever made.
-        scope: of the task that makes them.
-        partitions: of each topic; 0: the cluster's default.
+        is_on: False disables automatic creation.
+        scope: owns the task that creates the topics.
+        partitions: the partition count of each topic; 0 means the cluster's default.
     """
 
     def __init__(
@@ -109,13 +109,13 @@ class AutomaticTopics:
         try:
             results = cast(tuple[TopicResult, ...], await self._changes.change(caller, request))
         except LogClusterError as error:
-            self._tell(names[0], error)
+            self._log_rejection(names[0], error)
             return
         for result in results:
             if result.error is not None and not isinstance(result.error, TopicAlreadyExists):
-                self._tell(result.name, result.error)
+                self._log_rejection(result.name, result.error)
 
-    def _tell(self, name: str, error: LogClusterError) -> None:
+    def _log_rejection(self, name: str, error: LogClusterError) -> None:
         """Say why there is no topic; the client learns only that there is none."""
         self._refused_count += 1
         if self._refusals_told.is_due():

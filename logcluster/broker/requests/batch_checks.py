@@ -1,8 +1,8 @@
-"""Looks at the records of produced batches: at once as long as that is quick, else a step per turn of the event loop.
+"""Validates the records of produced batches: immediately if that is quick, otherwise one step per turn.
 
-Invariants: batches of one producer for one partition go on in the order they came, also when a small one follows a
-large one; a producer with an id never waits for the batches of others. What waits is bounded by size, what is
-decompressed by number.
+Invariants: the batches of one producer for one partition stay in order, even when a small one follows a large one;
+a producer with an id never waits for the batches of other producers. Waiting batches are limited by size, and
+decompressed batches by count.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ log = get_logger("scope")
 
 
 class ProducerPartition(NamedTuple):
-    """Whose batches must keep their order; all producers without an id are one."""
+    """The key within which batches stay in order. All producers without an id count as one."""
 
     topic_id: TopicId
     partition: int
@@ -76,10 +76,10 @@ class _Waiting(NamedTuple):
 
 
 class BatchChecks:
-    """Lets batches through whose records are sound; `close` ends what is under way.
+    """Passes on batches whose records are valid. `close` cancels the checks in progress.
 
     Args:
-        is_deep: look at the records; otherwise only their order is kept.
+        is_deep: whether to validate the records; otherwise only the order of the batches is preserved.
     """
 
     def __init__(self, *, disk: DiskExecutor, turns: LoopBudget, is_deep: bool = True) -> None:

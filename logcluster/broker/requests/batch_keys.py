@@ -1,4 +1,4 @@
-"""What a leader demands of the keys in a client's batch: a compacted topic takes no record without one."""
+"""Rejects records without a key for compacted topics."""
 
 from __future__ import annotations
 

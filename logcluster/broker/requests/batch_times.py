@@ -1,4 +1,4 @@
-"""What a leader makes of the timestamps in a client's batch before it appends it."""
+"""Validates and corrects the timestamps of a batch before the leader appends it."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ class AheadWarnings:
     """Logs that a topic accepts timestamps far in the future, at most once per topic and interval."""
 
     def __init__(self, clock: Clock) -> None:
-        self._seldom = KeyedLogRateLimit(clock, WARNING_INTERVAL_MS, per_interval_max=WARNINGS_PER_INTERVAL_MAX)
+        self._rate_limit = KeyedLogRateLimit(clock, WARNING_INTERVAL_MS, per_interval_max=WARNINGS_PER_INTERVAL_MAX)
 
     def check(self, replica: Replica, timestamp_ms: int, now_ms: int) -> None:
         """Call with the largest timestamp of a batch that is within the topic's limits."""
         ahead_ms = timestamp_ms - now_ms
-        if ahead_ms > AHEAD_WARNING_MS and not replica.stamps_append_time and self._seldom.is_due(replica.topic):
+        if ahead_ms > AHEAD_WARNING_MS and not replica.stamps_append_time and self._rate_limit.is_due(replica.topic):
             log.warning(
                 "timestamps_ahead",
                 partition=str(replica.topic_partition),

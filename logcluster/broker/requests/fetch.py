@@ -1,11 +1,12 @@
-"""The fetch path of consumers: replicated records only, a size budget, a long poll, tails from memory.
+"""The fetch path of consumers: committed records only, with a size budget, long polling and cached tail reads.
 
-A listener says in what form an answer is written, so that what was read is written once, and its size counts.
+The listener supplies the encoder of the response, so records are encoded once and their encoded size is counted.
 
-Invariants: nothing at or above the high watermark is returned, nor the last stable offset to who wants no records of
-open transactions; an answer fits what its client accepts; a reader always
-gets on, so what comes first may exceed the size that was asked for, and what fits no answer is an error; a reader
-registers before it looks, so no move of the high watermark is missed.
+Invariants: no record at or above the high watermark is returned, nor, for a read-committed consumer, at or above
+the last stable offset. A response never exceeds what its client accepts. A consumer always makes progress, so the
+first batch may exceed the requested size, and a batch that fits in no response is an error. A reader registers
+before it reads, so it misses no change of the high watermark.
+
 Source: KIP-320 (epochs), KIP-207.
 """
 
@@ -55,7 +56,7 @@ ENDED_PER_S: Final = 5_000
 
 
 class FetchPartition(NamedTuple):
-    """What is asked of one partition."""
+    """The request for one partition."""
 
     topic: str
     partition: int
@@ -74,7 +75,7 @@ class FetchPartition(NamedTuple):
 
 @dataclass(slots=True)
 class FetchedPartition:
-    """What there is to say of one partition."""
+    """The result for one partition."""
 
     topic: str
     partition: int
@@ -103,7 +104,7 @@ class FetchHandler:
     """Serves fetch requests.
 
     Args:
-        turns: shared by all long work on this event loop.
+        turns: the budget that all long-running work on this event loop shares.
     """
 
     def __init__(
@@ -362,10 +363,11 @@ def _wake(future: asyncio.Future[None]) -> None:
 
 
 class _Budget:
-    """How large an answer may still get, envelope and all.
+    """The remaining size of a response, including its envelope.
 
-    Only what comes first may exceed what the client asked for, so that it always gets on, and never what clients on its
-    carrier accept. Single records are told in smaller answers, because the last step of making one cannot be divided.
+    Only the first item may exceed the requested size, so that the client makes progress, and nothing may exceed the
+    limit of the client's transport. Responses with typed records are smaller, because their last encoding step cannot
+    be split.
     """
 
     __slots__ = ("first_size_bytes_max", "is_of_records", "is_untouched", "room", "size_bytes_min")

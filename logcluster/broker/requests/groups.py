@@ -1,6 +1,6 @@
-"""What is asked of groups, by members, consumers and tools: who may ask is decided here, for every listener.
+"""Requests about groups, with their ACLs, for every listener.
 
-Each call is about groups that this broker coordinates, but for `locate`, which says who does.
+Except for `locate`, each request is about groups that this broker coordinates.
 """
 
 from __future__ import annotations
@@ -124,7 +124,7 @@ class GroupHost(Protocol):
 
 
 class GroupForwarder(Protocol):
-    """Finds who coordinates a group now; see `broker.coordinators.groups.forwarder`."""
+    """Forwards a request to a group's current coordinator; see `broker.coordinators.groups.forwarder`."""
 
     async def pass_on(self, request: Heartbeat) -> HeartbeatResult:
         """Have a member leave there."""
@@ -143,8 +143,7 @@ class GroupRequests:
     """Authorizes and runs group requests. Every method raises what `Access.check` and the host's method raise.
 
     Args:
-        forwarder: for members that do not look for another coordinator when they leave, or before they commit; None:
-            they do.
+        forwarder: for members that do not rediscover the coordinator when they leave or commit; None if they do.
     """
 
     def __init__(self, host: GroupHost, *, access: Access, forwarder: GroupForwarder | None = None) -> None:

@@ -1,4 +1,4 @@
-"""Markers that coordinators ask for: written by the leaders of partitions, answered when they are committed."""
+"""Writes transaction markers on partition leaders, and responds to the coordinator once they are committed."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from logcluster.runtime.clock import Clock
 
 
 class MarkerHandler:
-    """Writes markers to partitions that are led here. All that a request asks for are under way at once."""
+    """Writes markers to the partitions that this broker leads. All markers of a request are written concurrently."""
 
     def __init__(self, partitions: PartitionFinder, *, clock: Clock) -> None:
         self._partitions = partitions

@@ -1,4 +1,4 @@
-"""Looking up offsets on the leader: the first, the next, by time; and where leader epochs end (KIP-320, KIP-207)."""
+"""Offset lookups on the leader: earliest, latest, by timestamp, and the end of an epoch (KIP-320, KIP-207)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from logcluster.runtime.disk import DiskExecutor
 
 
 class Position(Enum):
-    """A place in a log that is not named by a time."""
+    """A position in a log that is not specified by a timestamp."""
 
     EARLIEST = auto()
     """The first offset that can be read."""
@@ -29,7 +29,7 @@ class Position(Enum):
 
 
 class FoundOffset(NamedTuple):
-    """What a look-up found; all None when no record matches."""
+    """The result of a lookup; all fields are None if no record matches."""
 
     offset: int | None = None
     timestamp_ms: int | None = None
@@ -39,7 +39,7 @@ class FoundOffset(NamedTuple):
 
 
 class OffsetRequests:
-    """Answers for partitions that are led here."""
+    """Looks up offsets in the partitions that this broker leads."""
 
     def __init__(self, partitions: PartitionFinder, *, disk: DiskExecutor, access: Access) -> None:
         self._partitions = partitions

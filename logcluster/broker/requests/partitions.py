@@ -1,6 +1,6 @@
-"""How requests name partitions, and how these are found: what producing, fetching and looking up have in common.
+"""Resolves the partitions of produce, fetch and offset requests.
 
-A request that names a topic id never reaches another topic of the same name (KIP-516), nor learns who leads that one.
+A request with a topic id never reaches another topic of the same name (KIP-516), and does not learn its leader.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ Item = TypeVar("Item")
 
 
 class PartitionFinder(Protocol):
-    """Where hosted partitions are found."""
+    """Finds the partitions that this broker hosts."""
 
     def partition(self, topic: str, index: int) -> Partition:
         """Raises UnknownTopicOrPartition, NotLeaderOrFollower."""
@@ -31,7 +31,7 @@ class PartitionFinder(Protocol):
 
 
 class NamesPartition(Protocol):
-    """A part of a request that speaks of one partition."""
+    """The part of a request that identifies one partition."""
 
     @property
     def topic(self) -> str: ...

@@ -1,7 +1,7 @@
 """Applies a topic's limits to records when they are prepared.
 
-No leader sees them before the commit, and by then the application's database has decided: a record that the topic
-refuses could never be committed.
+No leader sees the records before the commit, and by then the application's database has committed. A record that
+the topic rejects could therefore never be delivered.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""The produce path: check the batch, append it on the led partition, wait for the replicas as the caller asks.
+"""The produce path: validates a batch, appends it on the leader, and waits for the requested acknowledgements.
 
-A listener opens a `ProduceCall`, gives it one batch after the other, and ends it. Everything between looking at a
-partition and appending is synchronous, and batches that take longer to check keep their place (`batch_checks`), so
-requests of one connection are appended in the order they came. Batches stay opaque bytes; single records are packed
-into one here. An error speaks for its partition only. What was appended is never refused definitely (P9).
+A listener opens a `ProduceCall`, adds batches one by one, and ends it. Everything from finding the partition to
+appending is synchronous, and batches that take longer to validate keep their position (`batch_checks`), so the
+requests of one connection are appended in order. Batches remain opaque bytes; typed records are packed into a
+batch here. An error applies only to its partition. An appended batch never gets a definite error (P9).
 """
 
 from __future__ import annotations
@@ -74,9 +74,9 @@ Report = Callable[[Part, Produced | None, LogClusterError | None], None]
 
 
 class ProduceCall(Generic[Part]):
-    """One request, whose partitions are settled in any order; made by `ProduceHandler.open`.
+    """One produce request, whose partitions complete in any order. Created by `ProduceHandler.open`.
 
-    `Part` is what the listener knows a partition's batch by: its part of the answer.
+    `Part` is the listener's handle for the batch of a partition: its part of the response.
     """
 
     __slots__ = (
@@ -150,13 +150,13 @@ class ProduceCall(Generic[Part]):
 
 
 class ProduceHandler:
-    """Serves produce requests; `close` gives up what is not appended yet.
+    """Serves produce requests. `close` abandons the batches that are not appended yet.
 
     Args:
-        turns: shared by all long work on this event loop.
-        deep_check: walk every record of each batch, not only its header and checksum.
-        add_to_transaction: asked before the first batch of a transaction is written to a partition.
-        new_logs: makes the files of many logs; None: each first batch does it.
+        turns: the budget that all long-running work on this event loop shares.
+        deep_check: validate every record of each batch, not only its header and checksum.
+        add_to_transaction: called before the first batch of a transaction is written to a partition.
+        new_logs: creates the files of many logs together; if None, the first batch of each log does.
         end_turn: see `AppendBatcher`.
     """
 

@@ -1,4 +1,4 @@
-"""Who has written to a partition lately, as its leader remembers it."""
+"""Requests about producers: allocating producer ids, and describing the recent producers of a partition."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from logcluster.model.errors import UnsupportedVersion
 
 
 class ActiveProducer(NamedTuple):
-    """One producer id in one partition; -1 stands for what is not known, or not there."""
+    """The state of one producer id in one partition; -1 means unknown or absent."""
 
     producer_id: int
     producer_epoch: int
@@ -25,7 +25,7 @@ class ActiveProducer(NamedTuple):
 
 
 class ProducerRequests:
-    """Answers for partitions that are led here."""
+    """Describes the producers of the partitions that this broker leads."""
 
     def __init__(self, partitions: PartitionFinder, *, access: Access) -> None:
         self._partitions = partitions

@@ -1,7 +1,7 @@
-"""How long callers are to be slowed, so that nobody takes more than his share of a broker.
+"""Computes how long to throttle callers that exceed their quotas on this broker.
 
-What is asked for is done, and the answer says for how long to ask for nothing more (KIP-219). Nodes are never slowed.
-A cluster without quotas pays for one look at a flag.
+The request is still served, and the response contains the time to wait before the next one (KIP-219). Nodes are
+never throttled. In a cluster without quotas, the only cost is checking one flag.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ CONNECTION_WAIT_MS_MAX: Final = 10_000
 
 
 class FetchAllowance(NamedTuple):
-    """What a request for records may have. With `throttle_ms` it gets none, and the caller should wait that long."""
+    """The limit for a fetch. If `throttle_ms` is set, it returns no records and the caller should wait that long."""
 
     size_bytes_max: int
     wait_ms_max: int
@@ -48,7 +48,7 @@ class FetchAllowance(NamedTuple):
 
 
 class Quotas:
-    """Measures what callers of this broker take; follows the metadata (`MetadataPublisher`)."""
+    """Measures the usage of this broker's callers. It is a `MetadataPublisher`, to follow quota changes."""
 
     def __init__(self, *, clock: Clock, processor: Processor | None = None) -> None:
         self._clock = clock

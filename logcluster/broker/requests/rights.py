@@ -1,4 +1,4 @@
-"""What callers may learn of users and rights; answered from this node's own metadata. Changes go through `admin`."""
+"""Reads users, ACLs, quotas and blocked certificates from this node's metadata. Changes go through `admin`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from logcluster.model.rights import ROLE, USER, Acl, AclOperation, Permission, Q
 
 
 class Explanation(NamedTuple):
-    """Whether somebody may do something, and why."""
+    """Whether a principal may perform an operation, and why."""
 
     is_allowed: bool
     rule: Acl | None
@@ -25,10 +25,10 @@ class Explanation(NamedTuple):
 
 
 class RightsRequests:
-    """See the top of the file.
+    """Authorizes and runs the requests that describe users, ACLs, quotas and blocked certificates.
 
     Args:
-        image: the metadata as this node knows them.
+        image: returns this node's current metadata.
     """
 
     def __init__(self, image: Callable[[], MetadataImage], *, access: Access) -> None:

@@ -1,4 +1,4 @@
-"""What members and tools ask of share groups: those are queues, and members that a coordinator keeps. See ADR 0019."""
+"""Requests about share groups, which consist of queues and a coordinator's member list. See ADR 0019."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from logcluster.model.rights import AclOperation, ResourceType
 
 
 class ShareGroupDescription(NamedTuple):
-    """Who takes records for a group.
+    """The consumers of a share group.
 
     Attributes:
         members: Kafka's share consumers.
-        workers: all others.
+        workers: native queue workers.
     """
 
     members: list[ShareMember]
@@ -33,7 +33,7 @@ class ShareGroupDescription(NamedTuple):
 
 
 class ShareGroupAdmin:
-    """Answers for the groups that this broker coordinates. Every method raises what `Access.check` does."""
+    """Describes and deletes the share groups that this broker coordinates. Methods raise what `Access.check` does."""
 
     def __init__(self, members: LocalShareMembers, queues: AllQueues, *, access: Access) -> None:
         self._members = members

@@ -1,6 +1,6 @@
-"""Storage quotas at a broker: it measures what it leads, and takes no records for topics whose quota is used up.
+"""Storage quotas on a broker: measures the partitions that it leads, and rejects records over the quota.
 
-The measuring goes on with each heartbeat, some partitions at a time, so that it costs the same however many there are.
+Each heartbeat measures a limited number of partitions, so the cost does not grow with the partition count.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ log = get_logger("quotas")
 
 
 class StorageQuotas:
-    """Follows the metadata (`MetadataPublisher`).
+    """Measures and enforces storage quotas. It is a `MetadataPublisher`, to follow quota changes.
 
     Args:
-        partitions: all that this broker hosts.
+        partitions: all partitions that this broker hosts.
     """
 
     def __init__(self, partitions: Callable[[], Iterable[Partition]]) -> None:

@@ -1,7 +1,7 @@
-"""Batches of transactions on their way into a partition: what is demanded of a request, and who is asked first.
+"""Validates transactional batches, and adds their partition to the transaction before the first append.
 
-The first batch of a transaction in a partition waits until the transaction's coordinator has added the partition. Later
-ones go straight into the log. Nothing of that concerns batches of other producers.
+The first batch of a transaction in a partition waits until the coordinator has added the partition. Later batches
+are appended directly. Non-transactional batches are not affected.
 """
 
 from __future__ import annotations
@@ -54,10 +54,10 @@ def check_transactional(header: BatchHeader, transactional_id: str, *, acks_all:
 
 
 class TransactionJoiner:
-    """Has partitions added to transactions before their first batches are written.
+    """Adds partitions to transactions before their first batches are written.
 
     Args:
-        add: asks the coordinator; None where there is none to ask.
+        add: calls the coordinator; None if the node has no transaction support.
     """
 
     def __init__(self, add: AddToTransaction | None, *, clock: Clock) -> None:

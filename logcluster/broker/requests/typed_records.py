@@ -1,7 +1,7 @@
-"""Single records, for clients without a codec for batches: packed into a batch, and unpacked from it, in steps.
+"""Typed records, for clients without a batch codec: packs them into a batch and unpacks them, in steps.
 
-Invariants: what is unpacked fits the room it was given, and a reader always gets on: an answer may end within a batch,
-and the next fetch begins there. Only a record that is larger than the whole room ends in an error.
+Invariants: unpacked records fit in the given space, and a reader always makes progress: a response may end within
+a batch, and the next fetch continues there. Only a record that is larger than the whole space causes an error.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class NewRecord(NamedTuple):
 
 
 class SizeOfRecords(NamedTuple):
-    """How much a list of records is."""
+    """The size of a list of records."""
 
     size_bytes: int
     is_small: bool
@@ -92,7 +92,7 @@ async def end_step(turns: LoopBudget, cost: int) -> None:
 
 
 class Room(NamedTuple):
-    """What one partition may add to an answer."""
+    """The space that one partition may use in a response."""
 
     size_bytes: int
     """For all records; a first one may be larger."""
@@ -103,7 +103,7 @@ class Room(NamedTuple):
 
 
 class NoRoomLeft(Exception):
-    """The first thing that a partition has to say does not fit behind what others said."""
+    """The first record of a partition does not fit after the records of earlier partitions."""
 
 
 class Unpacked(NamedTuple):
@@ -117,7 +117,7 @@ class Unpacked(NamedTuple):
 
 
 class Unpacker:
-    """Takes records out of stored batches, a step per turn of the event loop."""
+    """Decodes records from stored batches, one step per turn of the event loop."""
 
     def __init__(self, *, disk: DiskExecutor, turns: LoopBudget) -> None:
         self._disk = disk
@@ -191,7 +191,7 @@ class Unpacker:
 
 
 class _Filling:
-    """One partition's part of an answer in the making."""
+    """The part of a response that is being built for one partition."""
 
     __slots__ = ("_room", "is_full", "next_offset", "records", "size_bytes")
 

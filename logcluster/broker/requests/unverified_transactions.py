@@ -1,7 +1,8 @@
-"""Transactions that began in partitions led here without their coordinator's hearing of it; see `TransactionEnd`.
+"""Tracks transactions that started in a partition without a call to their coordinator; see `TransactionEnd`.
 
-The coordinator ends them in any case. But those that last are to be seen, and their time counts from their beginning.
-So it is told of each that is still open after a while. Most are over by then, and cost nothing.
+The coordinator completes them in any case. However, long-running transactions must be visible, and their timeout
+counts from their start. The leader therefore reports each one that is still open after a delay. Most have
+completed by then and cost nothing.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ TIMEOUT_MS: Final = 5_000
 
 
 class UnverifiedTransactions:
-    """See the top of the file; `close` it."""
+    """Reports unverified transactions to their coordinator if they stay open. Call `close` when done."""
 
     def __init__(self, add: AddToTransaction) -> None:
         self._add = add
@@ -50,11 +51,11 @@ class UnverifiedTransactions:
         due, self._older, self._new = self._older, self._new, {}
         for leadership, transaction in due:
             if _is_open(leadership, transaction):
-                self._scope.spawn(self._tell(leadership, transaction), name="tell")
+                self._scope.spawn(self._report(leadership, transaction), name="tell")
         if self._older:
             self._arm()
 
-    async def _tell(self, leadership: Leadership, transaction: TransactionIdentity) -> None:
+    async def _report(self, leadership: Leadership, transaction: TransactionIdentity) -> None:
         probe("transactions.unasked.told")
         partition = leadership.replica.topic_id_partition
         try:

@@ -1,1 +1,1 @@
-"""What the active controller decides: brokers, topics, leaders. Start reading at `controller.py`."""
+"""The decisions of the active controller about brokers, topics and leaders. Start reading at `controller.py`."""

@@ -1,11 +1,13 @@
-"""The leader's proposals of in-sync replicas: the checks, in their fixed order, and what becomes of them. Pure.
+"""Validates and applies a leader's proposed ISR changes. Pure.
 
-Order and errors follow Kafka's AlterPartition: unknown partition; epochs ahead of ours (then we are the stale one:
-KAFKA-14154); leader epoch behind; sender not the leader; partition epoch behind; impossible sets; members that may
-not be in sync. Only the last proves to the leader that this copy of its request was not and will not be applied.
+The checks and errors follow Kafka's AlterPartition, in this order: unknown partition; epochs ahead of the
+controller's, which means that the controller is stale (KAFKA-14154); stale leader epoch; sender is not the leader;
+stale partition epoch; invalid ISR; ineligible members. Only the last error proves to the leader that this copy of
+its request was not and will not be applied.
 
-A proposal of the set that is committed already changes nothing but the partition epoch. It asks nobody to be eligible,
-and no copy of an earlier proposal is accepted after it: so a leader gets rid of a doubt.
+Proposing the ISR that is already committed changes only the partition epoch. Its members need not be eligible, and
+no copy of an earlier proposal is accepted afterwards. A leader uses this to resolve a proposal with an unknown
+outcome.
 """
 
 from __future__ import annotations

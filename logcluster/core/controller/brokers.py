@@ -1,13 +1,14 @@
-"""Life of brokers: registration, heartbeats, fencing, controlled shutdown, draining, removal.
+"""The lifecycle of brokers: registration, heartbeats, fencing, controlled shutdown, draining and removal.
 
-A broker is registered (fenced), unfenced once it has applied the log up to its own registration, and from then on may
-lead. Fencing takes it out of all in-sync replicas and moves its leaderships, in the same entry or, for a broker with
-many partitions, in those that follow (`sweeps`). The broker epoch is the index of the entry that registered the
-process, so it grows and names one process.
+A broker registers as fenced. It is unfenced, and may lead, once it has applied the log up to its own registration.
+Fencing removes it from every ISR and moves its leaderships, in the same entry or, if it has many partitions, in
+the following ones (`bulk_changes`). The broker epoch is the index of the entry that registered the process, so it
+increases and identifies one process.
 
-Every heartbeat names the replicas whose log the broker found damaged. A report in the partition's present leader epoch
-takes the replica out of sync and ends that epoch, so the same report can act only once; between two, what was said last
-keeps the replica from being elected. A new active controller hears it again with the first heartbeat.
+Every heartbeat lists the replicas whose log the broker found damaged. A report in the partition's current leader
+epoch removes the replica from the ISR and bumps that epoch, so the same report takes effect only once. Between
+heartbeats, the latest report keeps the replica from being elected. A new active controller receives the report
+with the first heartbeat.
 
 Sources: KIP-631 (lifecycle), KIP-841 (fenced replicas are not in sync), KIP-903 (epochs of processes), KIP-966
 (unclean stops), each adapted to a session that is a stream.
@@ -61,14 +62,14 @@ FailedEpochs = Mapping[PartitionKey, int]
 
 
 class Brokers:
-    """Handlers of everything about brokers; they read the state and write to sessions only."""
+    """Handles all requests about brokers. The handlers read the state and write only to the sessions."""
 
     def __init__(
-        self, state: ControllerState, sessions: BrokerSessions, sweeps: BulkChanges, *, cluster_id: str
+        self, state: ControllerState, sessions: BrokerSessions, bulk_changes: BulkChanges, *, cluster_id: str
     ) -> None:
         self._state = state
         self._sessions = sessions
-        self._sweeps = sweeps
+        self._bulk_changes = bulk_changes
         self._cluster_id = cluster_id
 
     def register(self, request: RegisterBroker, *, now_ms: int, index: int) -> Result:
@@ -105,7 +106,7 @@ class Brokers:
         left: list[MetadataRecord] = []
         if before is not None:
             left = self._leave_before_return(request, before)
-            if self._sweeps.get(BulkChangePurpose.LEAVE, request.broker_id) is not None:
+            if self._bulk_changes.get(BulkChangePurpose.LEAVE, request.broker_id) is not None:
                 probe("controller.register.in_steps")
                 fenced = () if before.is_fenced else (_fencing(before),)
                 return Result(records=(*fenced, *left), response=None, more=replace(request, is_continued=True))
@@ -122,10 +123,10 @@ class Brokers:
         Raises:
             DuplicateBrokerRegistration: another process has come meanwhile.
         """
-        sweep = self._sweeps.get(BulkChangePurpose.LEAVE, request.broker_id)
-        if sweep is not None and sweep.owner == request.incarnation_id:
-            return self._sweeps.take_step(BulkChangePurpose.LEAVE, request.broker_id)
-        if sweep is not None and sweep.owner is not None and request.is_continued:
+        bulk_change = self._bulk_changes.get(BulkChangePurpose.LEAVE, request.broker_id)
+        if bulk_change is not None and bulk_change.owner == request.incarnation_id:
+            return self._bulk_changes.take_step(BulkChangePurpose.LEAVE, request.broker_id)
+        if bulk_change is not None and bulk_change.owner is not None and request.is_continued:
             # Two that begin anew in turn would never come to an end.
             probe("controller.register.overtaken")
             raise DuplicateBrokerRegistration(
@@ -133,7 +134,7 @@ class Brokers:
             )
         copy = _copy_after_restart(request, before)
         reason = f"broker {request.broker_id} registered again ({copy.value})"
-        return self._sweeps.leave(request.broker_id, copy=copy, reason=reason, owner=request.incarnation_id)
+        return self._bulk_changes.leave(request.broker_id, copy=copy, reason=reason, owner=request.incarnation_id)
 
     def _amend(self, request: RegisterBroker, before: BrokerRegistration) -> Result:
         record = _registration(request, broker_epoch=before.broker_epoch, fenced=before.is_fenced)
@@ -200,19 +201,19 @@ class Brokers:
                 is_fenced = False
             elif has_recovered:
                 begun = BulkChangePurpose.FILL_VACANCIES
-                records = self._sweeps.fill_vacancies(
+                records = self._bulk_changes.fill_vacancies(
                     broker.broker_id, is_activated=False, reason=f"broker {broker.broker_id} is repaired"
                 )
-            records += self._step_aside(broker.broker_id, failed)
+            records += self._take_offline(broker.broker_id, failed)
             if not records and self._sessions.note_full(broker.broker_id, is_full=request.disk_full):
                 begun = BulkChangePurpose.MAKE_ROOM
-                records = self._sweeps.lead_where_there_is_room(broker.broker_id)
+                records = self._bulk_changes.lead_where_there_is_room(broker.broker_id)
         records = [*self._note_machine(broker, request.machine), *records]
         may_shut_down = request.want_shutdown and self.may_shut_down(request.broker_id)
         if may_shut_down:
             probe("controller.shutdown.granted")
         response = HeartbeatResult(is_fenced=is_fenced, may_shut_down=may_shut_down)
-        more = None if begun is None else self._sweeps.more(begun, broker.broker_id)
+        more = None if begun is None else self._bulk_changes.more(begun, broker.broker_id)
         return Result(records=tuple(records), response=response, more=more)
 
     def _note_machine(self, broker: BrokerRegistration, machine: str) -> list[MetadataRecord]:
@@ -226,7 +227,7 @@ class Brokers:
         session = self._sessions.get(broker_id)
         if session is None or session.shutdown_offset is None:
             return False
-        if self._sweeps.get(BulkChangePurpose.LEAVE, broker_id) is not None:
+        if self._bulk_changes.get(BulkChangePurpose.LEAVE, broker_id) is not None:
             return False
         for other_id, other in self._state.image.brokers.items():
             if other_id == broker_id or not other.is_active:
@@ -247,12 +248,12 @@ class Brokers:
             session.unfence_offset = index
         reason = f"broker {request.broker_id} fenced: {request.reason}"
         records = self._fence(broker, copy=CopyState.CLEAN, reason=reason)
-        more = self._sweeps.more(BulkChangePurpose.LEAVE, request.broker_id)
+        more = self._bulk_changes.more(BulkChangePurpose.LEAVE, request.broker_id)
         return Result(records=tuple(records), response=None, more=more)
 
-    def continue_sweep(self, request: ContinueSweep, *, index: int) -> Result:
+    def continue_bulk_change(self, request: ContinueSweep, *, index: int) -> Result:
         """Take the next step of a change of many partitions."""
-        records = self._sweeps.go_on(request)
+        records = self._bulk_changes.go_on(request)
         session = self._sessions.get(request.broker_id)
         if records and request.purpose is BulkChangePurpose.LEAVE and session is not None and session.shutdown_offset:
             # Who shuts down waits until everybody knows all of the leaders that replace it.
@@ -261,7 +262,7 @@ class Brokers:
         if request.purpose is BulkChangePurpose.DRAIN:
             response = DrainBrokerResult(leaders_remaining=self._state.led_count(request.broker_id) - len(records))
         return Result(
-            records=tuple(records), response=response, more=self._sweeps.more(request.purpose, request.broker_id)
+            records=tuple(records), response=response, more=self._bulk_changes.more(request.purpose, request.broker_id)
         )
 
     def drain(self, request: DrainBroker) -> Result:
@@ -285,14 +286,14 @@ class Brokers:
                 )
             )
         moved: list[MetadataRecord] = []
-        self._sweeps.drop(BulkChangePurpose.DRAIN, broker.broker_id)
+        self._bulk_changes.drop(BulkChangePurpose.DRAIN, broker.broker_id)
         if request.drain:
-            moved = self._sweeps.drain(broker.broker_id)
+            moved = self._bulk_changes.drain(broker.broker_id)
         remaining = self._state.led_count(broker.broker_id) - len(moved)
         return Result(
             records=(*records, *moved),
             response=DrainBrokerResult(leaders_remaining=remaining),
-            more=self._sweeps.more(BulkChangePurpose.DRAIN, broker.broker_id),
+            more=self._bulk_changes.more(BulkChangePurpose.DRAIN, broker.broker_id),
         )
 
     def unregister(self, request: UnregisterBroker, *, now_ms: int) -> Result:
@@ -345,30 +346,30 @@ class Brokers:
             broker_id=broker.broker_id, broker_epoch=broker.broker_epoch, in_controlled_shutdown=True
         )
         reason = f"broker {broker.broker_id} is shutting down"
-        return [change, *self._sweeps.leave(broker.broker_id, copy=CopyState.CLEAN, reason=reason)]
+        return [change, *self._bulk_changes.leave(broker.broker_id, copy=CopyState.CLEAN, reason=reason)]
 
     def _fence(self, broker: BrokerRegistration, *, copy: CopyState, reason: str) -> list[MetadataRecord]:
-        return [_fencing(broker), *self._sweeps.leave(broker.broker_id, copy=copy, reason=reason)]
+        return [_fencing(broker), *self._bulk_changes.leave(broker.broker_id, copy=copy, reason=reason)]
 
     def _unfence(self, broker: BrokerRegistration) -> list[MetadataRecord]:
         """Trust a broker, and let it lead what has no leader and may be led by it."""
         broker_id = broker.broker_id
         # Where it still counts as in sync it is: it is the same process, and nobody wrote without it.
-        self._sweeps.drop(BulkChangePurpose.LEAVE, broker_id)
+        self._bulk_changes.drop(BulkChangePurpose.LEAVE, broker_id)
         change = BrokerChangeRecord(broker_id=broker_id, broker_epoch=broker.broker_epoch, fenced=False)
-        filled = self._sweeps.fill_vacancies(
+        filled = self._bulk_changes.fill_vacancies(
             broker_id, is_activated=not broker.in_controlled_shutdown, reason=f"broker {broker_id} is active again"
         )
         return [change, *filled]
 
-    def _step_aside(self, broker_id: int, failed: FailedEpochs) -> list[MetadataRecord]:
+    def _take_offline(self, broker_id: int, failed: FailedEpochs) -> list[MetadataRecord]:
         """Take damaged replicas out of sync, and elect leaders in their place; reports of other epochs are ignored.
 
         Also where the replica is not in sync: its leader may be about to propose it, for what it once reported.
         """
         if not failed:
             return []
-        live = self._sweeps.live(deactivated=broker_id)
+        live = self._bulk_changes.live(deactivated=broker_id)
         records: list[MetadataRecord] = []
         for (topic_id, index), leader_epoch in failed.items():
             if len(records) == CHANGES_PER_ENTRY_MAX:
@@ -382,7 +383,7 @@ class Brokers:
                 partition,
                 in_sync=without(partition.in_sync_replicas, broker_id),
                 live=live,
-                rules=self._sweeps.rules(topic_id),
+                rules=self._bulk_changes.rules(topic_id),
                 leaving=broker_id,
                 leaving_copy=CopyState.DAMAGED,
                 reason=f"broker {broker_id}'s log is damaged",

@@ -1,15 +1,16 @@
-"""Changes of many partitions for the sake of one broker: in entries of bounded size, one after another.
+"""Changes many partitions because of one broker, in a series of entries of bounded size.
 
-What fits one entry is one entry. A broker of a large cluster hosts tens of thousands of partitions; deciding, writing
-and applying all of them at once would keep a controller from its heartbeats, and cost it its leadership. So a sweep
-takes a bounded step, and `ContinueSweep` asks for the next. Each step reads the state anew, since others change it in
-between, and is safe by itself:
+A change that fits in one entry uses one entry. In a large cluster a broker hosts tens of thousands of partitions,
+and changing all at once would delay the controller's heartbeats and cost it its leadership. A bulk change
+therefore takes a bounded step, and `ContinueSweep` requests the next. Each step reads the state again,
+because other requests may change it in between, and each step is safe on its own:
 
-* Who leaves is fenced or shutting down from the first step on. What it still leads or is in sync with is as it was when
-  the broker had just died: nobody else leads, and no write commits without it.
-* A controller that ends leaves a sweep unfinished. The next one finds it in the state: a broker that is not active and
-  still counts as in sync, or a partition without a leader that somebody could lead.
-* What the state does not say, such as how a copy was lost, is not left to the next controller: `Brokers.register`.
+- A leaving broker is fenced or shutting down from the first step. The partitions that are not yet changed behave
+  as if the broker had just crashed: no other replica leads them, and no write commits without it.
+- If the controller fails, the next one finds the unfinished change in the state: an inactive broker that is still
+  in an ISR, or a leaderless partition with an electable replica.
+- Facts that are not in the state, such as how a replica was lost, are never left to the next controller; see
+  `Brokers.register`.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ CHANGES_PER_ENTRY_MAX: Final = 200
 LOOKS_PER_CHANGE: Final = 10
 """Looking at a partition that stays as it is costs a tenth of changing one."""
 STALL_MS_MAX: Final = 1_000
-"""A sweep that took no step for so long is taken up again."""
+"""A bulk change that took no step for so long is taken up again."""
 
 ANY_BROKER: Final = -1
 """A change that is for no broker in particular."""
@@ -53,12 +54,12 @@ Change = Callable[[PartitionRegistration], PartitionChangeRecord | None]
 
 
 class BulkChange:
-    """One change under way.
+    """One bulk change in progress.
 
     Attributes:
-        is_over: every partition was looked at.
-        owner: of a broker that registers again, the process; the registration itself goes on with the sweep.
-        is_moving: it took a step lately.
+        is_over: every partition has been examined.
+        owner: the process of a broker that is registering again; its registration continues the change.
+        is_moving: the change took a step recently.
     """
 
     __slots__ = ("_begin_step", "_keys", "is_moving", "is_over", "owner")
@@ -92,10 +93,10 @@ class BulkChange:
 
 
 class BulkChanges:
-    """The changes under way, by what for and for which broker; reads the state, and writes only to its own memory.
+    """The bulk changes in progress, by purpose and broker. It reads the state and writes only to its own memory.
 
     Args:
-        changes_max: partitions that one entry may change.
+        changes_max: the number of partitions that one entry may change.
     """
 
     def __init__(
@@ -111,7 +112,7 @@ class BulkChanges:
         self._sessions = sessions
         self._changes_max = changes_max
         self._trust_synced_logs = trust_synced_logs
-        self._sweeps: dict[tuple[BulkChangePurpose, int], BulkChange] = {}
+        self._bulk_changes: dict[tuple[BulkChangePurpose, int], BulkChange] = {}
         self._next_look_ms = now_ms + STALL_MS_MAX
         self._has_looked_for_vacancies = False
 
@@ -136,25 +137,25 @@ class BulkChanges:
 
     def more(self, purpose: BulkChangePurpose, broker_id: int) -> ContinueSweep | None:
         """The request that goes on with a change; None when it is complete, or its owner goes on with it."""
-        sweep = self._sweeps.get((purpose, broker_id))
-        if sweep is None or sweep.owner is not None:
+        bulk_change = self._bulk_changes.get((purpose, broker_id))
+        if bulk_change is None or bulk_change.owner is not None:
             return None
         return ContinueSweep(purpose=purpose, broker_id=broker_id)
 
     def get(self, purpose: BulkChangePurpose, broker_id: int) -> BulkChange | None:
         """The change under way, if there is one."""
-        return self._sweeps.get((purpose, broker_id))
+        return self._bulk_changes.get((purpose, broker_id))
 
     def drop(self, purpose: BulkChangePurpose, broker_id: int) -> None:
         """Leave a change as far as it is: it has lost its reason."""
-        self._sweeps.pop((purpose, broker_id), None)
+        self._bulk_changes.pop((purpose, broker_id), None)
 
     def take_step(self, purpose: BulkChangePurpose, broker_id: int) -> list[MetadataRecord]:
         """Go on with a change that is under way."""
-        sweep = self._sweeps[purpose, broker_id]
-        records = sweep.take_step(self._state, changes_max=self._changes_per_step())
-        if sweep.is_over:
-            del self._sweeps[purpose, broker_id]
+        bulk_change = self._bulk_changes[purpose, broker_id]
+        records = bulk_change.take_step(self._state, changes_max=self._changes_per_step())
+        if bulk_change.is_over:
+            del self._bulk_changes[purpose, broker_id]
         return records
 
     def _changes_per_step(self) -> int:
@@ -163,8 +164,8 @@ class BulkChanges:
             return PARTITIONS_PER_CLUSTER_MAX
         return self._changes_max
 
-    def _begin(self, purpose: BulkChangePurpose, broker_id: int, sweep: BulkChange) -> list[MetadataRecord]:
-        self._sweeps[purpose, broker_id] = sweep
+    def _begin(self, purpose: BulkChangePurpose, broker_id: int, bulk_change: BulkChange) -> list[MetadataRecord]:
+        self._bulk_changes[purpose, broker_id] = bulk_change
         return self.take_step(purpose, broker_id)
 
     def due(self, now_ms: int) -> list[ContinueSweep]:
@@ -174,7 +175,7 @@ class BulkChanges:
             for broker_id, broker in self._state.image.brokers.items()
             if not broker.is_active
             and self._state.in_sync_count(broker_id)
-            and (BulkChangePurpose.LEAVE, broker_id) not in self._sweeps
+            and (BulkChangePurpose.LEAVE, broker_id) not in self._bulk_changes
             and self._sessions.is_known(broker_id, now_ms=now_ms)
         ]
         if now_ms < self._next_look_ms:
@@ -183,10 +184,10 @@ class BulkChanges:
         if not self._has_looked_for_vacancies and self._state.leaderless_count:
             found.append(ContinueSweep(purpose=BulkChangePurpose.FILL_VACANCIES, broker_id=ANY_BROKER))
         self._has_looked_for_vacancies = True
-        for (purpose, broker_id), sweep in list(self._sweeps.items()):
-            if sweep.is_moving:
-                sweep.is_moving = False
-            elif sweep.owner is None:
+        for (purpose, broker_id), bulk_change in list(self._bulk_changes.items()):
+            if bulk_change.is_moving:
+                bulk_change.is_moving = False
+            elif bulk_change.owner is None:
                 found.append(ContinueSweep(purpose=purpose, broker_id=broker_id))
             else:
                 # Its process asks again, if it is still there.
@@ -210,8 +211,8 @@ class BulkChanges:
             # Damage is a matter of single partitions.
             return change if self._sessions.damaged else DecisionCache(change).change
 
-        sweep = BulkChange(self._led_first(broker_id), begin_step, owner=owner)
-        return self._begin(BulkChangePurpose.LEAVE, broker_id, sweep)
+        bulk_change = BulkChange(self._led_first(broker_id), begin_step, owner=owner)
+        return self._begin(BulkChangePurpose.LEAVE, broker_id, bulk_change)
 
     def _led_first(self, broker_id: int) -> Iterator[PartitionKey | None]:
         """All that a broker hosts; where that takes several entries, what waits for a leader comes first."""
@@ -265,8 +266,8 @@ class BulkChanges:
             activated = None  # From the second step on the state says so, if it is still true.
             return lambda partition: self._fill(partition, live, broker_id, reason)
 
-        sweep = BulkChange(self._state.leaderless_keys(), begin_step)
-        return self._begin(BulkChangePurpose.FILL_VACANCIES, broker_id, sweep)
+        bulk_change = BulkChange(self._state.leaderless_keys(), begin_step)
+        return self._begin(BulkChangePurpose.FILL_VACANCIES, broker_id, bulk_change)
 
     def _fill_all_vacancies(self) -> list[MetadataRecord]:
         def begin_step() -> Change:
@@ -330,9 +331,9 @@ class BulkChanges:
     def go_on(self, request: ContinueSweep) -> list[MetadataRecord]:
         """Take the next step of a change, or begin one that an earlier controller left unfinished."""
         purpose, broker_id = request.purpose, request.broker_id
-        sweep = self.get(purpose, broker_id)
-        if sweep is not None:
-            return self.take_step(purpose, broker_id) if sweep.owner is None else []
+        bulk_change = self.get(purpose, broker_id)
+        if bulk_change is not None:
+            return self.take_step(purpose, broker_id) if bulk_change.owner is None else []
         if purpose is BulkChangePurpose.FILL_VACANCIES and broker_id == ANY_BROKER:
             return self._fill_all_vacancies()
         broker = self._state.broker(broker_id)

@@ -1,12 +1,13 @@
-"""The controller as a replicated state machine: `handle` reads and answers, `replay` writes. Pure.
+"""The controller as a replicated state machine: `handle` reads and decides, `replay` writes. Pure.
 
 `handle(request)` returns records and a response. The driver proposes the records as one entry of the metadata log,
-replays them here at once (so that the next request sees them), and releases the response when the entry is committed.
-Standbys and restarts replay the same records from the log. When leadership is lost with anything uncommitted, this
-object is thrown away; the next active controller builds one over committed state (see `state`).
+replays them here immediately so that the next request sees them, and releases the response when the entry is
+committed. Standby controllers and restarted nodes replay the same records from the log. If leadership is lost
+while entries are uncommitted, this object is discarded, and the next active controller builds one from the
+committed state (see `state`).
 
-What handlers write directly are sessions only: memory of who was heard from, and of what brokers say with every
-heartbeat, which belongs to one reign.
+Handlers write directly only to the sessions, which record when brokers were last heard from and what their
+heartbeats reported. Sessions belong to one active term.
 """
 
 from __future__ import annotations
@@ -58,21 +59,21 @@ from logcluster.model.steps import Steps
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ControllerConfig:
-    """What the controller is told.
+    """The settings of the controller.
 
     Attributes:
-        cluster_id: the name a new cluster gets; an existing one keeps its own.
-        session_timeout_ms: a broker that is silent this long is fenced.
+        cluster_id: the id for a new cluster; an existing cluster keeps its own.
+        session_timeout_ms: a broker that sends no heartbeat for this long is fenced.
         disconnect_grace_ms: a broker whose connection broke is fenced after this long.
-        voter_heartbeat_interval_ms: the other voters are heard from this often.
-        leader_rebalance_interval_ms: at most this long after a preferred leader is in sync again, it leads;
-            None switches that off.
+        voter_heartbeat_interval_ms: the interval at which the other voters respond.
+        leader_rebalance_interval_ms: a preferred leader leads again at most this long after it is back in sync; None
+            disables rebalancing.
         trust_synced_logs: a replica with `flush.mode=sync` stays eligible after an unclean stop (see `partitions`).
-        auto_upgrade: raise the feature level as soon as every node knows a newer one.
-        feature_level_max: the newest level that this program knows.
-        changes_per_entry_max: a change of more partitions takes several entries, and as many records are written or
-            applied in one turn of the event loop.
-        demands_proof_of_nodes: this node lets only nodes do what is for nodes.
+        auto_upgrade: raise the feature level as soon as every node supports a higher one.
+        feature_level_max: the highest level that this version supports.
+        changes_per_entry_max: a change of more partitions takes several entries. It also limits the records that are
+            written or applied in one turn of the event loop.
+        demands_proof_of_nodes: this node authenticates other nodes.
     """
 
     cluster_id: str
@@ -88,13 +89,13 @@ class ControllerConfig:
 
 
 class Controller:
-    """State machine of one reign of an active controller; single-threaded.
+    """The state machine of an active controller for one active term; single-threaded.
 
     Args:
-        image: committed state at the start of the reign.
-        random: draws topic ids and breaks ties in placement.
+        image: the committed state at the start of the active term.
+        random: generates topic ids and breaks ties in placement.
         now_ms: monotonic time, like every `now_ms` here.
-        state: the indexes over `image`, if somebody has them; they are this object's from now on.
+        state: existing indexes over `image`, if any; this object takes ownership of them.
     """
 
     def __init__(
@@ -116,14 +117,14 @@ class Controller:
         )
         self._config = config
         trust = config.trust_synced_logs
-        self._sweeps = BulkChanges(
+        self._bulk_changes = BulkChanges(
             self.state,
             self.sessions,
             changes_max=config.changes_per_entry_max,
             now_ms=now_ms,
             trust_synced_logs=trust,
         )
-        self._brokers = Brokers(self.state, self.sessions, self._sweeps, cluster_id=config.cluster_id)
+        self._brokers = Brokers(self.state, self.sessions, self._bulk_changes, cluster_id=config.cluster_id)
         damaged = self.sessions.damaged
         full = self.sessions.full
         changes_max = config.changes_per_entry_max
@@ -181,7 +182,7 @@ class Controller:
             case FenceBroker():
                 return self._brokers.fence(request, index=index)
             case ContinueSweep():
-                return self._brokers.continue_sweep(request, index=index)
+                return self._brokers.continue_bulk_change(request, index=index)
             case AllocateProducerIds():
                 return self._allocate_producer_ids(request)
             case _:
@@ -236,7 +237,7 @@ class Controller:
 
     def due(self, now_ms: int) -> list[Request]:
         """What the passing of time asks for: fencing of lapsed brokers, moves of leaderships. Handle each in turn."""
-        requests: list[Request] = [*self._brokers.lapsed(now_ms=now_ms), *self._sweeps.due(now_ms)]
+        requests: list[Request] = [*self._brokers.lapsed(now_ms=now_ms), *self._bulk_changes.due(now_ms)]
         rebalance = self._leaders.due(now_ms)
         if rebalance is not None:
             requests.append(rebalance)

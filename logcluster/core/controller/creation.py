@@ -1,8 +1,8 @@
-"""Topics with thousands of partitions, made beside the state and added to it at once.
+"""Prepares topics with thousands of partitions outside the state, and then adds them atomically.
 
-Clients see a topic whole or not at all, so its records are one entry. Deciding, writing and applying them takes a tenth
-of a second; it is done in pieces before the state knows of it, and adding the topic then costs next to nothing. If what
-the decision rests on has changed by then, it is made again.
+Clients must see a topic completely or not at all, so its records form one entry. Deciding, encoding and applying
+them takes about 100 ms, so this is done in steps beforehand, and adding the topic is then cheap. If the state on
+which the decision was based has changed by then, the preparation is repeated.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from logcluster.model.steps import Steps
 
 @dataclass(frozen=True, slots=True)
 class PreparedTopics:
-    """New topics and the request's answer, not part of the state yet.
+    """New topics and the response to their request, not yet part of the state.
 
     Attributes:
-        created: the topics alone, with their indexes.
-        delta: what the entry with them changes.
-        basis: the image for which they were made.
+        created: only the new topics, with their indexes.
+        delta: the changes of their entry.
+        basis: the image for which they were prepared.
     """
 
     result: Result

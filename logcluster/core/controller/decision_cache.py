@@ -1,7 +1,7 @@
-"""Decisions that hold for many partitions.
+"""Reuses one decision for many equivalent partitions.
 
-In a small cluster thousands of partitions have the same replicas, the same of them in sync and the same leader. What
-follows when a broker leaves is decided for the first of them; the others only have epochs of their own.
+In a small cluster, thousands of partitions have the same replicas, ISR and leader. When a broker leaves, the
+change is computed for the first of them; the others differ only in their epochs.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from logcluster.core.metadata.registrations import PartitionRegistration
 
 
 class DecisionCache:
-    """Changes partitions as `decide` does, which must not care for their number and epochs, nor change its mind."""
+    """Caches `decide`, which must be deterministic and must not depend on a partition's index or epochs."""
 
     __slots__ = ("_decide", "_known")
 

@@ -1,4 +1,4 @@
-"""Settings of groups; the groups themselves are known to their coordinators alone."""
+"""Changes the settings of groups. Only their coordinators know the groups themselves."""
 
 from __future__ import annotations
 

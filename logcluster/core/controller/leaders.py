@@ -1,10 +1,10 @@
-"""Moving leaderships on purpose: elections that an operator asks for, and the slow way back to preferred leaders.
+"""Planned leadership moves: elections that an operator requests, and automatic rebalancing to preferred leaders.
 
-The first replica of an assignment is the preferred leader; placement spread these evenly, so giving leadership back to
-them evens out load after a failure. That happens by itself: a partition is moved when its preferred leader was found
-able to lead in two scans, half an interval apart. Writers wait a moment for a partition that moves, so at most
-`MOVES_AT_ONCE_MAX` do at a time, and the next ones `MOVES_PAUSE_MS` later. Draining brokers lose leaderships the same
-way as soon as another replica is in sync, and those with a full disk lose users' topics.
+The first replica of an assignment is the preferred leader. Placement spreads preferred leaders evenly, so
+returning leadership to them balances the load after a failure. A partition is moved automatically when its
+preferred leader was electable in two scans half an interval apart. A move pauses writers briefly, so at most
+`MOVES_AT_ONCE_MAX` partitions move at a time, `MOVES_PAUSE_MS` apart. In the same way, a draining broker loses its
+leaderships as soon as another replica is in sync, and a broker with a full disk loses those of user topics.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ LOOKS_PER_TURN_MAX: Final = 2_000
 
 
 class Leaders:
-    """Elections on request and by the clock; reads the state, and what brokers say of damaged copies."""
+    """Runs requested and periodic elections. It reads the state and the brokers' reports of damaged replicas."""
 
     def __init__(
         self,

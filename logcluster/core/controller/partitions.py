@@ -1,28 +1,29 @@
-"""Who leads a partition and who is in sync: elections, in-sync changes, eligible leader replicas. Pure.
+"""The rules for a partition's leader, ISR and eligible leader replicas (ELR). Pure.
 
-Everything that changes a partition goes through `change_partition`: the caller names the new in-sync replicas, this
-file decides eligible leader replicas (ELR), leader and epochs together, so that no rule can be forgotten on one path.
+Every change of a partition goes through `change_partition`. The caller supplies the new ISR, and this module
+decides the ELR, leader and epochs together, so that no code path can omit a rule.
 
-Election order: the current leader while it is in sync and active; the in-sync replicas in assignment order; if nobody
-is in sync, the eligible leader replicas; if there are none either, the last known leader; then, only if the topic
-allows it, any active replica. A replica that is not active is never elected, on any row (KAFKA-19522).
+Election order: the current leader while it is in sync and active; the ISR in assignment order; if the ISR is
+empty, the ELR; if that is also empty, the last known leader; then, only if the topic allows it, any active
+replica. An inactive replica is never elected (KAFKA-19522).
 
-ELR: while fewer than min(min.insync.replicas, replicas) are in sync, the high watermark stands still, so whoever
-leaves then holds all that is committed. It empties when enough are in sync again (KIP-966).
+ELR: while fewer than min(min.insync.replicas, replicas) are in sync, the high watermark does not advance, so a
+replica that leaves the ISR then has all committed records. The ELR is cleared when enough replicas are in sync
+again (KIP-966).
 
-Unclean stops. A replica whose process stopped without notice may lack what it acknowledged from its page cache: it
-leaves in-sync replicas and ELR. With `flush.mode=sync` it acknowledged only what was on disk; it still may be the
-last one to know, so it stays in the ELR, behind all members that stopped cleanly. A replica whose directory is
-another one (a new disk) or failed holds nothing and is dropped everywhere.
+Unclean stops: a replica whose process crashed may have lost records that it acknowledged from its page cache, so
+it leaves the ISR and the ELR. With `flush.mode=sync` it acknowledged only what was on disk and may hold the last
+copy, so it stays in the ELR, behind all members that stopped cleanly. A replica whose directory was replaced or
+has failed holds nothing and is removed from both.
 
-Damage. A replica that found its own log damaged leaves in-sync replicas and ELR, and is never elected before it has
-fetched everything again. If it is the last one that was in sync or eligible, it stays in the ELR: the partition has no
-leader then, rather than one with damaged data, and what is left is not forgotten.
+Damage: a replica that found its own log damaged leaves the ISR and the ELR, and is not elected until it has
+fetched everything again. If it was the last in-sync or eligible replica, it stays in the ELR. The partition then
+has no leader instead of one with damaged data, and the remaining records are not forgotten.
 
-The leader epoch grows when the leader changes (to nobody, too), the partition epoch with every change. A plain
-change of the in-sync replicas leaves the leader epoch alone (KAFKA-15021). A damaged replica's leaving is not plain:
-what it reported to the leader of this epoch must not let its new, still empty log back in, as a new broker epoch
-ensures it for a restarted one (KIP-903).
+The leader epoch increases when the leader changes, also to no leader. The partition epoch increases with every
+change. An ordinary ISR change keeps the leader epoch (KAFKA-15021). Removing a damaged replica does not: the
+progress that it reported in this epoch must not readmit its new, empty log. For a restarted broker, the new broker
+epoch has the same effect (KIP-903).
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ from logcluster.model.probes import probe
 
 
 class CopyState(Enum):
-    """What is known of a leaving replica's copy."""
+    """What is known about the data of a replica that leaves the ISR."""
 
     CLEAN = "clean"
     UNCLEAN_STOP = "unclean-stop"
@@ -53,11 +54,11 @@ class CopyState(Enum):
 
 @dataclass(frozen=True, slots=True)
 class LiveBrokers:
-    """Who can lead and be in sync, as of the batch being written; draining ones lead only for want of others.
+    """The brokers that can lead and be in sync as of the current batch. Draining ones lead only as a last resort.
 
     Attributes:
-        full: brokers whose disk is full; among equals the others lead.
-        damaged: copies that cannot lead. Not needed where the leader stays in sync, and so leads on.
+        full: brokers whose disk is full; other brokers are preferred as leaders.
+        damaged: replicas that cannot lead. Not needed if the leader stays in sync, because it then keeps leading.
     """
 
     active: frozenset[int]
@@ -97,7 +98,7 @@ class LiveBrokers:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PartitionRules:
-    """What a topic's settings say about elections."""
+    """The settings of a topic that affect elections."""
 
     min_in_sync: int
     is_unclean_allowed: bool
@@ -127,12 +128,12 @@ class Election(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wish:
-    """What the caller of an election would like beyond the normal order.
+    """Preferences that modify the normal election order.
 
     Attributes:
-        preferred: elect this one if it is in sync and active.
-        avoid: elect this one only for want of others.
-        allow_unclean: an operator asked for an unclean election.
+        preferred: elect this replica if it is in sync and active.
+        avoid: elect this replica only as a last resort.
+        allow_unclean: an operator requested an unclean election.
     """
 
     preferred: int | None = None

@@ -1,16 +1,16 @@
-"""Where the replicas of new partitions go: a pure function of brokers, counts, load and a seeded Random.
+"""Places the replicas of new partitions: a pure function of brokers, counts, load and a seeded Random.
 
-Goals, in this order: replicas of a partition on different brokers; on different racks as far as there are racks; on
-different machines as far as there are machines; replicas spread evenly over brokers; leaders (the first replicas)
-spread evenly over brokers, and then over machines; and the second replicas, who lead next, of one broker's leaders
-spread over the others, so that its failure does not push all onto one.
+The goals, in order: the replicas of a partition are on different brokers; on different racks, if there are enough;
+on different machines, if there are enough; replicas are spread evenly over brokers; leaders (the first replicas)
+are spread evenly over brokers, and then over machines; and the second replicas of one broker's partitions are
+spread over the other brokers, so that its failure does not move all its leaderships to one of them.
 
-Greedy: for each partition, brokers are taken least loaded by this topic first; ties go to the one least loaded by
-all other topics, then by a shuffled order drawn once per call. A broker that is new and empty so fills up without
-taking the whole of a new topic.
+The algorithm is greedy. For each partition it takes the brokers with the fewest replicas of this topic. Ties go to
+the broker with the least load from other topics, and then follow an order that is shuffled once per call. A new,
+empty broker therefore fills up without receiving all of a new topic.
 
-Brokers are bits of a number, in the order that decides ties, and those with equal load are one such number: so the best
-of hundreds is found by a few operations on whole sets, and a partition costs hardly more with more brokers.
+Sets of brokers are bit masks, in the order that breaks ties, with one mask per load level. The best of hundreds of
+brokers is found with a few set operations, so the cost per partition barely grows with the number of brokers.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from logcluster.model.errors import InvalidReplicationFactor
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlacementBroker:
-    """A broker that can take replicas; `may_lead` is False while it drains.
+    """A broker that can host replicas. `may_lead` is False while it is draining.
 
-    The counts are of partitions of all other topics: how many it hosts, and is the preferred leader of.
+    The counts cover all other topics: the partitions that it hosts, and those of which it is the preferred leader.
     """
 
     broker_id: int
@@ -42,7 +42,7 @@ class PlacementBroker:
 
 
 class _Levels:
-    """Brokers, as bits, by how much they carry of something; those never counted carry nothing."""
+    """Bit masks of brokers by load. A broker that was never counted has no load."""
 
     __slots__ = ("_levels", "_masks", "_of_bit")
 
@@ -75,7 +75,7 @@ class _Levels:
 
 
 class _Order:
-    """A number for each broker; the lowest bit of a set is the one that ties go to."""
+    """Assigns a bit to each broker. The lowest bit of a set wins ties."""
 
     def __init__(
         self, brokers: Sequence[PlacementBroker], tie_breaks: Sequence[int], elsewhere: Callable[[PlacementBroker], int]
@@ -92,7 +92,7 @@ class _Order:
 
 
 class _Fates:
-    """Brokers, as bits, by what they may lose together: a rack, or a machine."""
+    """Bit masks of brokers by failure domain: a rack or a machine."""
 
     __slots__ = ("_members", "_of", "tells_apart")
 
@@ -126,7 +126,7 @@ class _Fates:
 
 
 class _Placement:
-    """What brokers carry of the topic so far."""
+    """The load that the topic has put on each broker so far."""
 
     def __init__(self, brokers: Sequence[PlacementBroker], tie_breaks: Sequence[int]) -> None:
         self._as_leaders = _Order(brokers, tie_breaks, lambda broker: broker.leaders_elsewhere)

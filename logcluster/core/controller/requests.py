@@ -1,6 +1,6 @@
-"""What the active controller can be asked, and what it answers; values without behaviour.
+"""The requests and responses of the active controller, as plain values.
 
-An error of one item travels in that item's result; an error of the whole request is raised by `Controller.handle`.
+The error of one item is returned in that item's result. `Controller.handle` raises the error of a whole request.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from logcluster.model.ids import TopicId
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegisterBroker:
-    """A broker process wants to join; `previous_broker_epoch` is from its clean-shutdown marker, None without one."""
+    """Registers a broker process. `previous_broker_epoch` is from its clean-shutdown marker, or None without one."""
 
     cluster_id: str
     broker_id: int
@@ -58,7 +58,7 @@ class FailedReplica:
 class Heartbeat:
     """A broker is alive and has applied the metadata log up to `metadata_offset`.
 
-    `failed_replicas` are all of its replicas that are damaged at present; what is not named any more is sound again.
+    `failed_replicas` lists all its currently damaged replicas; a replica that is no longer listed has been repaired.
     """
 
     broker_id: int
@@ -72,7 +72,7 @@ class Heartbeat:
     storage_use: Mapping[str, int] = field(default_factory=dict)
     """What the partitions take that the broker leads, by topic prefix; see `core.rights.storage`."""
     waiting_use: Mapping[str, int] = field(default_factory=dict)
-    """The same for the scheduled and prepared records that it coordinates."""
+    """The storage used by the scheduled and prepared records that the broker coordinates."""
     demands_proof_of_nodes: bool = False
     machine: str = ""
     """What the broker calls its machine; empty: it does not say."""
@@ -80,7 +80,7 @@ class Heartbeat:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HeartbeatResult:
-    """What the broker is now."""
+    """The current state of the broker."""
 
     is_fenced: bool
     may_shut_down: bool
@@ -96,7 +96,7 @@ class FenceBroker:
 
 
 class BulkChangePurpose(Enum):
-    """What many partitions are changed for."""
+    """The reason for a bulk change."""
 
     LEAVE = "leave"
     """A broker is no longer active."""
@@ -107,7 +107,7 @@ class BulkChangePurpose(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ContinueSweep:
-    """The controller itself goes on with a change that is too large for one entry; ignored once that is complete."""
+    """The controller's own request for the next step of a bulk change; ignored once the change is complete."""
 
     purpose: BulkChangePurpose
     broker_id: int
@@ -146,7 +146,7 @@ class AlterPartitions:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AlterPartitionResult:
-    """What became of one proposal, and the partition's state then (None: unknown partition)."""
+    """The result of one proposal, and the partition's state afterwards (None for an unknown partition)."""
 
     topic_id: TopicId
     partition: int
@@ -187,10 +187,10 @@ class NewTopic:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CreateTopics:
-    """Create topics; each succeeds or fails alone, those that succeed do so together.
+    """Create topics. Each succeeds or fails separately, and the successful ones are created atomically.
 
     Args:
-        by_cluster: a broker asks for an internal topic; users cannot make any.
+        by_cluster: a broker requests an internal topic, which users cannot create.
     """
 
     topics: tuple[NewTopic, ...]
@@ -203,7 +203,7 @@ class DeleteTopics:
     """Delete topics by name.
 
     Args:
-        topic_ids: by name, where only the topic of this id is meant, not one that was made again under the name.
+        topic_ids: expected ids by name. A topic that was recreated under the same name is not deleted.
     """
 
     names: tuple[str, ...]
@@ -215,7 +215,7 @@ class DeleteTopics:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopicResult:
-    """What became of one topic; the id is None on an error and for a creation that was only validated."""
+    """The result for one topic. The id is None after an error, and for a creation that was only validated."""
 
     name: str
     topic_id: TopicId | None = None
@@ -246,7 +246,7 @@ class AlterTopicConfig:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AlterGroupConfig:
-    """Set and unset overrides of a group, together; there need be no such group."""
+    """Set and unset overrides of a group atomically. The group does not have to exist."""
 
     group: str
     set_values: Mapping[str, str]
@@ -256,9 +256,9 @@ class AlterGroupConfig:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ElectLeaders:
-    """Give leadership to preferred leaders, or with `unclean` to anybody alive where there is no leader.
+    """Elect preferred leaders or, with `unclean`, any active replica of a leaderless partition.
 
-    `partitions` None means every partition that needs it.
+    If `partitions` is None, the request covers every partition that needs an election.
     """
 
     partitions: tuple[tuple[str, int], ...] | None
@@ -286,11 +286,11 @@ class RebalanceLeaders:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrainBroker:
-    """Move leaderships off a broker and keep them off, or take that back.
+    """Move leaderships off a broker and keep them off, or cancel that.
 
     Args:
-        until_restart: the drain ends when the broker registers again. Neither this nor its taking back changes a drain
-            that was asked for without it.
+        until_restart: the drain ends when the broker registers again. Starting or cancelling such a drain does not
+            affect a drain that was requested without this flag.
     """
 
     broker_id: int
@@ -300,24 +300,24 @@ class DrainBroker:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrainBrokerResult:
-    """How many partitions the broker still leads, for want of another in-sync replica."""
+    """The number of partitions that the broker still leads because they have no other in-sync replica."""
 
     leaders_remaining: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnregisterBroker:
-    """Forget a broker that is gone for good."""
+    """Remove the registration of a broker that will not return."""
 
     broker_id: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UpgradeCluster:
-    """Raise the feature level to the newest that every node knows.
+    """Raise the feature level to the highest that every node supports.
 
     Args:
-        voters: the newest level that each voter knows; None for one that is away.
+        voters: the highest level that each voter supports; None for an unreachable voter.
     """
 
     voters: Mapping[int, int | None]
@@ -326,7 +326,7 @@ class UpgradeCluster:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeFeatureLevel:
-    """The newest feature level that a node knows; None while it is away."""
+    """The highest feature level that a node supports; None while it is unreachable."""
 
     node_id: int
     is_broker: bool
@@ -336,9 +336,10 @@ class NodeFeatureLevel:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UpgradeClusterResult:
-    """The level before, the one that the request raises it to, and the newest that the active controller knows.
+    """The previous level, the level after the request, and the highest level that the active controller supports.
 
-    `hindrance` says why the level cannot rise now; empty when it can, or need not.
+    `hindrance` explains why the level cannot be raised now. It is empty if the level can be raised or is already the
+    highest.
     """
 
     feature_level: int
@@ -382,10 +383,10 @@ Response = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Result:
-    """Records that make the request happen, all or none, and the answer once they are committed.
+    """The records that apply a request atomically, and the response to send once they are committed.
 
-    A large change takes several entries: `more` is then the request for the next one, to be made in a later turn of the
-    event loop, and the answer is that of the last.
+    A large change takes several entries. `more` is then the request for the next entry, to be handled in a later turn
+    of the event loop, and the response is that of the last entry.
     """
 
     records: tuple[MetadataRecord, ...]

@@ -1,8 +1,9 @@
-"""Users, access lists, quotas and blocked certificates, as the active controller changes them.
+"""Changes users, ACLs, quotas and blocked certificates on the active controller.
 
-A request that may come again after an unknown outcome changes nothing the second time. Somebody can always change the
-rights: the first user is a super user, and the last super user stays, unless nobody else is left either. Rights that
-hold need nodes that nobody else can pass for, so there are no users while some node takes everybody's word for it.
+A request that is retried after an unknown outcome changes nothing the second time. A cluster with users always has
+a super user: the first user is one, and the last one can be deleted only if no other user remains. ACLs are
+effective only if clients cannot impersonate nodes, so no user can be created while any node accepts
+unauthenticated nodes.
 """
 
 from __future__ import annotations
@@ -75,10 +76,10 @@ _HOW_TO_PROVE = "set `security.secret_file` (or `tls.node_subjects`) on every no
 
 
 class Rights:
-    """Handlers of everything about users and rights; they read the state and change nothing.
+    """Handles all requests about users, ACLs, quotas and certificates. The handlers only read the state.
 
     Args:
-        demands_proof_of_nodes: this node lets only nodes do what is for nodes.
+        demands_proof_of_nodes: this node authenticates other nodes.
     """
 
     def __init__(

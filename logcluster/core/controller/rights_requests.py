@@ -1,4 +1,4 @@
-"""What the active controller can be asked about users and rights, and what it answers; part of `requests`."""
+"""The controller's requests and responses about users, ACLs, quotas and certificates; part of `requests`."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from logcluster.model.rights import Acl, QuotaKey, ScramVerifier
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CreateUser:
-    """Somebody is to be known by name; the first one is a super user.
+    """Create a user. The first user is a super user.
 
     Args:
-        voters: whether each of the other voters lets only nodes do what is for nodes; None: it is away.
+        voters: whether each of the other voters authenticates nodes; None for an unreachable voter.
     """
 
     name: str
@@ -28,19 +28,19 @@ class CreateUser:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CreateUserResult:
-    """What the user is now."""
+    """Whether the new user is a super user."""
 
     is_super: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AlterUser:
-    """Change what is known of a user.
+    """Change the credentials, roles or super user status of a user.
 
     Args:
-        verifiers: replace those of the same mechanism.
-        remove_mechanisms: whose verifiers go.
-        is_super: None leaves it as it is.
+        verifiers: replace the verifiers of the same mechanisms.
+        remove_mechanisms: the mechanisms whose verifiers are deleted.
+        is_super: None leaves it unchanged.
     """
 
     name: str
@@ -53,10 +53,10 @@ class AlterUser:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeleteUser:
-    """Forget a user; rules for it stay.
+    """Delete a user. Its ACLs remain.
 
     Args:
-        opens_cluster: the last user may go, too; then everybody may do everything.
+        opens_cluster: allow deleting the last user, which gives all clients full access.
     """
 
     name: str
@@ -65,26 +65,26 @@ class DeleteUser:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CreateAcls:
-    """Add rules; each is taken or refused alone. Answered with an error, or None, for each."""
+    """Add ACLs. Each is accepted or rejected separately, and the response has an error or None for each."""
 
     acls: tuple[Acl, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeleteAcls:
-    """Remove every rule that a filter matches. Answered with the rules for each filter."""
+    """Delete every ACL that a filter matches. The response lists the deleted ACLs for each filter."""
 
     filters: tuple[AclFilter, ...]
 
 
 class DeletedAcls(NamedTuple):
-    """The rules that one filter matched."""
+    """The ACLs that one filter matched."""
 
     acls: tuple[Acl, ...]
 
 
 class QuotaChange(NamedTuple):
-    """A new value; None: no quota any more."""
+    """The new value of a quota; None removes the quota."""
 
     key: QuotaKey
     name: str

@@ -1,7 +1,7 @@
-"""Who was heard from when: the active controller's memory of broker sessions. Never replicated, never durable.
+"""The active controller's record of broker sessions. It is neither replicated nor durable.
 
-A new active controller starts with every registered broker assumed alive as of now, so that each has a whole session
-timeout to come back; what a probe proves in between shortens that. A wrong guess costs a leader change, never data.
+A new active controller assumes that every registered broker is alive, so each has a full session timeout to
+reconnect, unless a probe shows earlier that it has exited. A wrong guess costs a leader change, never data.
 """
 
 from __future__ import annotations
@@ -48,11 +48,11 @@ class BrokerSessions:
     """Sessions by broker id.
 
     Attributes:
-        damaged: what brokers last said of damaged copies; always the same object.
-        full: brokers that last said that their disk is full; always the same object.
-        machines: what brokers last called their machines; always the same object. The metadata have it later: in a
-            new cluster, topics are made before every node is known to read it.
-        storage: what brokers last said of storage quotas.
+        damaged: the damaged replicas that brokers last reported; always the same object.
+        full: the brokers that last reported a full disk; always the same object.
+        machines: the machine names that brokers last reported; always the same object. They reach the metadata later,
+            because a new cluster creates topics before every node is known to support that field.
+        storage: the storage usage that brokers last reported.
     """
 
     def __init__(

@@ -1,9 +1,10 @@
-"""The controller's replicated state: the metadata image and indexes derived from it.
+"""The controller's replicated state: the metadata image and the indexes derived from it.
 
-The image is the state; the indexes only make questions cheap (which partitions does this broker host?). Both change
-in `replay`, which the active controller calls with what it has just proposed, and everybody else with what is
-committed. Because images are immutable and share what is equal, going back to committed state costs what was not
-committed: no history of values is kept (decision: Kafka's timeline structures buy the same at a cost on every read).
+The image is the state; the indexes only speed up queries, such as the partitions that a broker hosts. Both change
+in `replay`, which the active controller calls with the entries that it proposes, and other voters with committed
+entries. Images are immutable and share structure, so the cost of reverting to the committed state is proportional
+to the uncommitted changes. No history of values is kept; Kafka's timeline structures achieve the same at a cost on
+every read.
 """
 
 from __future__ import annotations

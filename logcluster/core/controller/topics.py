@@ -1,7 +1,7 @@
-"""Topics: creating, growing, configuring, deleting; names, counts and settings are checked here, before the log.
+"""Creates, grows, configures and deletes topics. Names, counts and settings are validated here.
 
-What enters the log is valid: replay trusts it. A request for several topics answers each on its own; what succeeds is
-one atomic batch.
+Replay trusts the log, so only valid records may enter it. A request for several topics has a result for each, and
+the successful ones form one atomic batch.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ REPLICATION_FACTOR_DEFAULT: Final = 3
 
 
 class Topics:
-    """Handlers of everything about topics; they read the state and change nothing."""
+    """Handles all requests about topics. The handlers only read the state."""
 
     def __init__(
         self,

@@ -1,9 +1,10 @@
-"""Raising the cluster's feature level: who knows what, and whether anybody would be left behind.
+"""Raises the cluster's feature level once every node supports the new level.
 
-Brokers say with registration and heartbeats which level they know at most, voters with every answer to their leader;
-nodes of the first release say nothing, which means level 1. The level rises to what all of them know, and only while
-all are there: of a node that is away nobody knows which version comes back. There is no way down, so a program that
-knows less than the cluster writes is refused when it registers, before it can do or suffer any harm.
+Brokers report their highest supported level when they register and in heartbeats, and voters in every response to
+their leader. Nodes of the first release report nothing, which means level 1. The level is raised to the highest
+that all nodes support, and only while all are reachable, because an unreachable node might return with any
+version. The level never decreases, so a node that does not support the current level is rejected when it
+registers, before it can do any harm.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ VoterLevels = Mapping[int, int | None]
 
 
 class Voters:
-    """What voters last said of themselves; kept on every voter, of use on the one that leads."""
+    """The capabilities that voters last reported. Every voter keeps them, and the leader uses them."""
 
     def __init__(self, *, heartbeat_interval_ms: int = 0) -> None:
         self._silence_ms_max = max(VOTER_SILENCE_MS_MAX, 3 * heartbeat_interval_ms)
@@ -61,10 +62,10 @@ class Voters:
 
 
 class Upgrades:
-    """Handlers of everything about the feature level; they read the state and change nothing.
+    """Handles all requests about the feature level. The handlers only read the state.
 
     Args:
-        feature_level_max: the newest level that this program knows.
+        feature_level_max: the highest level that this version supports.
     """
 
     def __init__(self, state: ControllerState, sessions: BrokerSessions, *, feature_level_max: int) -> None:

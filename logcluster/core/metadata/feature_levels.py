@@ -1,11 +1,11 @@
-"""Feature levels: which kinds of metadata a cluster writes, so that nodes of two versions can work side by side.
+"""Feature levels control which metadata a cluster writes, so that nodes of two versions can run together.
 
-The level stands in the metadata log and only ever rises. What came with a level (kinds of records, topic settings) is
-written from that level on, and the level rises once every node knows it. A node that knows fewer levels than the
-cluster has cannot read the metadata and is refused (docs/adr/0010-feature-levels.md).
+The level is stored in the metadata log and never decreases. The record types and topic settings of a level are
+written only from that level on, and the level is raised once every node supports it. A node that does not support
+the cluster's level cannot read the metadata and is rejected (docs/adr/0010-feature-levels.md).
 
-To add something that older nodes cannot read: raise `FEATURE_LEVEL_MAX` if the present one is released, and name the
-level in `ConfigKey.feature_level` or in `level_needed`.
+To add something that older nodes cannot read, raise `FEATURE_LEVEL_MAX` if the current level has been released,
+and specify the level in `ConfigKey.feature_level` or in `level_needed`.
 """
 
 from __future__ import annotations

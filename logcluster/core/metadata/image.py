@@ -1,12 +1,12 @@
-"""The cluster's metadata as immutable values, and how committed records make the next one.
+"""The cluster metadata as immutable images, and the application of records to them.
 
-`MetadataImage.apply` is the one implementation of what a metadata record means: the active controller, standby
-controllers, brokers and a restart all use it. Images share what did not change, so that a new one costs what changed
-plus shallow copies of the maps above it. Whoever holds an image may keep it for as long as it likes. A large change is
-written in steps: a `MetadataDraft` takes records a few at a time, and the image appears at once.
+`MetadataImage.apply` is the only implementation of what a metadata record means: the active controller, standby
+controllers, brokers and restarts all use it. Images share unchanged parts, so a new one costs only the change plus
+shallow copies of the maps that contain it. An image may be kept indefinitely. A large change is applied in steps:
+a `MetadataDraft` takes a few records at a time, and then builds the image atomically.
 
-Invariants (`check`): partition members are distinct; in-sync and eligible leader replicas are disjoint subsets of the
-replicas; a leader is in sync; both directions of the topic name map agree.
+Invariants (`check`): partition members are distinct; in-sync and eligible leader replicas are disjoint subsets of
+the replicas; a leader is in sync; both directions of the topic name map agree.
 """
 
 from __future__ import annotations
@@ -296,10 +296,10 @@ class _Changes:
 class MetadataDraft:
     """Collects the changes of one batch over a base image, copying each map at most once.
 
-    `apply` each record, then `build`; until then nobody sees anything of it.
+    Call `apply` for each record, then `build`. No change is visible before that.
 
     Args:
-        notes_changes: with False the delta is empty; that of a whole image would be as large as the image.
+        notes_changes: if False, the delta is empty. The delta of a whole image would be as large as the image.
     """
 
     def __init__(self, base: MetadataImage, *, notes_changes: bool = True) -> None:

@@ -28,7 +28,7 @@ class NoOpRecord:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegisterBrokerRecord:
-    """A broker process joins or amends; `broker_epoch` is the index of the entry by which it joined."""
+    """Registers a broker process or amends its registration. `broker_epoch` is the index of its first registration."""
 
     broker_id: int
     broker_epoch: int
@@ -46,7 +46,7 @@ class RegisterBrokerRecord:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnregisterBrokerRecord:
-    """The broker is gone for good."""
+    """Removes the registration of a broker."""
 
     broker_id: int
     broker_epoch: int
@@ -98,9 +98,9 @@ class PartitionRecord:
 
 @dataclass(slots=True, unsafe_hash=True)
 class PartitionChangeRecord:
-    """The whole new value of what may change in a partition; `reason` is for people.
+    """The new values of all mutable fields of a partition; `reason` is for operators.
 
-    Constant in the way of `PartitionRegistration`.
+    Immutable by convention, like `PartitionRegistration`.
     """
 
     topic_id: Final[TopicId]
@@ -117,7 +117,7 @@ class PartitionChangeRecord:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigRecord:
-    """An override of a topic's configuration; None takes it back."""
+    """An override of a topic's configuration; None removes it."""
 
     topic: str
     key: str
@@ -126,7 +126,7 @@ class ConfigRecord:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupConfigRecord:
-    """An override of a group's configuration; None takes it back. There need be no such group."""
+    """An override of a group's configuration; None removes it. The group does not have to exist."""
 
     group: str
     key: str
@@ -135,7 +135,7 @@ class GroupConfigRecord:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProducerIdsRecord:
-    """Producer ids below `next_producer_id` are given away."""
+    """Producer ids below `next_producer_id` are allocated."""
 
     broker_id: int
     broker_epoch: int
@@ -144,13 +144,13 @@ class ProducerIdsRecord:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FeatureLevelRecord:
-    """From this entry on the cluster writes what came with `feature_level`; it never goes back."""
+    """From this entry on, the cluster may write the features of `feature_level`. The level never decreases."""
 
     feature_level: int
 
 
 class RightsRecord:
-    """What the records about users and rights have in common."""
+    """The base class of the records about users, ACLs, quotas and certificates."""
 
     __slots__ = ()
 
@@ -164,14 +164,14 @@ class UserRecord(RightsRecord):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemoveUserRecord(RightsRecord):
-    """There is no such user any more; rules for it stay."""
+    """Deletes a user. Its ACLs remain."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AclRecord(RightsRecord):
-    """A rule of the access list holds, or holds no longer."""
+    """Adds or removes an ACL."""
 
     acl: Acl
     is_removed: bool = False
@@ -179,7 +179,7 @@ class AclRecord(RightsRecord):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QuotaRecord(RightsRecord):
-    """A quota; None takes it back."""
+    """Sets a quota; None removes it."""
 
     key: QuotaKey
     name: str
@@ -188,7 +188,7 @@ class QuotaRecord(RightsRecord):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BlockedCertificateRecord(RightsRecord):
-    """Whoever shows the certificate is turned away, or is not any more."""
+    """Blocks or unblocks a certificate."""
 
     fingerprint: str
     expires_ms: int = 0

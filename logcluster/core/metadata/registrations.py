@@ -1,4 +1,4 @@
-"""What the metadata say of one broker and of one partition; parts of the image (see `image`)."""
+"""The metadata of one broker and of one partition; parts of the image (see `image`)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from logcluster.model.invariants import invariant
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BrokerRegistration:
-    """One registered broker process and what the controller thinks of it."""
+    """One registered broker process and its state according to the controller."""
 
     broker_id: int
     broker_epoch: int
@@ -39,18 +39,18 @@ class BrokerRegistration:
 
     @property
     def machine_name(self) -> str:
-        """The same for brokers that fail together: what they call their machine, or else their address."""
+        """A name shared by brokers that fail together: their configured machine, or else their address."""
         return self.machine or self.host
 
 
 @dataclass(slots=True, unsafe_hash=True)
 class PartitionRegistration:
-    """One partition: where its replicas are, who leads, who is in sync.
+    """The replicas, leader and ISR of one partition.
 
-    `leader_epoch` grows with every change of leader, `partition_epoch` with every change at all.
-    `last_known_leaders` is only filled while there is no leader.
-    Thousands are made at once, and one of a frozen class, or with named arguments, takes several times as long: so the
-    type checker alone sees to it that none is changed, and where many are made, they are made by position.
+    `leader_epoch` increases with every change of leader, and `partition_epoch` with every change. `last_known_leaders`
+    is filled only while there is no leader. Thousands of instances are created at once, and a frozen class or keyword
+    arguments would take several times as long. Only the type checker therefore enforces immutability, and bulk code
+    passes positional arguments.
     """
 
     topic_id: Final[TopicId]

@@ -1,4 +1,4 @@
-"""What the metadata say of users, access lists and quotas; part of the image (see `image`)."""
+"""The users, ACLs and quotas of the metadata; part of the image (see `image`)."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from logcluster.model.rights import Acl, QuotaKey, User
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RightsImage:
-    """Immutable; a change makes another one, so that `is` tells whether anything is different.
+    """Users, ACLs, quotas and blocked certificates. Immutable, so `is` detects any change.
 
-    `acls` is an ordered set (the values are None). `quotas` has only keys with a quota. `blocked_certificates` are
-    fingerprints, with the time at which the certificate ends (0: unknown).
+    `acls` is an ordered set (the values are None). `quotas` has only keys with a quota. `blocked_certificates` maps
+    fingerprints to expiry times (0 if unknown).
     """
 
     users: Mapping[str, User] = field(default_factory=dict)

@@ -1,7 +1,7 @@
-"""The metadata quorum's consensus, pure (Ongaro, "In Search of an Understandable Consensus Algorithm", and his
-dissertation): no clock, no I/O, no randomness of its own.
+"""The Raft consensus of the metadata quorum. Pure: it has no clock, I/O or randomness of its own.
 
-Start reading at `node` (the door and the contract with the driver), then `roles` (who may become what), `state`
-(the one owner), `founding` (before the first election), `election`, `following`, `leading`, `membership`. `inputs`,
-`effects` and `messages` are its vocabulary. May import `model` only.
+It follows Ongaro, "In Search of an Understandable Consensus Algorithm", and his dissertation. Start reading at
+`node` (the entry point and the contract with the driver), then `roles` (the legal transitions), `state` (the owner
+of all state), `bootstrap` (before the first election), `election`, `following`, `leading` and `membership`.
+`inputs`, `effects` and `messages` define its types. It may import only `model`.
 """

@@ -1,16 +1,17 @@
-"""Founding: how the voters of a new cluster make sure that it is new (docs/adr/0008).
+"""Bootstrap: how the voters of a new cluster verify that it is new (docs/adr/0008).
 
-A voter whose store is empty cannot tell a new cluster from one whose disks were lost. So nobody campaigns or votes
-before all bootstrap voters have shown their disks and every one of these disks has accepted exactly this set of
-(node, disk) as the first voters. A disk accepts once, durably, before its node says so. Hence two sets that could
-both elect share no disk: a second history needs every bootstrap voter to have lost its disk.
+A voter with an empty store cannot distinguish a new cluster from one whose disks were lost. No node therefore
+campaigns or votes until all bootstrap voters have reported their disks, and each of those disks has accepted
+exactly this set of (node, disk) pairs as the initial voters. A disk accepts only once, and durably before its node
+reports it. Two sets that could both elect a leader therefore share no disk: a second history requires every
+bootstrap voter to have lost its disk.
 
-    empty      term 0, no voters: no vote, no campaign
-    accepted   term 0, voters in a snapshot of index 0: votes for a member, who knows more; does not campaign
-    founded    term 1 and up: as ever
+    empty         term 0, no voters; neither votes nor campaigns
+    accepted      term 0, voters in a snapshot of index 0; votes for a member, which knows more; does not campaign
+    bootstrapped  term 1 and up; normal Raft
 
-Whoever finds that all have accepted, or hears from a leader, is founded. A question also tells what its sender has
-accepted; a disk counts as empty only by an answer to a question of this process.
+A voter is bootstrapped when it finds that all have accepted, or hears from a leader. A census request also reports
+what its sender has accepted, but a disk counts as empty only by its response to a request of this process.
 """
 
 from __future__ import annotations
@@ -188,7 +189,7 @@ def _accept(state: ReplicaState, census: BootstrapCheck, voters: tuple[VoterId, 
 
 
 def _settle(state: ReplicaState, census: BootstrapCheck) -> None:
-    """Accept once all disks are known to be empty; be founded once all have accepted."""
+    """Accept once all disks are known to be empty; complete the bootstrap once all have accepted."""
     neighbours = census.neighbours
     if not state.voters.current:
         disks = [

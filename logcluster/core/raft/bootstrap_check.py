@@ -1,6 +1,6 @@
-"""What a voter that never took part in anything knows of the other bootstrap voters, until the first election.
+"""What a voter with an empty store knows about the other bootstrap voters, until the first election.
 
-Pure bookkeeping; the rules are in `founding`. Invariant: a census is held in term 0 only.
+This is only bookkeeping; the rules are in `bootstrap`. Invariant: the check runs only in term 0.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from logcluster.core.raft.messages import ANY_DIRECTORY, PersistedState, Voter, 
 
 
 class Obstacle(StrEnum):
-    """Why another voter's answer keeps this one from the first election."""
+    """Why another voter's response blocks this voter's first election."""
 
     NOT_A_VOTER = "its cluster is already bootstrapped, and this disk is not one of the voters"
     NOT_ADDED = "its cluster is already bootstrapped, and this node is not one of the voters"
@@ -26,11 +26,11 @@ class Obstacle(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BootstrapReport:
-    """What still keeps a voter from the first election.
+    """What still blocks a voter's first election.
 
     Args:
-        silent: bootstrap voters that this process has not heard from, ascending.
-        obstacles: those whose last word forbids it, ascending, with the reason.
+        silent: the bootstrap voters that this process has not heard from, in ascending order.
+        obstacles: the voters whose last response blocks it, in ascending order, with the reason.
     """
 
     silent: tuple[int, ...]
@@ -39,16 +39,16 @@ class BootstrapReport:
 
 @dataclass(slots=True, kw_only=True)
 class Neighbour:
-    """Another bootstrap voter.
+    """The state of another bootstrap voter.
 
     Args:
-        ask_at_ms: when to ask it (again), unless a question is under way.
-        asked_ms: when the question left that is not answered yet; None if none is under way.
-        misses: questions in a row that got no answer.
-        has_answered: it answered a question of this process.
-        empty_directory_id: its disk, if its last answer said that it has accepted no voters.
-        has_accepted: its disk has accepted the same first voters as this one.
-        last_question: what it asked last, so that only news makes this node ask back.
+        ask_at_ms: when to send the next request, unless one is in flight.
+        asked_ms: when the request in flight was sent; None if there is none.
+        misses: the number of consecutive requests without a response.
+        has_answered: it has responded to a request of this process.
+        empty_directory_id: its disk, if its last response said that it has accepted no voters.
+        has_accepted: its disk has accepted the same initial voters as this one.
+        last_question: its last request, so that only new information triggers a request in return.
     """
 
     ask_at_ms: int
@@ -63,10 +63,10 @@ class Neighbour:
 
 @dataclass(slots=True, kw_only=True)
 class BootstrapCheck:
-    """The other bootstrap voters by node id, ascending; empty for a quorum of one.
+    """The other bootstrap voters by ascending node id; empty for a quorum of one.
 
     Args:
-        boot_id: ties answers to the questions of this process.
+        boot_id: ties responses to the requests of this process.
     """
 
     boot_id: int
@@ -96,7 +96,7 @@ def census_of(config: RaftConfig, persisted: PersistedState, rng: random.Random)
         return None
     accepted = persisted.snapshot.voters if persisted.snapshot is not None else ()
     own = VoterId(config.node_id, config.directory_id)
-    voters = accepted or (config.bootstrap_voters if needs_founding(config) else ())
+    voters = accepted or (config.bootstrap_voters if needs_bootstrap_check(config) else ())
     if not any(voter.node_id == own.node_id and voter.accepts_directory(own.directory_id) for voter in voters):
         return None
     others = sorted(voter.node_id for voter in voters if voter.node_id != own.node_id)
@@ -105,7 +105,7 @@ def census_of(config: RaftConfig, persisted: PersistedState, rng: random.Random)
     )
 
 
-def needs_founding(config: RaftConfig) -> bool:
+def needs_bootstrap_check(config: RaftConfig) -> bool:
     """Whether the bootstrap voters have to agree on their disks; not if the configuration names all of them."""
     if "founding" in config.ablations:
         return False

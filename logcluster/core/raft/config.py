@@ -28,23 +28,23 @@ class RaftConfig:
     """Settings of one voter.
 
     Args:
-        node_id: this node.
-        directory_id: 16 random bytes of this node's disk.
-        bootstrap_voters: voters of a cluster that has none stored yet; empty for a node that waits to be added. Unless
-            all of them name their disks, they first have to agree on the disks (`founding`).
-        heartbeat_ms: a leader that sent nothing for this long says that it lives.
-        election_timeout_ms_min, election_timeout_ms_max: silence before a follower asks for pre-votes.
-        stickiness_ms: a voter that heard its leader within this time refuses pre-votes.
-        hint_delay_ms_min, hint_delay_ms_max: instead of the election timeout, after the leader's connection broke.
-        check_quorum_ms: a leader that heard no majority for this long steps down.
+        node_id: the id of this node.
+        directory_id: 16 random bytes that identify this node's disk.
+        bootstrap_voters: the voters of a cluster that has none stored yet; empty for a node that waits to be added.
+            Unless all their disks are specified, they must first agree on the disks (`bootstrap`).
+        heartbeat_ms: a leader that has sent nothing for this long sends a heartbeat.
+        election_timeout_ms_min, election_timeout_ms_max: the silence after which a follower requests pre-votes.
+        stickiness_ms: a voter that heard from its leader within this time rejects pre-votes.
+        hint_delay_ms_min, hint_delay_ms_max: replace the election timeout after the leader's connection broke.
+        check_quorum_ms: a leader that has not heard from a majority for this long steps down.
         disk_stall_ms_max: a leader whose oldest write takes longer steps down.
-        request_timeout_ms: after this an unanswered request no longer fills the window.
-        catch_up_ms_max: a new voter to which nothing more gets for this long is refused.
-        append_size_bytes_max, append_entries_max: bounds of one append request; one entry may exceed the size.
-        in_flight_requests_max: append requests under way to one peer.
-        uncommitted_size_bytes_max: above this, proposals are refused as overloaded.
-        trailing_entries: entries kept behind a snapshot so that a slightly late follower needs no snapshot.
-        ablations: safeguards that are off; for tests only.
+        request_timeout_ms: after this time, a request without a response no longer occupies the window.
+        catch_up_ms_max: a new voter that makes no progress for this long is rejected.
+        append_size_bytes_max, append_entries_max: the limits of one append request; one entry may exceed the size.
+        in_flight_requests_max: the limit of append requests in flight to one peer.
+        uncommitted_size_bytes_max: above this size, proposals are rejected as overloaded.
+        trailing_entries: entries that are kept behind a snapshot, so that a slightly late follower needs no snapshot.
+        ablations: safeguards that are disabled; for tests only.
     """
 
     node_id: int

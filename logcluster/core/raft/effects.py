@@ -1,8 +1,8 @@
-"""What a `RaftNode` wants done: values, carried out by the driver in the order given.
+"""The effects that a `RaftNode` returns: values that the driver carries out in the given order.
 
-The order contract: writes are carried out in order of `write_id`; a `SendAfterDurable` leaves only when its
-`write_id` is on disk; a `Send` may leave at once, even while writes are pending. `Apply` never names an entry
-that is not on the own disk, so what a node has shown survives its restart.
+The ordering contract: writes are carried out in order of `write_id`; a `SendAfterDurable` is sent only when its
+`write_id` is on disk; a `Send` may be sent immediately, even while writes are pending. `Apply` contains only
+entries that are on the local disk, so applied state survives a restart.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Persist:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Send:
-    """Send now: a request to `to`, or (with `causality_id`) the answer to a received request."""
+    """Send now: a request to `to`, or (with `causality_id`) the response to a received request."""
 
     to: int
     message: Request | Response
@@ -51,7 +51,7 @@ class SendAfterDurable:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Apply:
-    """These entries, following on what was applied before, are committed and on the own disk."""
+    """These entries, which follow those applied before, are committed and on the local disk."""
 
     entries: tuple[Entry, ...]
 
@@ -65,9 +65,9 @@ class ApplySnapshot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeadershipChanged:
-    """Who leads, as far as this node knows.
+    """The leader according to this node.
 
-    `is_leader` becomes True only when the own term's first entry is applied: the state is then complete.
+    `is_leader` becomes True only when the first entry of this node's term is applied, so that the state is complete.
     """
 
     term: int
@@ -77,7 +77,7 @@ class LeadershipChanged:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BootstrapChanged:
-    """What keeps this voter from the first election has changed; None: nothing does any more."""
+    """What blocks this voter's first election has changed; None means that nothing does any more."""
 
     report: BootstrapReport | None
 
@@ -102,7 +102,7 @@ class Accepted:
 
 
 class RefusalReason(StrEnum):
-    """Why nothing was done; every reason is definite."""
+    """Why a request was not carried out. Every reason is definite."""
 
     NOT_LEADER = "not leader"
     TRANSFERRING = "handing leadership over"

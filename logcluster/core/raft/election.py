@@ -1,16 +1,17 @@
-"""Elections: who may campaign, who gets a vote, and what a lost round costs (Raft paper §5.2, §5.4.1).
+"""Elections: the rules for campaigning, voting and retrying a lost round (Raft paper §5.2, §5.4.1).
 
-Pre-votes (dissertation §9.6) keep a node that was cut off from toppling a healthy leader with an inflated term:
-asking changes no term and no vote, and whoever heard the leader within `stickiness_ms` refuses. A broken
-connection only shortens the wait before asking and lifts the asker's own loyalty, so a live leader whose other
-followers still hear it stays. A vote leaves after term and vote are on disk, a candidate's own vote counts then.
+Pre-votes (dissertation §9.6) keep a partitioned node from deposing a healthy leader with an inflated term: a
+pre-vote changes no term and no vote, and a voter that heard from the leader within `stickiness_ms` rejects it. A
+broken connection only shortens the wait before the pre-vote and clears that voter's own stickiness, so a leader
+that still reaches its other followers stays. A vote is sent, and a candidate's own vote counts, only after the
+term and the vote are on disk.
 """
 
 from __future__ import annotations
 
 from logcluster.core.raft.bootstrap import may_vote_for, notice_stranger
 from logcluster.core.raft.leading import become_leader, send_appends
-from logcluster.core.raft.membership import tell_removed
+from logcluster.core.raft.membership import notify_removed
 from logcluster.core.raft.messages import TimeoutNowRequest, TimeoutNowResponse, VoteRequest, VoteResponse
 from logcluster.core.raft.quorum import majority
 from logcluster.core.raft.roles import Ballot, Candidate, Follower, Leader, PreCandidate, Resigned
@@ -80,7 +81,7 @@ def on_vote_request(state: ReplicaState, request: VoteRequest, causality_id: int
         on_peer_unreachable(state, request.candidate.node_id)  # who campaigns leads no more: it restarted, say
     notice_stranger(state, request.candidate)
     if isinstance(state.role, Leader):
-        removed = tell_removed(state, state.role, request.candidate)
+        removed = notify_removed(state, state.role, request.candidate)
         if removed is not None:
             send_appends(state, removed)
     granted = False

@@ -1,7 +1,7 @@
-"""The receiving end of replication (Raft paper §5.3, §7): match, truncate, append, commit, install.
+"""The follower's side of replication (Raft paper §5.3, §7): match, truncate, append, commit, install.
 
-A success promises durability, so it leaves after the disk has everything it speaks of. Whatever lies at or
-below the own commit index is equal on every later leader and never compared again.
+A successful response promises durability, so it is sent after all entries that it covers are on disk. Entries at
+or below the local commit index are the same on every later leader and are never compared again.
 """
 
 from __future__ import annotations

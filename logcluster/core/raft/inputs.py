@@ -1,6 +1,6 @@
-"""Everything that can happen to a `RaftNode`: the closed set of arguments of `step`.
+"""The inputs of a `RaftNode`: the closed set of arguments of `step`.
 
-`causality_id` ties an input to the effects that answer it; the driver chooses it and never reuses it.
+`causality_id` ties an input to the effects that respond to it; the driver chooses it and never reuses it.
 """
 
 from __future__ import annotations
@@ -22,8 +22,10 @@ class Tick:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RequestReceived:
-    """A peer asks; exactly one `Send`, `SendAfterDurable` or `Refused` with this causality id follows, at once or
-    later."""
+    """A request from a peer.
+
+    Exactly one `Send`, `SendAfterDurable` or `Refused` with this causality id follows, immediately or later.
+    """
 
     request: Request
     causality_id: int
@@ -40,7 +42,7 @@ class ResponseReceived:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RequestFailed:
-    """`request` got no answer: it may or may not have arrived."""
+    """`request` got no response; it may or may not have arrived."""
 
     peer_id: int
     request: Request

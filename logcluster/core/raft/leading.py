@@ -1,8 +1,9 @@
-"""Leading: replicate, count, commit, stay in touch with a majority (Raft paper §5.3, §5.4.2).
+"""The leader's duties: replicate, commit, and stay in contact with a majority (Raft paper §5.3, §5.4.2).
 
-A leader sends its entries while its own disk still writes them; its own copy counts when durable, like any other.
-Only an entry of the own term is committed by counting (figure 8 of the paper), older ones with it; hence the
-NOOP at the start of each term. Voter changes and hand-over are in `membership`.
+A leader sends its entries while it is still writing them; its own copy counts once it is durable, like any other.
+Only an entry of the current term is committed by counting replicas (figure 8 of the paper), and older entries are
+committed with it. That is why each term starts with a NOOP. Voter changes and leadership transfer are in
+`membership`.
 """
 
 from __future__ import annotations

@@ -1,15 +1,15 @@
-"""Voter changes, one at a time, and handing leadership over (Raft dissertation §3.10, §4.1 to §4.2.2).
+"""Voter changes, one at a time, and leadership transfer (Raft dissertation §3.10, §4.1 to §4.2.2).
 
-A change starts only when no other is under way and the leader has committed an entry of its own term; the
-published correction to single-server changes demands the latter. It is refused if the voters that are there would be
-no majority afterwards. A new voter first catches up as a peer that does not count. One that takes the place of a lost
-disk of its node does so in two changes, the old one out, then the new one in: majorities with the one and with the
-other need not share a member. Should the leader fail in between, the same command on the next one does the rest.
+A change starts only when no other is in progress and the leader has committed an entry of its own term, as the
+published correction to single-server changes requires. It is rejected if the reachable voters would not be a
+majority afterwards. A new voter first catches up as a non-voting peer. Replacing a lost disk takes two changes,
+removing the old voter and then adding the new one, because majorities of the old and the new set need not overlap.
+If the leader fails in between, the same request completes the change on the next leader.
 
-A leader that removes itself leads until the change is committed, without counting itself, and then
-hands over. Should it fail before that, its log may be the only one fresh enough, so it may campaign until it knows
-of the commit (`ReplicaState.may_campaign`). Bootstrap voters get their disks' ids from the first leader that hears
-from them.
+A leader that removes itself leads until the change is committed, without counting itself, and then transfers
+leadership. If it fails before that, its log may be the only one that is recent enough, so it may campaign until it
+learns of the commit (`ReplicaState.may_campaign`). The first leader that hears from a bootstrap voter records its
+directory id.
 """
 
 from __future__ import annotations
@@ -110,7 +110,7 @@ def change_voters(
 
 def on_progress(state: ReplicaState, leader: Leader, progress: Progress) -> tuple[Voter, ...] | None:
     """A peer got further: tell a transfer's target when it has everything; give the set of voters that is due."""
-    tell_target(state, leader)
+    notify_target(state, leader)
     joining = leader.joining
     if joining is not None and progress.peer == joining.voter:
         joining.deadline_ms = state.now_ms + state.config.catch_up_ms_max
@@ -187,7 +187,7 @@ def after_commit(state: ReplicaState, leader: Leader) -> None:
             del leader.peers[node_id]
 
 
-def tell_removed(state: ReplicaState, leader: Leader, candidate: VoterId) -> Progress | None:
+def notify_removed(state: ReplicaState, leader: Leader, candidate: VoterId) -> Progress | None:
     """A node campaigns that is no voter any more, since it was away when it was removed: let it have the log once."""
     if state.voters.find(candidate.node_id) is not None or candidate.node_id in leader.peers:
         return None
@@ -259,10 +259,10 @@ def start_transfer(state: ReplicaState, to: int | None, causality_id: int) -> No
     if target_id != state.node_id:
         leader.transfer = Transfer(target_id=target_id, deadline_ms=state.now_ms + state.config.election_timeout_ms_max)
     state.emit(Accepted(causality_id=causality_id, index=state.log.last_index, term=state.term))
-    tell_target(state, leader)
+    notify_target(state, leader)
 
 
-def tell_target(state: ReplicaState, leader: Leader) -> None:
+def notify_target(state: ReplicaState, leader: Leader) -> None:
     """Tell the target of a hand-over to campaign once it holds everything."""
     transfer = leader.transfer
     if transfer is None or transfer.is_told:

@@ -58,7 +58,7 @@ class Voter(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HardState:
-    """What must survive a crash before any message that relies on it leaves."""
+    """The state that must be durable before any message that depends on it is sent."""
 
     term: int = 0
     voted_for: VoterId | None = None
@@ -143,7 +143,7 @@ class AppendResponse:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SnapshotRequest:
-    """A whole snapshot; the carrier cuts it into chunks and puts them together again."""
+    """A whole snapshot; the transport splits it into chunks and reassembles them."""
 
     term: int
     leader_id: int
@@ -170,18 +170,18 @@ class TimeoutNowRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TimeoutNowResponse:
-    """Only tells the term."""
+    """Reports only the term."""
 
     term: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CensusRequest:
-    """Ask a bootstrap voter which disk it has and which first voters that disk has accepted (`founding`).
+    """Asks a bootstrap voter for its disk and for the initial voters that the disk has accepted (`bootstrap`).
 
     Args:
-        boot_id: drawn by the asking process; only an answer that repeats it counts.
-        voters: the first voters that the asker's disk has accepted; empty if it has accepted none.
+        boot_id: chosen at random by the sender; only a response that repeats it counts.
+        voters: the initial voters that the sender's disk has accepted; empty if it has accepted none.
     """
 
     boot_id: int
@@ -192,9 +192,9 @@ class CensusRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CensusResponse:
-    """Term 0 means that the disk `voter` never took part in anything.
+    """The state of the disk `voter`. Term 0 means that it has never taken part in an election.
 
-    `voters` are the ones it has accepted, later the voters in force; empty if it knows none.
+    `voters` are the initial voters that it has accepted, and later the current voters; empty if it knows none.
     """
 
     term: int

@@ -1,11 +1,13 @@
-"""`RaftNode`: the one door into the quorum's protocol, `step(input, now_ms) -> effects`.
+"""`RaftNode`: the only entry point of the quorum's protocol, `step(input, now_ms) -> effects`.
 
-What the driver owes it: `Started` first; effects carried out in the order contract of `effects`; `Persisted` for
-every write, in order; for every request sent, one `ResponseReceived` or `RequestFailed` in the end; a `Tick` at
-`next_deadline_ms`; `now_ms` from a clock that never goes back. After a write failed, no further step.
-What it promises in return (Raft paper, figure 3): one leader per term; a leader never overwrites its log; logs
-that share an entry share everything before it; what was committed is in every later leader's log; no two nodes
-apply different entries at one index.
+The driver must send `Started` first; carry out effects according to the ordering contract of `effects`; send
+`Persisted` for every write, in order; eventually send one `ResponseReceived` or `RequestFailed` for every request;
+send a `Tick` at `next_deadline_ms`; and take `now_ms` from a monotonic clock. After a failed write, it must not
+call `step` again.
+
+In return the node guarantees (Raft paper, figure 3): there is one leader per term; a leader never overwrites its
+log; logs that share an entry share everything before it; a committed entry is in every later leader's log; no two
+nodes apply different entries at one index.
 """
 
 from __future__ import annotations
@@ -121,7 +123,7 @@ class RaftNode:
         return self._state.voters.current
 
     @property
-    def founding(self) -> BootstrapReport | None:
+    def bootstrap_report(self) -> BootstrapReport | None:
         """What keeps this voter from the first election of a new cluster; None once it took part in anything."""
         return self._state.census.report() if self._state.census is not None else None
 

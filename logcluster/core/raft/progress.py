@@ -23,14 +23,14 @@ class Mode(StrEnum):
 
 @dataclass(slots=True, kw_only=True)
 class Progress:
-    """One peer as its leader sees it.
+    """The replication state of one peer, on the leader.
 
     Args:
-        next_index: first entry to send next.
-        last_contact_ms: when the peer's last answer arrived; at first, when its leader began to ask.
-        has_answered: it answered this leader.
-        heartbeat_round: an unanswered heartbeat, which keeps the next one back.
-        is_doubtful: a request got lost and nothing was heard since; only heartbeats are sent until then.
+        next_index: the first entry to send next.
+        last_contact_ms: when the peer's last response arrived; initially, when the leader started to contact it.
+        has_answered: the peer has responded to this leader.
+        heartbeat_round: a heartbeat without a response, which delays the next one.
+        is_doubtful: a request was lost and there has been no response since; only heartbeats are sent until there is.
     """
 
     peer: Voter

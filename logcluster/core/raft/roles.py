@@ -62,7 +62,7 @@ class Candidate:
 
 @dataclass(slots=True, kw_only=True)
 class Transfer:
-    """A hand-over under way: no proposals until it is done or `deadline_ms` has passed."""
+    """A leadership transfer in progress. Proposals are rejected until it completes or `deadline_ms` has passed."""
 
     target_id: int
     deadline_ms: int
@@ -71,12 +71,12 @@ class Transfer:
 
 @dataclass(slots=True, kw_only=True)
 class JoiningVoter:
-    """A disk that catches up before it becomes a voter, in rounds: each brings what the log held when it began.
+    """A disk that catches up before it becomes a voter. Each round sends what the log held when the round started.
 
     Args:
-        deadline_ms: it is given up unless something more arrives there until then.
-        round_end: last index of the running round.
-        has_caught_up: a round took so little time that what is still missing holds nobody up.
+        deadline_ms: the change is abandoned unless the peer makes progress by then.
+        round_end: the last index of the current round.
+        has_caught_up: a round was so short that the remaining entries will not delay commits.
     """
 
     voter: Voter

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import random
 
-from logcluster.core.raft.bootstrap_check import BootstrapReport, census_of, needs_founding
+from logcluster.core.raft.bootstrap_check import BootstrapReport, census_of, needs_bootstrap_check
 from logcluster.core.raft.config import RaftConfig
 from logcluster.core.raft.effects import (
     Apply,
@@ -400,8 +400,8 @@ def _voters_of(config: RaftConfig, persisted: PersistedState) -> VoterHistory:
     voters: tuple[Voter, ...]
     if snapshot is not None:
         voters = snapshot.voters
-    elif needs_founding(config):
-        voters = ()  # Until the founding, or the log of a leader that adds this node, says who they are.
+    elif needs_bootstrap_check(config):
+        voters = ()  # Until the bootstrap, or the log of a leader that adds this node, says who they are.
     else:
         voters = config.bootstrap_voters
     history = VoterHistory(index=start, voters=voters)

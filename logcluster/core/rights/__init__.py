@@ -1,1 +1,1 @@
-"""What callers may do, and how much of it: decisions over the access list and quotas of the metadata."""
+"""Pure decisions about the ACLs, quotas and credentials of callers."""

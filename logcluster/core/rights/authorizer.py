@@ -1,11 +1,12 @@
-"""Whether somebody may do something: Kafka's rules over one `RightsImage`.
+"""Evaluates ACLs with Kafka's semantics over one `RightsImage`.
 
-Of the rules that are about the caller, the operation and the thing, one that denies decides; then one that allows.
-Where none is, the answer is no. A user who is super is not asked for. What allows to read, write, delete or alter a
-thing allows to describe it, too; what denies does so only by name, or as `ALL`.
+Among the ACLs that match the caller, the operation and the resource, a DENY takes precedence over an ALLOW. If
+none matches, access is denied. Super users bypass the ACLs. Permission to read, write, delete or alter a resource
+implies permission to describe it; a DENY applies only to its own operation, or to all with `ALL`.
 
-Rules are found by principal, kind and name; of prefixes only lengths are tried that the principal's rules have. So a
-decision costs the same with ten rules and with ten thousand, and a change of the rules costs what it changes.
+ACLs are indexed by principal, resource type and name, and only prefix lengths that occur in the principal's ACLs
+are tried. A decision therefore costs the same with ten ACLs as with ten thousand, and an update costs only what it
+changes.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ _LITERAL, _PREFIXED = PatternType.LITERAL, PatternType.PREFIXED
 
 
 class Question(NamedTuple):
-    """Somebody wants to do something; equal questions have equal answers."""
+    """A principal's request to perform an operation. Equal questions have equal decisions."""
 
     principal: str
     """Without `User:`."""
@@ -44,7 +45,7 @@ class Question(NamedTuple):
 
 
 class Decision(NamedTuple):
-    """The answer, and what decided."""
+    """Whether access is allowed, and the ACL that decided it."""
 
     is_allowed: bool
     rule: Acl | None
@@ -52,10 +53,10 @@ class Decision(NamedTuple):
 
 
 class Authorizer:
-    """Decides by the rules that it was given last.
+    """Authorizes operations against the ACLs that it last received.
 
     Args:
-        requires_authentication: anonymous callers may do nothing, whatever the rules, and also without users.
+        requires_authentication: anonymous callers are always denied, whatever the ACLs, and even without users.
     """
 
     def __init__(self, rights: RightsImage, *, requires_authentication: bool = False) -> None:
@@ -230,10 +231,10 @@ class Authorizer:
 
 
 class _RulesOfOne:
-    """The rules of one principal, by what they are about.
+    """The ACLs of one principal, indexed by resource.
 
     Attributes:
-        all: the principal's rules; whoever gave them keeps them up to date.
+        all: the principal's ACLs; their owner keeps them up to date.
     """
 
     def __init__(self, acls: Iterable[Acl]) -> None:

@@ -1,7 +1,7 @@
-"""Who may take how much: which quota holds for a caller, and how far each is ahead of his.
+"""Finds the quota that applies to a caller, and measures how far the caller exceeds it.
 
-Precedence is Kafka's: of the eight ways to name user and client id, the first that has the quota in question holds.
-What callers share, they take from one meter: all clients of a user, or all users of a client id, as the quota says.
+Precedence follows Kafka: of the eight combinations of user and client id, the first that has the quota applies.
+Callers that share a quota share one meter: all clients of a user, or all users of a client id.
 """
 
 from __future__ import annotations
@@ -36,11 +36,11 @@ RATE_MIN: Final = 1e-3
 
 
 class Meter:
-    """What one or several callers take of one quota.
+    """The usage of one quota by one or several callers.
 
-    All that is taken is paid for with time, at the quota. Who has not paid yet is to wait until he has: then the
-    average since the last rest is back at the quota. So no span of time holds more than the quota grants in it and in
-    `ahead_ms`, but for what was asked for last.
+    Usage is converted to time at the quota's rate. A caller in debt must wait until the debt is paid, which brings its
+    average since the last idle period back to the quota. The usage in any interval is therefore at most the quota for
+    that interval plus `ahead_ms`, apart from the last request.
     """
 
     __slots__ = ("_ahead_ms", "_ms_per_unit", "_paid_until_ms", "rate")
@@ -77,7 +77,7 @@ class Meter:
 
 
 class MeterKey(NamedTuple):
-    """Who shares a meter; None: that does not matter."""
+    """Identifies the callers that share a meter; None matches any value."""
 
     name: str
     """Of the quota."""
@@ -87,7 +87,7 @@ class MeterKey(NamedTuple):
 
 
 class CallerMeters(NamedTuple):
-    """The meters that a caller takes from; None: no quota holds for it."""
+    """The meters that are charged for a caller; None if no such quota applies."""
 
     produced: Meter | None = None
     fetched: Meter | None = None
@@ -100,7 +100,7 @@ _OF_CALLERS: Final = (PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE
 
 
 class QuotaMeters:
-    """The meters of one node, as its metadata say; bounded, whatever callers call themselves."""
+    """The meters of one node, configured by its metadata. Their number is bounded, whatever ids callers use."""
 
     def __init__(self, *, meters_max: int = METERS_MAX, callers_max: int = CALLERS_MAX) -> None:
         self._quotas: Mapping[QuotaKey, Mapping[str, float]] = {}

@@ -1,8 +1,9 @@
-"""Which topics may take no more of the disks: what their leaders say, against the quotas of topic prefixes.
+"""Compares the storage usage that leaders report with the quotas of topic prefixes.
 
-A topic counts for every prefix that its name begins with, and is closed as soon as one of them is used up.
-Scheduled and prepared records reserve room from the moment they are accepted. Reserved room is closed to all other
-records but not to them: otherwise records that fill a quota while they wait could never be delivered.
+A topic counts towards every prefix of its name, and rejects writes as soon as one of those quotas is exhausted.
+
+Scheduled and prepared records reserve space from the moment they are accepted. Only they may use reserved space;
+otherwise, records that fill a quota while they wait could never be delivered.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ def storage_quotas(quotas: Mapping[QuotaKey, Mapping[str, float]]) -> dict[str, 
 
 
 class TopicPrefixes:
-    """A set of prefixes that finds those of a name without looking at all of them."""
+    """A set of prefixes that finds the prefixes of a name without scanning all of them."""
 
     def __init__(self, prefixes: Iterable[str] = ()) -> None:
         self._prefixes = frozenset(prefixes)
@@ -44,11 +45,11 @@ class TopicPrefixes:
 
 
 class StorageUses:
-    """What the active controller hears of brokers.
+    """The storage usage that brokers have reported to the active controller.
 
     Attributes:
-        exhausted: prefixes whose quota is used up, in order; the same object as long as nothing changes.
-        reserved: likewise, the other prefixes whose quota is used up once waiting records are counted.
+        exhausted: the prefixes whose quota is exhausted, in order; the same object while nothing changes.
+        reserved: likewise, the other prefixes whose quota is exhausted once waiting records are counted.
     """
 
     def __init__(self) -> None:

@@ -79,8 +79,8 @@ ABLATIONS: Final = (
         patch=Patch(
             Edit(
                 ControllerDriver._commit,
-                "        reign.last_proposed = index\n",
-                "        reign.last_proposed = index\n        future.set_result(result.response)\n",
+                "        active.last_proposed = index\n",
+                "        active.last_proposed = index\n        future.set_result(result.response)\n",
             )
         ),
     ),

@@ -77,7 +77,7 @@ def raft_state(node: Node) -> ReplicaState | None:
 def reign_of(node: Node) -> ActiveTerm | None:
     """The reign of the node as active controller; None when it is not."""
     controller = node.controller
-    return None if controller is None else controller._reign
+    return None if controller is None else controller._active
 
 
 def producer_entries(producers: ProducerStates) -> Mapping[int, ProducerEntry]:

@@ -191,7 +191,7 @@ class Stage:
         """
         for machine in self.world.nodes.values():
             node = machine.node
-            if node is not None and node.controller is not None and node.controller._reign is not None:
+            if node is not None and node.controller is not None and node.controller._active is not None:
                 return machine.node_id
         raise OffScript("there is no active controller")
 

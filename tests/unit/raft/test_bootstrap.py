@@ -180,7 +180,7 @@ def test_nobody_is_elected_while_a_voter_is_silent() -> None:
     assert sent(effects, CensusRequest, to=3)
     assert not sent(effects, VoteRequest)
     assert (bench.node.term, bench.voters) == (0, ())
-    assert bench.node.founding == BootstrapReport(silent=(3,), obstacles=())
+    assert bench.node.bootstrap_report == BootstrapReport(silent=(3,), obstacles=())
 
 
 def test_an_empty_disk_neither_votes_nor_takes_a_term() -> None:
@@ -194,14 +194,14 @@ def test_an_empty_disk_neither_votes_nor_takes_a_term() -> None:
 
 def test_without_the_safeguard_it_votes_for_anybody() -> None:
     bench = Bench(ablations=frozenset({"founding"}))
-    assert bench.node.founding is None
+    assert bench.node.bootstrap_report is None
     assert bench.request_vote(disk(2), term=7).granted
 
 
 def test_a_node_that_waits_to_be_added_does_not_vote() -> None:
     bench = Bench(4, voters=())
     assert not bench.request_vote(disk(2), term=7).granted
-    assert bench.node.founding is None
+    assert bench.node.bootstrap_report is None
 
 
 def test_disks_are_accepted_once_all_of_them_are_known_to_be_empty() -> None:
@@ -223,7 +223,7 @@ def test_an_answer_to_an_earlier_process_does_not_count() -> None:
     bench.answer(disk(2))
     bench.answer(disk(3), boot_id=bench.questions[3].boot_id + 1)
     assert bench.voters == ()
-    assert bench.node.founding == BootstrapReport(silent=(3,), obstacles=())
+    assert bench.node.bootstrap_report == BootstrapReport(silent=(3,), obstacles=())
 
 
 def test_an_answer_of_another_node_does_not_count() -> None:
@@ -269,7 +269,7 @@ def test_a_quorum_of_one_is_founded_alone() -> None:
 
 def test_voters_that_the_configuration_names_with_their_disks_need_no_founding() -> None:
     bench = Bench(voters=tuple(Voter(*voter_id) for voter_id in DISKS))
-    assert bench.node.founding is None
+    assert bench.node.bootstrap_report is None
     assert sent(bench.advance(600), VoteRequest)
 
 
@@ -289,7 +289,7 @@ def test_a_lost_store_on_a_known_disk_is_not_begun_anew() -> None:
     bench = Bench()
     bench.answer(disk(3))
     bench.answer(disk(2), DISKS, term=4)
-    assert bench.node.founding == BootstrapReport(silent=(), obstacles=((2, Obstacle.LOST_STORE),))
+    assert bench.node.bootstrap_report == BootstrapReport(silent=(), obstacles=((2, Obstacle.LOST_STORE),))
     assert bench.voters == ()
 
 
@@ -298,7 +298,7 @@ def test_a_voter_that_knows_a_term_and_no_voters_is_not_empty() -> None:
     bench.answer(disk(3))
     bench.answer(disk(2), term=4)
     assert bench.voters == ()
-    assert bench.node.founding == BootstrapReport(silent=(), obstacles=((2, Obstacle.NOT_A_VOTER),))
+    assert bench.node.bootstrap_report == BootstrapReport(silent=(), obstacles=((2, Obstacle.NOT_A_VOTER),))
 
 
 def test_a_leader_that_adds_the_new_disk_ends_the_wait() -> None:
@@ -306,7 +306,7 @@ def test_a_leader_that_adds_the_new_disk_ends_the_wait() -> None:
     bench.answer(disk(2), DISKS, term=4)
     effects = bench.step(RequestReceived(request=heartbeat(disk(1, 1)), causality_id=1))
     assert BootstrapChanged(report=None) in effects
-    assert (bench.node.term, bench.node.leader_id, bench.node.founding) == (5, 2, None)
+    assert (bench.node.term, bench.node.leader_id, bench.node.bootstrap_report) == (5, 2, None)
     assert bench.voters == (), "it is no voter before the leader's log says so"
 
 
@@ -333,9 +333,9 @@ def test_a_voter_says_once_that_another_came_back_with_an_empty_disk() -> None:
 def test_all_acceptances_found_the_cluster_durably() -> None:
     bench = Bench(persisted=accepted_state())
     bench.answer(disk(2), DISKS)
-    assert (bench.node.term, bench.node.founding) == (0, BootstrapReport(silent=(3,), obstacles=()))
+    assert (bench.node.term, bench.node.bootstrap_report) == (0, BootstrapReport(silent=(3,), obstacles=()))
     bench.answer(disk(3), DISKS)
-    assert (bench.node.term, bench.node.founding) == (1, None)
+    assert (bench.node.term, bench.node.bootstrap_report) == (1, None)
     assert bench.persisted.hard_state == HardState(term=1)
     assert sent(bench.advance(100), VoteRequest)
 
@@ -370,7 +370,7 @@ def test_other_voters_than_the_configured_ones_are_not_accepted(voters: tuple[Vo
     assert bench.voters == ()
     bench.answer(disk(2), voters)
     assert bench.voters == ()
-    assert (2, Obstacle.OTHER_VOTERS) in bench.node.founding.obstacles  # type: ignore[union-attr]
+    assert (2, Obstacle.OTHER_VOTERS) in bench.node.bootstrap_report.obstacles  # type: ignore[union-attr]
 
 
 def test_a_disk_accepts_once() -> None:
@@ -379,11 +379,11 @@ def test_a_disk_accepts_once() -> None:
     bench.ask(disk(3, 1), others)
     bench.answer(disk(2), others)
     assert bench.voters == DISKS
-    assert bench.node.founding == BootstrapReport(
+    assert bench.node.bootstrap_report == BootstrapReport(
         silent=(3,), obstacles=((2, Obstacle.OTHER_VOTERS), (3, Obstacle.OTHER_VOTERS))
     )
     bench.answer(disk(3, 1))
-    assert (3, Obstacle.OTHER_DISK) in bench.node.founding.obstacles  # type: ignore[union-attr]
+    assert (3, Obstacle.OTHER_DISK) in bench.node.bootstrap_report.obstacles  # type: ignore[union-attr]
     assert bench.node.term == 0
 
 
@@ -392,9 +392,9 @@ def test_who_does_not_accept_is_named() -> None:
     bench.answer(disk(2))
     bench.answer(disk(3))
     bench.answer(disk(2))
-    assert bench.node.founding == BootstrapReport(silent=(), obstacles=((2, Obstacle.NOT_ACCEPTED),))
+    assert bench.node.bootstrap_report == BootstrapReport(silent=(), obstacles=((2, Obstacle.NOT_ACCEPTED),))
     bench.answer(disk(2), DISKS)
-    assert bench.node.founding == BootstrapReport(silent=(), obstacles=())
+    assert bench.node.bootstrap_report == BootstrapReport(silent=(), obstacles=())
 
 
 def test_it_votes_for_a_voter_it_accepted_and_for_nobody_else() -> None:
@@ -404,7 +404,7 @@ def test_it_votes_for_a_voter_it_accepted_and_for_nobody_else() -> None:
     assert bench.node.term == 0
     assert bench.request_vote(disk(2), term=2, pre_vote=True).granted
     assert bench.request_vote(disk(2), term=2).granted
-    assert (bench.node.term, bench.node.founding) == (2, None)
+    assert (bench.node.term, bench.node.bootstrap_report) == (2, None)
 
 
 def test_it_does_not_campaign_although_told_to() -> None:
@@ -417,16 +417,16 @@ def test_it_does_not_campaign_although_told_to() -> None:
 def test_a_history_that_knows_its_disk_is_its_own() -> None:
     bench = Bench(persisted=accepted_state())
     bench.answer(disk(2), (*DISKS, disk(4)), term=9)
-    assert bench.node.founding is None
+    assert bench.node.bootstrap_report is None
     assert bench.node.term == 1
 
 
 def test_a_history_without_its_disk_is_not() -> None:
     bench = Bench(persisted=accepted_state())
     bench.answer(disk(2), (disk(2), disk(3)), term=9)
-    assert bench.node.founding == BootstrapReport(silent=(3,), obstacles=((2, Obstacle.NOT_ADDED),))
+    assert bench.node.bootstrap_report == BootstrapReport(silent=(3,), obstacles=((2, Obstacle.NOT_ADDED),))
     bench.answer(disk(2), (disk(1, 1), disk(2), disk(3)), term=9)
-    assert bench.node.founding == BootstrapReport(silent=(3,), obstacles=((2, Obstacle.NOT_A_VOTER),))
+    assert bench.node.bootstrap_report == BootstrapReport(silent=(3,), obstacles=((2, Obstacle.NOT_A_VOTER),))
     assert bench.node.term == 0
 
 

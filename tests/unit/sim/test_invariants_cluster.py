@@ -236,7 +236,7 @@ def test_two_active_controllers_in_one_term() -> None:
         assert reign is not None
         driver = scene.node(scene.standbys[0]).controller
         assert driver is not None
-        driver._reign = ActiveTerm(reign.controller, term=reign.term, first_index=1)
+        driver._active = ActiveTerm(reign.controller, term=reign.term, first_index=1)
         scene.look(scene.standbys[0])
 
     assert found(act) == ["split-brain"]

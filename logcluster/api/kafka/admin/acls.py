@@ -1,4 +1,4 @@
-"""DescribeAcls, CreateAcls and DeleteAcls: the rules of the cluster, which have Kafka's form."""
+"""DescribeAcls, CreateAcls and DeleteAcls. The cluster's ACLs have the same form as Kafka's."""
 
 from __future__ import annotations
 
@@ -32,11 +32,11 @@ Number = TypeVar("Number", bound=IntEnum)
 
 
 class AclRequests:
-    """See the top of the file.
+    """Handles Kafka's ACL requests.
 
     Args:
-        changes: takes changes to the active controller.
-        rights: says what is there.
+        changes: sends changes to the active controller.
+        rights: reads the current ACLs.
     """
 
     def __init__(self, changes: AdminRequests, rights: RightsRequests) -> None:

@@ -1,4 +1,4 @@
-"""Settings of this broker under Kafka's names, for programs that look at them; they are changed in `node.toml`."""
+"""This broker's settings under Kafka's names. They are read-only; operators change them in `node.toml`."""
 
 from __future__ import annotations
 

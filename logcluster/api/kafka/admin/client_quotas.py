@@ -1,4 +1,4 @@
-"""DescribeClientQuotas and AlterClientQuotas: how fast users and clients may be, in Kafka's terms."""
+"""DescribeClientQuotas and AlterClientQuotas: translates between Kafka's quota entities and ours."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ EXACTLY, DEFAULT, SPECIFIED = range(3)
 
 
 class ClientQuotaRequests:
-    """See the top of the file.
+    """Handles Kafka's client quota requests.
 
     Args:
-        changes: takes changes to the active controller.
-        rights: says what is there.
+        changes: sends changes to the active controller.
+        rights: reads the current quotas.
     """
 
     def __init__(self, changes: AdminRequests, rights: RightsRequests) -> None:
@@ -93,10 +93,7 @@ def key_of(entity: Sequence[tuple[str, str | None]]) -> QuotaKey:
 
 
 def entity_of(key: QuotaKey) -> Mapping[str, str | None]:
-    """The same as Kafka has it, by type; None: each one that has no quota of its own.
-
-    Empty: Kafka knows nothing of the kind.
-    """
+    """A quota key as Kafka's entity, by type. A name of None is the default entity."""
     if key.topic_prefix is not None:
         return {}
     entity: dict[str, str | None] = {}

@@ -1,4 +1,4 @@
-"""What tools ask of the cluster as a whole: its brokers, and their disks."""
+"""DescribeCluster and DescribeLogDirs: the brokers of the cluster and their disks."""
 
 from __future__ import annotations
 

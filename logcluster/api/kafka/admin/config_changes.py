@@ -1,4 +1,4 @@
-"""What a request does to the settings of one thing: operations on single ones, or a new set in place of all."""
+"""Translates the config changes of one resource: incremental operations, or a complete replacement."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from logcluster.model.errors import InvalidConfig, InvalidRequest
 
 
 class Change(IntEnum):
-    """What is to become of a setting."""
+    """An incremental operation on a setting."""
 
     SET = 0
     DELETE = 1
@@ -20,7 +20,7 @@ class Change(IntEnum):
 
 
 class Edit(NamedTuple):
-    """One setting by Kafka's name, and what is to become of it."""
+    """An operation on one setting, which has its Kafka name."""
 
     name: str
     change: int
@@ -28,7 +28,7 @@ class Edit(NamedTuple):
 
 
 class ConfigChanges(NamedTuple):
-    """As our requests have them."""
+    """Config changes in the form of the controller's requests."""
 
     set_values: dict[str, str]
     unset_keys: tuple[str, ...]

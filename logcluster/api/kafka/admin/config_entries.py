@@ -1,4 +1,4 @@
-"""Settings as clients know them: Kafka's names where it has them, and what becomes of Kafka's that are not here."""
+"""Maps settings to Kafka's names, and defines how Kafka settings without an equivalent are treated."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class ConfigSource(IntEnum):
 
 
 class ConfigType(IntEnum):
-    """What kind of value it is."""
+    """The data type of a setting."""
 
     BOOLEAN = 1
     STRING = 2
@@ -46,16 +46,16 @@ class ConfigEntry(NamedTuple):
 
 
 class SettingNames(NamedTuple):
-    """Translates the settings of one kind of thing.
+    """Translates the settings of one resource type.
 
     Attributes:
-        keys: ours.
-        source: of values that are no defaults.
-        renamed: ours, by Kafka's names where those are others.
-        values: ours, by setting and Kafka's value where that is another.
-        without_effect: Kafka's settings of what works by itself here, or of other storage, which there is none of. They
-            are taken, and not kept.
-        fixed: Kafka's settings of what is always the same here: the one value that is taken.
+        keys: our settings.
+        source: the source that is reported for values other than the default.
+        renamed: our names by Kafka's names, where they differ.
+        values: our values by setting and Kafka's value, where they differ.
+        without_effect: Kafka settings for behaviour that is automatic here, or for storage that does not exist here.
+            They are accepted but not stored.
+        fixed: Kafka settings that cannot vary here, with the only accepted value.
     """
 
     keys: Mapping[str, ConfigKey]

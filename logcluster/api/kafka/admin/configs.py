@@ -1,4 +1,4 @@
-"""Settings of topics, groups and brokers: described, changed one by one, or replaced together."""
+"""DescribeConfigs, IncrementalAlterConfigs and AlterConfigs, for topics, groups and brokers."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ RESOURCE_COST: Final = 200
 
 
 class Resource(IntEnum):
-    """What has settings."""
+    """The types of resources that have settings."""
 
     TOPIC = 2
     BROKER = 4
@@ -39,11 +39,11 @@ class Resource(IntEnum):
 
 
 class ConfigRequests:
-    """Serves the requests that describe and change settings.
+    """Handles the requests that describe and change settings.
 
     Args:
-        changes: takes changes to the active controller.
-        broker_settings: of this broker.
+        changes: sends changes to the active controller.
+        broker_settings: the settings of this broker.
     """
 
     def __init__(

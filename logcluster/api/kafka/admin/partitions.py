@@ -1,4 +1,4 @@
-"""What tools ask about single partitions: where they are, and that others lead them."""
+"""Admin requests about individual partitions: their replicas, reassignments and leader elections."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""DescribeQuorum: the voters of the metadata log, which Kafka's tools look for under the name of a topic."""
+"""DescribeQuorum. Kafka's tools address the metadata log by a topic name."""
 
 from __future__ import annotations
 

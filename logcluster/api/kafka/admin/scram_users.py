@@ -1,4 +1,4 @@
-"""DescribeUserScramCredentials and AlterUserScramCredentials: who has a password."""
+"""DescribeUserScramCredentials and AlterUserScramCredentials."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ DIGESTS: Final = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}
 
 
 class ScramUserRequests:
-    """See the top of the file.
+    """Handles Kafka's requests for the SCRAM credentials of users.
 
     Args:
-        changes: takes changes to the active controller.
-        rights: says what is there.
+        changes: sends changes to the active controller.
+        rights: reads the current users.
     """
 
     def __init__(self, changes: AdminRequests, rights: RightsRequests) -> None:

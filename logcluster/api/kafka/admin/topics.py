@@ -46,11 +46,11 @@ _NO_OFFSET: Final = -1
 
 
 class TopicRequests:
-    """Has topics and records made and deleted.
+    """Handles the requests that create and delete topics, partitions and records.
 
     Args:
-        changes: takes them to the active controller; records are deleted by the broker that leads them.
-        partitions: of a topic that is created without a count; 0: the cluster's default.
+        changes: sends changes to the active controller. Records are deleted by the leader of their partition.
+        partitions: the partition count of a topic that is created without one; 0 means the cluster's default.
     """
 
     def __init__(self, changes: AdminRequests, brokers: KafkaBrokers, *, partitions: int = 0) -> None:

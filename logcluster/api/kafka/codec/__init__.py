@@ -1,1 +1,1 @@
-"""The bytes of Kafka's protocol: `produce` and `fetch` by hand, as records pass through them; the rest by a library."""
+"""Encodes Kafka's protocol. `produce` and `fetch` carry records and are hand-written; a library does the rest."""

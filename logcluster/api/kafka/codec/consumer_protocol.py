@@ -1,4 +1,4 @@
-"""What members of classic consumer groups would say of themselves: for tools that know no other kind."""
+"""Encodes members in the classic consumer protocol, for tools that support no other kind of group."""
 
 from __future__ import annotations
 

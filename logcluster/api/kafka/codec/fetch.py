@@ -1,4 +1,4 @@
-"""Fetch requests and their answers. Record batches are passed on as they were read, without being joined."""
+"""Fetch requests and responses. Record batches are sent as they were read, without concatenating them."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ _NOT_THROTTLED: Final = bytes(4)
 
 
 class PartitionPosition(NamedTuple):
-    """Where a client wants to read one partition; -1: it does not say. See `OfTopic`."""
+    """The position from which a client reads one partition; -1 means unspecified. See `OfTopic`."""
 
     topic: str
     topic_id: bytes
@@ -61,7 +61,7 @@ class PartitionPosition(NamedTuple):
 
 
 class FetchRequest(NamedTuple):
-    """A request."""
+    """A decoded Fetch request."""
 
     wait_ms_max: int
     size_bytes_min: int
@@ -73,7 +73,7 @@ class FetchRequest(NamedTuple):
 
 
 class PartitionRecords(NamedTuple):
-    """What there is to say of one partition; `aborted` None: the client wants to read everything."""
+    """The response for one partition. `aborted` is None if the client reads uncommitted records."""
 
     topic: str
     partition: int

@@ -1,4 +1,4 @@
-"""Bytes from a socket, cut into frames: a size, then so many bytes."""
+"""Splits the bytes of a socket into size-prefixed frames."""
 
 from __future__ import annotations
 
@@ -35,15 +35,15 @@ _FOREIGN: Final = (
 
 
 class FrameError(Exception):
-    """The peer does not speak this protocol, or not this way; the connection has to end."""
+    """The peer violated the protocol, and the connection must be closed."""
 
 
 class FrameReader:
-    """Reads the frames of one connection; it keeps nothing while none is unfinished.
+    """Reads the frames of one connection. It holds no buffer between frames.
 
     Args:
-        space: read into by many connections, one after the other. What is there is taken out at once.
-        is_let_in: whether the peer may do anything; asked only where it sends much.
+        space: a read buffer that many connections use in turn. Data is copied out of it immediately.
+        is_let_in: whether the peer is authorized to connect; called only for large frames.
     """
 
     __slots__ = ("_head", "_is_let_in", "_large", "_rest", "_space", "filled_bytes", "large_size_bytes")

@@ -1,7 +1,7 @@
-"""Messages of very many parts, read and written in steps: see `model.steps`.
+"""Reads and writes messages with very many elements in steps; see `model.steps`.
 
-kafka-python does either in one go, some microseconds for each part. Here its descriptions are followed part by part;
-a message comes out the same.
+kafka-python processes a message in one call, at a few microseconds per element. This module follows the same
+schemas one element at a time and produces identical messages.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def read_in_steps(message_class: Any, data: memoryview, version: int) -> Steps[A
 
 
 class _Reader:
-    """What the library's fields take for a file, with the way through all of them."""
+    """The file-like object that the library's fields read from; it also walks the schema."""
 
     def __init__(self, data: memoryview, version: int, *, is_flexible: bool) -> None:
         self._data = data

@@ -1,8 +1,9 @@
-"""Every message but those that carry records: read and written by kafka-python's message classes.
+"""Encodes all messages that carry no records, with kafka-python's message classes.
 
-They are made from descriptions of the protocol; ours, for what the library lacks, are in `descriptions/`. Only this
-file and `message_steps` know the library. A request is an object with the fields of its version, in snake case, and
-defaults for all others; an answer is made from `MessageApi.response`, whose parts are attributes of the class.
+The classes are generated from protocol schemas; those that the library lacks are in `descriptions/`. Only this
+module and `message_steps` use the library. A request is an object with the fields of its version in snake case,
+and defaults for all other fields. A response is built from `MessageApi.response`, whose nested types are
+attributes of the class.
 """
 
 from __future__ import annotations
@@ -57,16 +58,16 @@ def from_uuid(topic_id: UUID | None) -> bytes:
 
 
 class MessageApi:
-    """One API whose messages the library reads and writes.
+    """An API whose messages the library reads and writes.
 
     Args:
-        versions: the lowest and highest that are advertised.
+        versions: the lowest and highest advertised version.
         served_from: see `Api`.
-        code_of: Kafka's number for an error that a handler raises.
+        code_of: returns Kafka's error code for an error that a handler raises.
 
     Attributes:
-        request: makes requests, as clients do.
-        response: makes answers; the classes of its parts are its attributes.
+        request: builds requests, as a client would.
+        response: builds responses; the nested types are its attributes.
     """
 
     def __init__(

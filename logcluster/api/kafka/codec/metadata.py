@@ -1,4 +1,4 @@
-"""Metadata requests and their answers, which can be large: a topic's partitions are encoded apart, and can be kept."""
+"""Metadata requests and responses. Responses can be large, so partitions are encoded separately and cached."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ _FLAG: Final = Struct(">?")
 
 
 class AskedTopic(NamedTuple):
-    """A topic that a client asks for by its name, or if that is None by its id."""
+    """A requested topic, identified by its name or, if that is None, by its id."""
 
     name: str | None
     topic_id: bytes = NO_TOPIC_ID
 
 
 class MetadataRequest(NamedTuple):
-    """A request; `topics` None: all."""
+    """A decoded Metadata request. `topics` is None for all topics."""
 
     topics: Sequence[AskedTopic] | None
     may_create: bool
@@ -48,7 +48,7 @@ class MetadataRequest(NamedTuple):
 
 
 class TopicAnswer(NamedTuple):
-    """What there is to say of one topic; `partitions` are pieces that `encode_partitions` made."""
+    """The response for one topic. `partitions` holds the output of `encode_partitions`."""
 
     name: str | None
     topic_id: bytes

@@ -1,4 +1,4 @@
-"""What Produce and Fetch have in common: partitions by topic, and where they say who leads (KIP-951)."""
+"""Encoding that Produce and Fetch share: partitions grouped by topic, and current leader hints (KIP-951)."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ _LEADER: Final = Struct(">ii")
 
 
 class Leader(NamedTuple):
-    """Who leads a partition instead, and since which epoch."""
+    """The current leader of a partition, and its epoch."""
 
     leader_id: int
     leader_epoch: int
 
 
 class OfTopic(Protocol):
-    """What a message says of one partition."""
+    """The part of a message that concerns one partition."""
 
     @property
     def topic(self) -> str:

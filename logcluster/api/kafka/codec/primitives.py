@@ -1,7 +1,7 @@
-"""Fields of Kafka's protocol, for the messages that are read and written by hand.
+"""The field types of Kafka's protocol, for the hand-written codecs.
 
-Plain versions have lengths of fixed size; flexible ones have compact lengths (one more than it is, so that 0 is null)
-and tagged fields.
+Older versions have fixed-size lengths. Flexible versions have tagged fields and compact lengths, which store the
+length plus one so that 0 means null.
 """
 
 from __future__ import annotations
@@ -72,9 +72,9 @@ def after_tags(data: Buffer, position: int) -> int:
 
 
 class Reader:
-    """Reads the fields of one message, in their order.
+    """Reads the fields of one message in order.
 
-    Every method raises what `READ_ERRORS` has where the data ends before or is no such field.
+    Every method raises one of `READ_ERRORS` if the data is truncated or malformed.
     """
 
     __slots__ = ("data", "is_flexible", "position")

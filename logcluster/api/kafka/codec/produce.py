@@ -1,4 +1,4 @@
-"""Produce requests and their answers. Record batches are copied out of the request, and not looked at."""
+"""Produce requests and responses. Record batches are copied out of the request without being parsed."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ _THROTTLE_MS: Final = Struct(">i")
 
 
 class PartitionRecords(NamedTuple):
-    """What is to be appended to one partition; `records` None: nothing. See `OfTopic`."""
+    """The records to append to one partition, or None. See `OfTopic`."""
 
     topic: str
     partition: int
@@ -46,7 +46,7 @@ class PartitionRecords(NamedTuple):
 
 
 class ProduceRequest(NamedTuple):
-    """A request; `acks` as Kafka has it: -1 for all in-sync replicas."""
+    """A decoded Produce request. As in Kafka, `acks` is -1 for all in-sync replicas."""
 
     transactional_id: str
     acks: int
@@ -55,7 +55,7 @@ class ProduceRequest(NamedTuple):
 
 
 class PartitionAck:
-    """What became of one partition's records."""
+    """The result for one partition."""
 
     __slots__ = (
         "base_offset",

@@ -1,7 +1,7 @@
-"""ListGroups, DescribeGroups and DeleteGroups, for groups of every kind.
+"""ListGroups, DescribeGroups and DeleteGroups, for groups of every type.
 
-DescribeGroups knows only classic groups. Kafka calls all others dead there; here their members are shown as if they had
-agreed on their assignment, because many tools ask nothing else.
+DescribeGroups is defined only for classic groups, and Kafka reports all others as dead. Many tools use no other
+API, so this broker presents the members of other groups as those of a stable classic group.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _Member: Final = _Group.DescribedGroupMember
 
 
 class GroupAdminRequests:
-    """Answers for groups that this broker coordinates."""
+    """Handles admin requests for the groups that this broker coordinates."""
 
     def __init__(self, groups: GroupRequests, shares: ShareGroupAdmin) -> None:
         self._groups = groups

@@ -1,4 +1,4 @@
-"""JoinGroup, SyncGroup, Heartbeat, LeaveGroup: members of Kafka's classic groups, for the coordinator that has them."""
+"""JoinGroup, SyncGroup, Heartbeat and LeaveGroup: Kafka's classic group protocol."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ LEAVES_TOGETHER: Final = 3
 
 
 class ClassicGroupRequests:
-    """Answers members."""
+    """Handles the requests of classic group members."""
 
     def __init__(self, groups: GroupRequests) -> None:
         self._groups = groups

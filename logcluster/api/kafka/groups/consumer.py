@@ -1,11 +1,14 @@
-"""ConsumerGroupHeartbeat and ConsumerGroupDescribe (KIP-848): members whose partitions the coordinator assigns.
+"""ConsumerGroupHeartbeat and ConsumerGroupDescribe (KIP-848): groups with coordinator-side assignment.
 
-Our own protocol is modelled on this one, and has two things more; docs/protocol/groups.md says why.
+The native protocol is modelled on this one, with two additions that are emulated here; docs/protocol/groups.md
+gives the reasons.
 
-- Members say with each heartbeat which version of their assignment they have heard of. Here it is what the last answer
-  over the same connection told them: a client has one heartbeat on its way, and a connection keeps its order. What a
-  client lets go in the first heartbeat over a connection counts from the second one on.
-- They hold a stream, whose end shortens their session. Here that is what the connection of their heartbeats does.
+- A native member reports in each heartbeat which version of its assignment it has received. Here, that is the
+  version in the last response on the same connection: a client has one heartbeat in flight, and a connection
+  preserves order. Partitions that a client releases in the first heartbeat of a connection count from the second
+  heartbeat.
+- A native member holds a stream whose closing shortens its session. Here, the connection that carries the
+  heartbeats has that role.
 """
 
 from __future__ import annotations
@@ -44,11 +47,11 @@ _Member: Final = _Group.Member
 
 
 class _Said(NamedTuple):
-    """Between a client and this side, over one connection.
+    """What a member and this broker last exchanged on one connection.
 
     Attributes:
-        version: of the assignment, in the last answer.
-        owned: what the client said last that it has; it says so again only when that changes.
+        version: the assignment version in the last response.
+        owned: the partitions that the client last reported; it reports them again only when they change.
     """
 
     version: int = NO_VERSION
@@ -56,11 +59,11 @@ class _Said(NamedTuple):
 
 
 class ConsumerGroupRequests:
-    """Answers for groups that this broker coordinates.
+    """Handles KIP-848 requests for the groups that this broker coordinates.
 
     Args:
-        new_member_id: for clients that make none.
-        session_timeout_ms: of members; these clients cannot ask for one.
+        new_member_id: generates ids for clients that do not generate their own.
+        session_timeout_ms: the session timeout of all members; the protocol does not let clients choose one.
     """
 
     def __init__(

@@ -1,8 +1,9 @@
-"""OffsetCommit, OffsetFetch and OffsetDelete: the same offsets as those of every other client.
+"""OffsetCommit, OffsetFetch and OffsetDelete. Kafka clients and native clients share the same offsets.
 
-Two things are as in Kafka, and not as our own clients have them. Any offset is accepted: clients have no error code
-for one beyond the end of the log, and kafkajs commits -1 or -2 to reset its position. And no commit leaves an event in
-the group's history: this protocol does not distinguish an operator's reset from the commit of a standalone consumer.
+Two behaviours follow Kafka and differ from the native protocol. Any offset is accepted: clients have no error code
+for one beyond the end of the log, and kafkajs commits -1 or -2 to reset its position. And a commit never adds an
+event to the group's history, because this protocol does not distinguish an operator's reset from the commit of a
+standalone consumer.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ _LIKE: Final[dict[type[LogClusterError], int]] = {
 
 
 class GroupOffsetRequests:
-    """Answers for groups that this broker coordinates, whatever their kind.
+    """Handles offset requests for the groups that this broker coordinates, whatever their type.
 
     Args:
         allows_negative: whether the cluster's feature level permits negative offsets.

@@ -1,6 +1,6 @@
-"""ShareFetch and ShareAcknowledge: Kafka's share consumers take records from queues, and say how each delivery ended.
+"""ShareFetch and ShareAcknowledge: Kafka's share consumers acquire and acknowledge the records of queues.
 
-An answer has batches, and beside them the ranges of offsets that the member has acquired.
+A response contains record batches, and the ranges of offsets in them that the member has acquired.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ Errors = Mapping[TopicIdPartition, LogClusterError]
 
 
 class ShareFetchRequests:
-    """Answers members of share groups for the partitions that this broker leads."""
+    """Handles the requests of share consumers for the partitions that this broker leads."""
 
     def __init__(self, queues: QueueRequests, brokers: KafkaBrokers) -> None:
         self._queues = queues

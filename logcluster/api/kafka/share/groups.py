@@ -1,4 +1,4 @@
-"""ShareGroupHeartbeat: which partitions a share consumer fetches from; and for tools, who is there and how far."""
+"""ShareGroupHeartbeat, which assigns partitions to share consumers, and the APIs that describe share groups."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ ASSIGNOR: Final = "all"
 
 
 class ShareGroupRequests:
-    """Answers for the groups that this broker coordinates."""
+    """Handles share group requests for the groups that this broker coordinates."""
 
     def __init__(self, admin: ShareGroupAdmin, brokers: KafkaBrokers) -> None:
         self._admin = admin

@@ -1,4 +1,4 @@
-"""Records of queues as share consumers speak of them: ranges that they acquire, batches that they acknowledge."""
+"""Translates between queue deliveries and the acquired ranges and acknowledgement batches of share consumers."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _KINDS: Final[Mapping[int, SettlementKind]] = {
 
 
 class AcquiredRange(NamedTuple):
-    """Records that a member has got; every offset in between is one."""
+    """A range of consecutive offsets that a member has acquired."""
 
     first_offset: int
     last_offset: int

@@ -1,6 +1,6 @@
-"""Share sessions: what a member of a share group does with one broker, numbered so that nothing is lost unnoticed.
+"""Share sessions between a member and one broker. Requests are numbered, so that a lost one is detected.
 
-Behind each is a session of the group's queues. It lasts as long as the client's connection.
+Each share session is backed by a session of the group's queues, and lasts as long as the client's connection.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ Key = tuple[str, str]
 
 
 class ShareSession:
-    """A member's presence with this broker.
+    """The session of one member with this broker.
 
     Attributes:
-        epoch: that of the next request.
-        partitions: from which the member wants records.
-        topics: in whose queues it takes part.
-        connection: with the group's queues; None while there are no topics.
+        epoch: the epoch that the next request must have.
+        partitions: the partitions from which the member fetches.
+        topics: the topics whose queues the member has joined.
+        connection: the session with the group's queues; None while there are no topics.
     """
 
     __slots__ = ("connection", "epoch", "group", "member_id", "partitions", "presence", "topics")
@@ -47,7 +47,7 @@ class ShareSession:
 
 
 class ShareSessions:
-    """Those of one broker."""
+    """The share sessions of one broker."""
 
     def __init__(self) -> None:
         self._sessions: dict[Key, ShareSession] = {}

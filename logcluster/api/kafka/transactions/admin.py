@@ -1,4 +1,4 @@
-"""ListTransactions, DescribeTransactions and DescribeProducers: what people see of transactions."""
+"""ListTransactions, DescribeTransactions and DescribeProducers."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ KAFKA_STATES: Final = {*STATES.values(), "CompleteCommit", "CompleteAbort", "Dea
 
 
 class _Named(NamedTuple):
-    """A partition as the requests behind name it."""
+    """A partition in the form that `broker.requests` expects."""
 
     topic: str
     partition: int
@@ -36,7 +36,7 @@ class _Named(NamedTuple):
 
 
 class TransactionAdminRequests:
-    """Answers for the transactional ids that this broker coordinates, and the partitions that it leads."""
+    """Describes the transactional ids that this broker coordinates, and the producers of its partitions."""
 
     def __init__(self, transactions: TransactionRequests, producers: ProducerRequests) -> None:
         self._transactions = transactions

@@ -1,4 +1,4 @@
-"""TxnOffsetCommit: offsets that count when a transaction is committed."""
+"""TxnOffsetCommit: offsets that take effect when their transaction commits."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ WITHOUT_ANNOUNCEMENT: Final = 5
 
 
 class TransactionalOffsetRequests:
-    """Answers for groups that this broker coordinates.
+    """Handles TxnOffsetCommit for the groups that this broker coordinates.
 
     Args:
         allows_negative: whether the cluster's feature level permits negative offsets.

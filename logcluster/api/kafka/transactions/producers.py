@@ -1,8 +1,9 @@
-"""Producer ids and transactions of Kafka's clients.
+"""Producer ids and transactions of Kafka clients.
 
-There are two kinds of transactions (KIP-890). Older clients keep their producer epoch, and announce partitions and
-groups before they write there. Newer ones are told their next epoch when a transaction ends, like our own clients. The
-versions of requests tell them apart, so both kinds can be used side by side: docs/adr/0018.
+There are two transaction protocols (KIP-890). Older clients keep their producer epoch, and add partitions and
+groups to a transaction before they write to them. Newer clients, like the native ones, receive a new epoch when a
+transaction completes. The request versions identify the protocol, so both can be used at the same time; see
+docs/adr/0018.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ ADD_TIMEOUT_MS: Final = 2_000
 
 
 class _Known(NamedTuple):
-    """From which version on clients know an error of transactions."""
+    """The first version of an API in which clients understand each transaction error."""
 
     fenced: int
     aborted: int | None = None
@@ -58,11 +59,11 @@ _KNOWN: Final = {
 
 
 class KafkaTransactionRequests:
-    """Answers producers; those with a transactional id only if this broker coordinates it.
+    """Handles producer requests. For a transactional id, this broker must be its coordinator.
 
     Args:
-        ids: for producers without a transactional id.
-        new_instance_id: makes names for producers, which have none.
+        ids: allocates ids to producers without a transactional id.
+        new_instance_id: generates instance ids, which Kafka producers do not send.
     """
 
     def __init__(

@@ -10,7 +10,7 @@ import pytest
 from support.broker.controller_world import World, settle
 from support.broker.partitions import SETTINGS, TOPIC_ID, make_partition, registration
 
-from logcluster.broker.controller.events import Commit, tell
+from logcluster.broker.controller.events import Commit, log_commit
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.role_events import RoleEvents, tell_directory_failed
 from logcluster.core.controller.requests import CreateTopics, NewTopic
@@ -81,7 +81,7 @@ def moved(index: int, *, leader_id: int | None = 1, recovering: bool = False) ->
 
 def commit(image: MetadataImage, records: Sequence[MetadataRecord]) -> MetadataImage:
     after, delta = image.apply(records, offset=2, term=1)
-    tell(image, after, delta, Commit(tuple(records), "no heartbeat for 1500 ms", 7))
+    log_commit(image, after, delta, Commit(tuple(records), "no heartbeat for 1500 ms", 7))
     return after
 
 

@@ -1,1 +1,1 @@
-"""Descriptions of messages that kafka-python lacks, in the form in which it has its own; see `codec.messages`."""
+"""Message schemas that kafka-python lacks, in its own format; see `codec.messages`."""
