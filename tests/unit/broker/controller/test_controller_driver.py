@@ -358,7 +358,7 @@ async def test_the_first_user_is_refused_for_what_a_voter_says():
         world.quorum.commit()
         for demands_proof, named in ((True, "node 1"), (False, "nodes 1, 5")):
             world.driver.voter_answered(5, 2, demands_proof)
-            with pytest.raises(InvalidRequest, match=rf"towards {named}\n"):
+            with pytest.raises(InvalidRequest, match=rf"disabled on {named}\n"):
                 await world.driver.create_user(CreateUser(name="root"))
 
 
