@@ -117,13 +117,17 @@ class InternalTopic:
                 await self._controller.create_internal_topic(request, timeout_ms=CREATE_TIMEOUT_MS)
             except InvalidReplicationFactor as error:
                 raise CoordinatorNotAvailable(
-                    f"{self.name} cannot be made yet: {error.message}",
+                    f"internal topic {self.name} cannot be created yet: {error.message}",
                     hint=f"start more brokers, or lower {settings.replication_setting}",
                 ) from error
             except LogClusterError as error:
-                raise CoordinatorNotAvailable(f"{self.name} could not be made: {error.message}") from error
+                raise CoordinatorNotAvailable(
+                    f"internal topic {self.name} could not be created: {error.message}"
+                ) from error
             if not await self._metadata.wait_until(self._exists, timeout_ms=CREATE_TIMEOUT_MS):
-                raise CoordinatorNotAvailable(f"{self.name} is made, but not known here yet")
+                raise CoordinatorNotAvailable(
+                    f"internal topic {self.name} was created, but is not yet in this broker's metadata"
+                )
 
     async def locate(
         self, named: Iterable[Named], key_of: Callable[[Named], str]
@@ -167,12 +171,14 @@ def coordinator_of(image: MetadataImage, topic_name: str, key: str) -> Coordinat
     """
     topic = image.topic_by_name(topic_name)
     if topic is None:
-        raise CoordinatorNotAvailable(f"{topic_name} is gone")
+        raise CoordinatorNotAvailable(f"internal topic {topic_name} does not exist")
     index = partition_of(key, len(topic.partitions))
     registration = topic.partitions[index]
     broker = None if registration.leader_id is None else image.brokers.get(registration.leader_id)
     if broker is None or broker.is_fenced:
-        raise CoordinatorNotAvailable(f"{topic_name}-{index} has no leader", topic=topic_name, partition=index)
+        raise CoordinatorNotAvailable(
+            f"partition {topic_name}-{index} has no leader", topic=topic_name, partition=index
+        )
     return CoordinatorAddress(
         broker_id=broker.broker_id,
         host=broker.host,

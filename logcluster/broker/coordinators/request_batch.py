@@ -203,7 +203,7 @@ class RequestBatch:
 def _fail(request: Request, error: LogClusterError) -> None:
     """A commit whose outcome is not known; of a question nothing is in doubt, it was not answered, that is all."""
     if not request.was_appended and not error.definite:
-        request.fail(NotCoordinator(f"not answered: {error.message}"))
+        request.fail(NotCoordinator(f"the coordinator could not respond to the request: {error.message}"))
     else:
         request.fail(error)
 

@@ -183,7 +183,7 @@ class CoordinatorRuntime:
         """
         topic = self._image.topic_by_name(self._topic_name)
         if topic is None:
-            raise CoordinatorNotAvailable(f"{self._topic_name} does not exist yet")
+            raise CoordinatorNotAvailable(f"internal topic {self._topic_name} does not exist yet")
         return partition_of(self._environment.coordinator.shard_key(key), len(topic.partitions))
 
     def shard_of(self, key: str) -> Shard:
@@ -200,7 +200,7 @@ class CoordinatorRuntime:
         if shard is None:
             registration = topic.partitions[index]
             raise NotCoordinator(
-                "this broker does not coordinate it",
+                "this broker is not the coordinator",
                 leader_id=registration.leader_id,
                 leader_epoch=registration.leader_epoch,
             )
@@ -227,7 +227,7 @@ class CoordinatorRuntime:
         Cancellation: it may be done all the same.
         """
         if "\x00" in key:
-            raise InvalidRequest(f"{key!r} has a zero byte, which ends a name")
+            raise InvalidRequest(f"the name {key!r} must not contain a NUL character")
         shard = self.shard_of(key)
         future: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
         request = Request(
@@ -243,8 +243,8 @@ class CoordinatorRuntime:
                 return await future
         except TimeoutError:
             if request.was_appended:
-                raise RequestTimedOut("the coordinator's records were not committed in time") from None
-            raise CoordinatorLoadInProgress("the coordinator is still loading what was committed last") from None
+                raise RequestTimedOut("the coordinator's records were not committed before the timeout") from None
+            raise CoordinatorLoadInProgress("the coordinator is still loading its latest state") from None
 
     def post(self, key: str, handler: Callable[[Any, int, int], Result[Any, Any]]) -> None:
         """As `submit`, but nobody waits, and nothing happens when the entity is not coordinated here."""

@@ -76,7 +76,7 @@ class Shard:
         finally:
             self.partition.detach(self._begin)
             if self.leader is not None:
-                self.leader.close("the broker does not host the shard any more")
+                self.leader.close("this broker no longer hosts the coordinator's partition")
 
     def _begin(self, leadership: Leadership) -> ShardLeader:
         self.leader = ShardLeader(leadership, self.standby, self._environment)
@@ -129,7 +129,7 @@ class Shard:
         """
         if self.leader is None or self.leader.state == "standby":
             raise NotCoordinator(
-                "this broker does not coordinate it",
+                "this broker is not the coordinator",
                 leader_id=self.partition.leader_id,
                 leader_epoch=self.partition.leader_epoch,
             )

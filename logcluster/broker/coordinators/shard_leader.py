@@ -74,7 +74,7 @@ class ShardLeader:
 
     def end(self, error: LogClusterError) -> None:
         """Another broker leads, or none, or this one in a later epoch: who waits has to ask again."""
-        self.close("the shard has another leader now")
+        self.close("the coordinator has moved to another broker")
 
     def close(self, reason: str) -> None:
         """Throw away what is in memory, and tell everybody who waits; idempotent."""
@@ -170,7 +170,9 @@ class ShardLeader:
         waiting_count = len(self._waiting) + len(self._ready) + self._reading_count + uncommitted_count
         if waiting_count >= COORDINATOR_QUEUE_LENGTH_MAX:
             probe("coordinator.queue.full")
-            raise Overloaded("too many requests wait for this coordinator")
+            raise Overloaded(
+                f"the coordinator has reached its limit of {COORDINATOR_QUEUE_LENGTH_MAX} pending requests"
+            )
         if self.state == "loading":
             probe("coordinator.request.waits_for_load")
             self._waiting.append(request)

@@ -81,7 +81,7 @@ class AllQueues:
             return {}
         for answer in await self._ask(lambda stub: stub.ListQueues, pb.ListQueuesRequest(), timeout_ms):
             if answer.loading_partitions:
-                raise CoordinatorLoadInProgress("some brokers still load what they know of queues")
+                raise CoordinatorLoadInProgress("some brokers are still loading their queue state")
             for queue in answer.queues:
                 found.setdefault(queue.group, set()).add(queue.topic)
             active.update(answer.groups_with_workers)
@@ -167,7 +167,7 @@ class AllQueues:
         topic = image.topic_by_name(key.topic)
         partition = None if topic is None else topic.partitions.get(key.partition)
         if partition is None:
-            raise UnknownTopicOrPartition(f"there is no partition {key.partition} of {key.topic!r}", topic=key.topic)
+            raise UnknownTopicOrPartition(f"topic {key.topic!r} has no partition {key.partition}", topic=key.topic)
         leader = None if partition.leader_id is None else image.brokers.get(partition.leader_id)
         if leader is None:
             raise LeaderNotAvailable(topic=key.topic, partition=key.partition)

@@ -71,8 +71,10 @@ class DeadLetterTopics:
         found = self._metadata.image.topic_by_name(topic) or await self._make(topic)
         if TopicConfig.from_overrides(found.config).is_compacted:
             raise InvalidConfig(
-                f"{topic!r} is compacted: dead letters with the same key would replace one another",
-                hint="set another queue.dead.letter.topic for the group, or cleanup.policy=delete for the topic",
+                f"dead-letter topic {topic!r} is compacted, so dead letters with the same key would replace each other",
+                hint=(
+                    "choose another queue.dead.letter.topic for the group, or set cleanup.policy=delete on the topic"
+                ),
                 topic=topic,
             )
         return _place(found, origin_partition)
@@ -104,7 +106,9 @@ class DeadLetterTopics:
         )
         topic = self._metadata.image.topic_by_name(name)
         if topic is None:
-            raise LeaderNotAvailable(f"topic {name!r} is made, but not known here yet", topic=name)
+            raise LeaderNotAvailable(
+                f"topic {name!r} was created, but is not yet in this broker's metadata", topic=name
+            )
         return topic
 
 

@@ -107,7 +107,8 @@ class DeadLetterCopier:
         if place is None or not count:
             return None
         return MessageTooLarge(
-            f"records larger than max.message.bytes={place.size_bytes_max} of topic {place.topic!r} wait: {count}",
+            f"max.message.bytes={place.size_bytes_max} of topic {place.topic!r} is too small for {count} of the "
+            "waiting records",
             hint=f"raise max.message.bytes of topic {place.topic!r}, or remove them with `logcluster queue drop`",
         )
 

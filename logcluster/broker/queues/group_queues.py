@@ -186,7 +186,7 @@ class GroupQueues:
             NonEmptyGroup: the group has workers on this broker.
         """
         if self.sessions.by_id:
-            raise NonEmptyGroup(f"queue {self.group!r} has workers", hint="stop them first")
+            raise NonEmptyGroup(f"queue {self.group!r} has active workers", hint="stop the workers first")
         old = self.queues.get(leadership.replica.topic_id_partition)
         if old is not None:
             old.close()

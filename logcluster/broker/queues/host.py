@@ -126,7 +126,7 @@ class LocalQueues:
         group = self._groups.get(name)
         if group is None:
             if self._is_ending:
-                raise BrokerNotAvailable("the broker shuts down")
+                raise BrokerNotAvailable("the broker is shutting down")
             check_group_id(name)
             group = self._groups[name] = GroupQueues(
                 name, self._environment, policy=self.policy_of(name), led=self._led, on_idle=self._forget
@@ -227,7 +227,7 @@ class LocalQueues:
         Cancellation: it may be reset.
         """
         if start_offset < 0:
-            raise InvalidRequest(f"a queue cannot start at the negative offset {start_offset}")
+            raise InvalidRequest(f"the start offset of a queue must not be negative, got {start_offset}")
         leadership = self.leadership(item)
         queue = self.group(group).reset(leadership, start_offset)
         await queue.require_core(timeout_ms=timeout_ms)

@@ -167,7 +167,7 @@ class QueueInspector:
             async with asyncio.timeout(timeout_ms / 1000):
                 return await kept
         except TimeoutError:
-            raise RequestTimedOut("the decision is not stored yet") from None
+            raise RequestTimedOut("the change was not stored before the timeout; it may still take effect") from None
 
     async def requeue(
         self, group: str, item: NamesPartition, checksums: Mapping[int, int], *, timeout_ms: int
@@ -179,7 +179,9 @@ class QueueInspector:
             async with asyncio.timeout(timeout_ms / 1000):
                 return await requeue(queue, core, checksums)
         except TimeoutError:
-            raise RequestTimedOut("the requeued records are not stored yet") from None
+            raise RequestTimedOut(
+                "the requeued records were not stored before the timeout; they may still be delivered"
+            ) from None
 
     async def _find(self, group: str, item: NamesPartition, *, timeout_ms: int) -> QueuePartitionDriver:
         queue = await self._queues.existing(group, self._queues.leadership(item), timeout_ms=timeout_ms)

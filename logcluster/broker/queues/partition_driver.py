@@ -233,7 +233,11 @@ class QueuePartitionDriver:
         """Nobody wants it any more; the leadership goes on."""
         if self in self.leadership.machines:
             self.leadership.machines.remove(self)
-        self.end(NotLeaderOrFollower("the queue sleeps", topic=self.topic, partition=self.name.partition))
+        self.end(
+            NotLeaderOrFollower(
+                "the queue was unloaded from this broker", topic=self.topic, partition=self.name.partition
+            )
+        )
 
     def _lost(self, error: LogClusterError) -> None:
         """A later leader has the state, or somebody has deleted it."""
@@ -275,7 +279,7 @@ class QueuePartitionDriver:
                 async with asyncio.timeout(timeout_ms / 1000):
                     await asyncio.shield(self._loaded)
             except TimeoutError:
-                raise self.failure or RequestTimedOut("the queue's state is not loaded yet") from None
+                raise self.failure or RequestTimedOut("the queue state is still loading") from None
         if self.is_over or self.core is None:
             raise self._refusal()
         self.reader.follow_log()
@@ -438,7 +442,7 @@ class QueuePartitionDriver:
             raise self._refusal()
         refused = [offset for offset in offsets if not core.decide(offset, decision)]
         self._touch()
-        why = "nobody can decide about it now: it is finished, a worker has it, or it is being copied"
+        why = "the record cannot be changed now: it is finished, held by a worker, or being dead-lettered"
         self._writer.when_kept(
             core.pending_change, partial(notify, [Refusal(offset, offset, why) for offset in refused])
         )
@@ -457,7 +461,7 @@ class QueuePartitionDriver:
             raise self._refusal()
         if self.core is None or self._writer is None or self._must_wait(self.core, session_id, settlements):
             if len(self._early) >= EARLY_MAX:
-                raise Overloaded("too many workers wait until the queue's state is loaded")
+                raise Overloaded("too many settlements are waiting for the queue state to load")
             self._early.append((session_id, settlements, notify))
             self._early_sessions.add(session_id)
             return

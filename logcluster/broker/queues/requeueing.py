@@ -36,7 +36,7 @@ async def requeue(
         if offset not in originals or offset < replica.log.log_start_offset:
             reason = "the original record is no longer in the log"
         elif originals[offset][0] != checksums[offset]:
-            reason = "the record at the original offset differs from the letter"
+            reason = "the record at the original offset does not match the dead letter"
         else:
             reason = core.requeue(offset, originals[offset][1])
         if reason:

@@ -138,8 +138,9 @@ def _encode(
                 if not is_first:
                     raise NoRoomLeft
                 raise MessageTooLarge(
-                    f"the record at offset {portion.offsets[0]} takes {len(batch)} bytes, more than an answer may have",
-                    hint=f"let the client accept larger messages, and give max_bytes: at least {len(batch)}",
+                    f"the record at offset {portion.offsets[0]} needs {len(batch)} bytes, which exceeds the maximum "
+                    "response size",
+                    hint=f"raise the client's maximum message size, and set max_bytes to at least {len(batch)}",
                     offset=portion.offsets[0],
                     size_bytes=len(batch),
                 )

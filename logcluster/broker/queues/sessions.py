@@ -167,7 +167,7 @@ class GroupSessions:
         others = [session for session in self.by_id.values() if session.session_id != request.session_id]
         if any(session.connection is not None for session in others):
             raise InconsistentQueueOrder(
-                f"the other workers of {request.group!r} have ordered={self.order!r}", group=request.group
+                f"the other workers of group {request.group!r} use ordered={self.order!r}", group=request.group
             )
         for session in others:
             self.end(session)

@@ -26,9 +26,9 @@ def find_stall(queue: QueuePartitionDriver, now_ms: int) -> QueueStall | None:
 
 def _find_fault(queue: QueuePartitionDriver) -> tuple[str, str, str] | None:
     if (error := queue.state_failure) is not None:
-        return "state-unavailable", f"the queue's state cannot be read or written: {error.message}", _CLUSTER_HINT
+        return "state-unavailable", f"the queue state cannot be read or written: {error.message}", _CLUSTER_HINT
     if (error := queue.reader.failure or queue.reader.redelivery_failure) is not None:
-        hint = error.hint or "see the log of the partition's leader; the read is retried"
+        hint = error.hint or "check the broker log of the partition's leader; the read is retried automatically"
         return "read-failed", f"records cannot be read: {error.message}", hint
     if (error := queue.dead_letter_failure) is not None:
         return "dead-letters", f"dead letters cannot be written: {error.message}", error.hint or _CLUSTER_HINT
@@ -41,24 +41,31 @@ def _find_limit(queue: QueuePartitionDriver, now_ms: int) -> tuple[str, str, str
         return None
     core.end_offset = queue.leadership.replica.last_stable_offset
     if (offset := core.blocked_offset) is not None:
-        message = f"the record at offset {offset} has failed, and queue.end.action is block"
+        message = f"the record at offset {offset} has failed and blocks the queue, because queue.end.action is block"
         return "blocked", message, _decide_hint(queue)
     if core.is_at_retry_limit:
         message = (
-            f"no new records are delivered: the limit of {KEPT_COUNT_MAX:,} records that wait for a retry, "
-            "for their key or for the dead letters is reached"
+            f"no new records are delivered: the limit of {KEPT_COUNT_MAX:,} records waiting for a retry, for an "
+            "earlier record with their key, or to be dead-lettered is reached"
         )
         return "retry-limit", message, f"delivery resumes when some of them finish; {_decide_hint(queue)}"
     if core.is_at_in_flight_limit(now_ms):
         count = core.policy.in_flight_count_max
-        message = f"the limit of {count:,} records in flight is reached, and workers have accepted none for a while"
-        return "in-flight-limit", message, "let the workers settle their records, or raise queue.in.flight.max"
+        message = (
+            f"the limit of {count:,} records in flight is reached, and no record has been accepted for a full "
+            "lock duration"
+        )
+        return (
+            "in-flight-limit",
+            message,
+            "make sure that the workers settle their records, or raise queue.in.flight.max",
+        )
     return None
 
 
 def _decide_hint(queue: QueuePartitionDriver) -> str:
     peek = f"logcluster queue peek {shlex.quote(queue.name.group)} {queue.topic} -p {queue.name.partition}"
-    return f"`{peek}` shows why; `logcluster queue retry`, `drop` or `dead-letter` decides"
+    return f"run `{peek}` to see the cause, then `logcluster queue retry`, `drop` or `dead-letter`"
 
 
 class StallWatch:

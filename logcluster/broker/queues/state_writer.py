@@ -138,7 +138,7 @@ class StateWriter:
     def _tell_all(self, error: LogClusterError) -> None:
         waiting, self._waiting = self._waiting, deque()
         for _, notify in waiting:
-            notify(Disconnected(f"nobody knows whether it was kept: {error.message}"))
+            notify(Disconnected(f"the queue state may or may not have been stored: {error.message}"))
 
     async def _run(self) -> None:
         try:

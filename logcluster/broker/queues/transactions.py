@@ -93,7 +93,7 @@ class QueueTransactions:
     async def _enrol(self, queue: QueuePartitionDriver, transaction: TransactionIdentity, *, timeout_ms: int) -> None:
         """Return when the coordinator knows the queue, and has not ended the transaction since."""
         if self._add_to_transaction is None:
-            raise UnsupportedVersion("this broker accepts no records in transactions")
+            raise UnsupportedVersion("this broker does not support accepting records in a transaction")
         enrolment = Enrolment(transaction)
         self._enrolments.setdefault(queue, {})[enrolment] = None
         try:
@@ -124,11 +124,11 @@ class QueueTransactions:
                 enrolment.refusal = (
                     TransactionAborted("the transaction was aborted before its records were accepted")
                     if outcome == "abort" and enrolment.transaction == transaction
-                    else InvalidProducerEpoch("the transaction ended before its records were accepted")
+                    else InvalidProducerEpoch("the transaction completed before its records were accepted")
                 )
         queue.end_transaction(transaction, outcome)
         try:
             async with asyncio.timeout(timeout_ms / 1000):
                 await queue.keep()
         except TimeoutError:
-            raise RequestTimedOut("the end of the transaction is not kept yet") from None
+            raise RequestTimedOut("the outcome of the transaction was not stored before the timeout") from None

@@ -74,6 +74,10 @@ class CommitWaiters:
             self._queue = staying
             for waiter in late:
                 waiter.notify(
-                    RequestTimedOut("the replicas did not acknowledge in time", topic=topic, partition=partition)
+                    RequestTimedOut(
+                        "the in-sync replicas did not acknowledge the records before the timeout",
+                        topic=topic,
+                        partition=partition,
+                    )
                 )
         return bool(self._queue)

@@ -249,7 +249,9 @@ class ReplicaFeed:
             subscription = self._subscriptions.get(handle)
             if subscription is not None:
                 if log_end_offset > subscription.next_offset or reported_offset > log_end_offset:
-                    raise InvalidRequest("a follower reports more than it was sent", handle=handle)
+                    raise InvalidRequest(
+                        "the follower reported an offset beyond the records that were sent to it", handle=handle
+                    )
                 subscription.leadership.on_replica_report(
                     self.follower_id,
                     broker_epoch=epoch,
@@ -269,12 +271,18 @@ class ReplicaFeed:
     def _subscribe(self, request: pb.PartitionSubscribe) -> None:
         handle = request.handle
         if handle in self._subscriptions or len(self._subscriptions) >= SUBSCRIPTIONS_MAX:
-            raise InvalidRequest("a handle is used once, and handles are bounded", handle=handle)
+            raise InvalidRequest(
+                f"the subscription handle is already in use, or the limit of {SUBSCRIPTIONS_MAX} subscriptions "
+                "is reached",
+                handle=handle,
+            )
         try:
             partition = self._find_partition(TopicId(request.topic_id), request.partition)
             leadership = partition.require_leader(request.leader_epoch)
             if self.follower_id not in leadership.state.remotes:
-                raise NotLeaderOrFollower("the broker asking is no replica as far as known here")
+                raise NotLeaderOrFollower(
+                    f"broker {self.follower_id} is not a replica of the partition according to the leader's metadata"
+                )
         except LogClusterError as error:
             probe("replication.feed.subscription_refused")
             self._answer(pb.PartitionData(handle=handle, error=error_detail(error)))
@@ -298,7 +306,7 @@ class ReplicaFeed:
         previous = leadership.subscriptions.get(self.follower_id)
         if previous is not None:
             probe("replication.feed.subscription_replaced")
-            previous.end(NotLeaderOrFollower("the follower subscribed again"))
+            previous.end(NotLeaderOrFollower("the subscription was replaced by a newer one from the same follower"))
         failpoint("replication.feed.before_subscription")
         subscription = FeedSubscription(self, handle, leadership, fetch_offset)
         self._subscriptions[handle] = subscription

@@ -99,7 +99,7 @@ class IsrUpdates:
                 ],
             )
         results: dict[tuple[bytes, int], pb.AlterPartitionResult] = {}
-        failure: LogClusterError = UnknownServerError("the controller did not answer for this partition")
+        failure: LogClusterError = UnknownServerError("the controller's response has no result for this partition")
         try:
             if broker_epoch is None:
                 raise StaleBrokerEpoch("this broker is not registered")

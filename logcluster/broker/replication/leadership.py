@@ -326,7 +326,9 @@ class Leadership(Role[int]):
         error = disk_full([self.leader_id])
         if self.state.has_successor_with_room():
             probe("produce.refused_until_another_leads")
-            raise LeaderNotAvailable(f"{error.message}; another replica is to lead", broker_id=self.leader_id)
+            raise LeaderNotAvailable(
+                f"{error.message}; leadership is moving to another replica", broker_id=self.leader_id
+            )
         probe("produce.refused_by_full_disk")
         raise error
 
@@ -344,8 +346,11 @@ class Leadership(Role[int]):
             raise OffsetOutOfRange(offset=offset, high_watermark=replica.high_watermark)
         if offset > stable_offset:
             raise ConcurrentTransactions(
-                f"offsets from {stable_offset} on cannot be deleted while a transaction is open there",
-                hint=f"delete below {stable_offset}, or wait for the transaction to end; see `logcluster txn ls`",
+                f"cannot delete records at or after offset {stable_offset}, where an open transaction starts",
+                hint=(
+                    f"delete only records below offset {stable_offset}, or wait for the transaction to "
+                    "complete (see `logcluster txn ls`)"
+                ),
                 last_stable_offset=stable_offset,
             )
         probe("broker.records.deleted")

@@ -26,14 +26,16 @@ def check_replicated(data: bytes, log: PartitionLog, *, leader_epoch: int) -> li
             expected = header.base_offset  # it holds the start of a log that has nothing yet
         if header.base_offset < expected or header.leader_epoch > leader_epoch:
             raise CorruptMessage(
-                "replicated batches do not continue the log", base_offset=header.base_offset, expected=expected
+                "the offsets of the replicated batches do not continue the follower's log",
+                base_offset=header.base_offset,
+                expected=expected,
             )
         if not check_crc(data, position, header):
             probe("replication.follower.damaged_batch_refused")
-            raise CorruptMessage("a replicated batch fails its checksum", base_offset=header.base_offset)
+            raise CorruptMessage("a replicated batch has an invalid checksum", base_offset=header.base_offset)
         expected = header.base_offset + header.last_offset_delta + 1
         position += header.size_bytes
         headers.append(header)
     if position != end or not headers:
-        raise CorruptMessage("replicated bytes are not whole batches", size_bytes=len(data))
+        raise CorruptMessage("the replicated data ends in the middle of a batch", size_bytes=len(data))
     return headers

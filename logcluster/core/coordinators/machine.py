@@ -147,11 +147,11 @@ class RecordCodec(ABC, Generic[Record]):
         """
         name, separator, rest = key.partition(_END_OF_NAME)
         if not name.startswith(_FIRST) or not separator:
-            raise CorruptMessage("no key of a coordinator's record", size_bytes=len(key))
+            raise CorruptMessage("invalid key in a coordinator record", size_bytes=len(key))
         try:
             return name[len(_FIRST) :].decode(), rest
         except UnicodeDecodeError as error:
-            raise CorruptMessage("a name in the key of a coordinator's record is no text") from error
+            raise CorruptMessage("the name in the key of a coordinator record is not valid UTF-8") from error
 
     def loaded_prefix(self, entity: str) -> bytes:
         """What the keys begin with that are read when the entity comes into memory.

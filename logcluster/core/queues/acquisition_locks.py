@@ -216,12 +216,12 @@ class AcquisitionLocks:
         locks = {lock for _, _, lock in self._locks}
         for offset, lock in self.held.items():
             if self.sessions.get(lock.session.session_id) is not lock.session:
-                raise InvariantViolation("who holds a record has a session", offset=offset)
+                raise InvariantViolation("every lock must belong to an open session", offset=offset)
             if not lock.open_count or lock not in locks:
-                raise InvariantViolation("who holds a record has a lock that can run out", offset=offset)
+                raise InvariantViolation("every held record must have a lock that can expire", offset=offset)
             counts[lock.session.session_id] += 1
         if counts != {session_id: session.held_count for session_id, session in self.sessions.items()}:
-            raise InvariantViolation("sessions count what they hold", counts=counts)
+            raise InvariantViolation("each session's count must match the records that it holds", counts=counts)
 
 
 def offsets_within(offsets: Collection[int], span: range) -> list[int]:

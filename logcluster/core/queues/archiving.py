@@ -102,9 +102,11 @@ class Archiver:
             InvariantViolation: others are being copied, or these have not ended.
         """
         if self.copied and self.copied != batch.offsets:
-            raise InvariantViolation("one batch is copied at a time", dead_letters=self.dead_letters)
+            raise InvariantViolation(
+                "only one batch of dead letters may be copied at a time", dead_letters=self.dead_letters
+            )
         if not self.archiving.issuperset(batch.offsets):
-            raise InvariantViolation("what is copied has ended", dead_letters=batch)
+            raise InvariantViolation("only records that await archiving may be copied", dead_letters=batch)
         self.dead_letters = batch
         self._copied = frozenset(batch.offsets)
         for offset in batch.offsets:
@@ -115,7 +117,7 @@ class Archiver:
         """The batch is there; returns its records, which are finished by that."""
         batch = self.dead_letters
         if batch is None or not batch.offsets:
-            raise InvariantViolation("only what is being copied can be there")
+            raise InvariantViolation("a batch of dead letters must be in progress before it can finish")
         sequence = batch.base_sequence + len(batch.offsets)
         if sequence > SEQUENCE_MAX:
             sequence -= SEQUENCE_MAX + 1

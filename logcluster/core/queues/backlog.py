@@ -300,8 +300,14 @@ class Backlog:
         unheld = {*window.open_offsets(window.start_offset, window.open_count), *self.delivery_states.kept} - set(held)
         expected = [offset for offset in unheld if self.is_ready(offset)]
         if ready != sorted(offset for offset in expected if self._row_of(offset) is self.ready):
-            raise InvariantViolation("what can be handed out is ready", ready=ready, expected=expected)
+            raise InvariantViolation(
+                "the ready set must contain exactly the available records", ready=ready, expected=expected
+            )
         if alone != sorted(offset for offset in expected if self._row_of(offset) is self.alone):
-            raise InvariantViolation("what can be handed out alone is ready", alone=alone, expected=expected)
+            raise InvariantViolation(
+                "the set of records to deliver alone must contain exactly those that are available",
+                alone=alone,
+                expected=expected,
+            )
         if not self.delayed.keys() <= unheld:
-            raise InvariantViolation("only what nobody has is delayed", delayed=self.delayed)
+            raise InvariantViolation("a delayed record must not be held", delayed=self.delayed)

@@ -88,6 +88,6 @@ class KeyOrder:
     def check(self) -> None:
         """Raises `InvariantViolation` if the chains are not whole."""
         if self.waiting != set(self._next.values()):
-            raise InvariantViolation("a record waits if and only if another one is before it")
+            raise InvariantViolation("a record must wait if and only if an earlier record has its key")
         if not self._gone <= self.waiting or not self.waiting <= self._keys.keys():
-            raise InvariantViolation("a chain consists of records that are there")
+            raise InvariantViolation("a key's chain must contain only known records")

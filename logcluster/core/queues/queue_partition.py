@@ -346,7 +346,7 @@ class QueuePartitionState:
         self._clocks.follow(now_ms, wall_ms)
         offsets, delivery_count, kind = settlement[:3]
         if len(offsets) > SETTLED_AT_ONCE_MAX:
-            return [Refusal(offsets[0], offsets[-1], f"more than {SETTLED_AT_ONCE_MAX} records at once")]
+            return [Refusal(offsets[0], offsets[-1], f"at most {SETTLED_AT_ONCE_MAX} records can be settled at once")]
         locks = self._locks
         if kind == "renew":
             others = locks.renew(session_id, offsets, delivery_count, now_ms + self._policy.lock_duration_ms)
@@ -390,7 +390,7 @@ class QueuePartitionState:
             self._backlog.delivery_states.note_refusal(offset, settlement.delivery_count)
         lock = self._locks.held.get(offset) or self._locks.claims.get(offset)
         if lock and (lock.session.session_id != session_id or offset in self._locks.held):
-            return "another delivery has begun"
+            return "the record has been delivered again"
         backlog, kind = self._backlog, settlement.kind
         if not backlog.is_unfinished(offset):
             if backlog.window.is_passed(offset):
@@ -411,7 +411,7 @@ class QueuePartitionState:
         session = self._locks.sessions.get(session_id)
         cannot_hold = session is None or self._free_count() <= 0
         if not self._can_resume(offset, settlement.delivery_count) or (kind == "renew" and cannot_hold):
-            return "that delivery has ended" if history is None else refusal_of_ended(settlement, history)
+            return "the delivery has already ended" if history is None else refusal_of_ended(settlement, history)
         # A former leader began this delivery.
         backlog.withdraw(offset)
         session = session or Session(session_id)
@@ -426,7 +426,7 @@ class QueuePartitionState:
         """Settle what a former leader has handed out, and this one has not read yet."""
         window = self._backlog.window
         if not 0 <= offset < self.end_offset or offset - window.start_offset >= WINDOW_LENGTH_MAX:
-            return "there is no such record"
+            return "the record does not exist"
         if settlement.kind in ("release", "reject"):
             self._refused_unread.setdefault(offset, max(settlement.delivery_count, 1))
         elif settlement.kind == "accept" and offset in self._refused_unread:
@@ -438,7 +438,7 @@ class QueuePartitionState:
             window.advance()
             self._is_changed = True
         is_returned = settlement.kind == "release" and settlement.is_returned
-        return "" if settlement.kind == "accept" or is_returned else "it will be delivered again"
+        return "" if settlement.kind == "accept" or is_returned else "the record will be delivered again"
 
     def _end_delivery(self, offset: int, lock: Lock) -> DeliveryHistory:
         """A delivery is over, and the record is not finished."""

@@ -8,16 +8,16 @@ from typing import Final
 from logcluster.core.queues.deliveries import Refusal, Settlement
 from logcluster.core.queues.delivery_states import DeliveryHistory
 
-ENDED_OTHERWISE: Final = "that delivery ended otherwise"
+ENDED_OTHERWISE: Final = "the delivery already ended with a different outcome"
 
 
 def refusal_of_finished(settlement: Settlement, *, is_accepted: bool) -> str:
     """Why that cannot be said of a finished record; empty: it ended so."""
     if settlement.kind == "renew":
-        return "it is finished"
+        return "the record is already finished"
     if (settlement.kind == "accept") is is_accepted:
         return ""
-    return "it is accepted" if is_accepted else "it ended otherwise"
+    return "the record was already accepted" if is_accepted else "the record already ended with a different outcome"
 
 
 def refusal_of_ended(settlement: Settlement, history: DeliveryHistory) -> str:

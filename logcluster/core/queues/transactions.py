@@ -58,16 +58,16 @@ class TransactionalAccepts:
         lock = locks.held.get(offset)
         if lock is not None:
             if lock.session.session_id != session_id or lock.delivery_count != delivery_count:
-                return "another delivery has begun"
+                return "the record has been delivered again"
             locks.drop(offset)
         elif not backlog.is_unfinished(offset):
-            return "it is finished" if backlog.window.is_passed(offset) else "there is no such record"
+            return "the record is already finished" if backlog.window.is_passed(offset) else "the record does not exist"
         else:
             known = backlog.delivery_states.kept.get(offset)
             if known is not None and known.transaction is not None:
-                return "" if known.transaction == transaction else "it is accepted in another transaction"
+                return "" if known.transaction == transaction else "the record was accepted in another transaction"
             if known is not None and known.end_reason is not None:
-                return "it ended otherwise"
+                return "the record already ended with a different outcome"
             if known is not None and known.is_refused(delivery_count):
                 return ENDED_OTHERWISE
             backlog.withdraw(offset)
@@ -88,7 +88,7 @@ class TransactionalAccepts:
         """
         assert history.transaction is not None
         if settlement.kind == "renew" or settlement.delivery_count != history.delivery_count:
-            return "it is accepted in a transaction"
+            return "the record was accepted in an open transaction"
         if settlement.kind == "accept":
             return ""
         accepted_records = self._accepted[history.transaction]

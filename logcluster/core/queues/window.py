@@ -119,6 +119,8 @@ class Window:
         """Raises `InvariantViolation` if what is counted is not what is there."""
         read = self.read_offset - self.start_offset
         if read < 0 or read > len(self._passed):
-            raise InvariantViolation("the window covers what was read", read=read, length=len(self._passed))
+            raise InvariantViolation(
+                "the window must cover all offsets that were read", read=read, length=len(self._passed)
+            )
         if self._passed.count(0, 0, read) != self.open_count:
-            raise InvariantViolation("the window counts its open records", open_count=self.open_count)
+            raise InvariantViolation("the window's count must match its open records", open_count=self.open_count)

@@ -128,7 +128,9 @@ class FollowerState:
         """
         if self.high_watermark > log_end_offset:
             raise InvariantViolation(
-                "the high watermark is within the log", state=self.describe(), log_end_offset=log_end_offset
+                "the high watermark must not exceed the log end offset",
+                state=self.describe(),
+                log_end_offset=log_end_offset,
             )
 
     def describe(self) -> str:

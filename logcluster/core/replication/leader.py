@@ -195,7 +195,7 @@ class LeaderState:
         """This log grew to `log_end_offset`; replicas that held everything were caught up until now."""
         before = self.log_end_offset
         if log_end_offset < before:
-            raise InvariantViolation("a leader's log never shrinks", before=before, after=log_end_offset)
+            raise InvariantViolation("a leader's log must never shrink", before=before, after=log_end_offset)
         for remote in self._remotes.values():
             if remote.reported_offset >= before and remote.is_subscribed:
                 remote.last_caught_up_ms = now_ms
@@ -209,7 +209,9 @@ class LeaderState:
             return False
         if reported_offset > self.log_end_offset:
             raise InvariantViolation(
-                "only what is in the log is held", reported_offset=reported_offset, log_end_offset=self.log_end_offset
+                "the reported offset must not exceed the log end offset",
+                reported_offset=reported_offset,
+                log_end_offset=self.log_end_offset,
             )
         self.reported_offset = reported_offset
         return self._advance(now_ms)
@@ -237,7 +239,7 @@ class LeaderState:
         remote.is_subscribed = True
         if reported_offset > own_end:
             raise InvariantViolation(
-                "a follower holds no more than its leader sent",
+                "a follower must not report more than its leader has",
                 broker_id=broker_id,
                 reported_offset=reported_offset,
                 log_end_offset=own_end,
@@ -516,17 +518,17 @@ class LeaderState:
         """
         facts = {"state": self.describe()}
         if self.high_watermark > self.log_end_offset:
-            raise InvariantViolation("the high watermark is within the log", **facts)
+            raise InvariantViolation("the high watermark must not exceed the log end offset", **facts)
         if self.reported_offset > self.log_end_offset:
-            raise InvariantViolation("only what is in the log is held", **facts)
+            raise InvariantViolation("the reported offset must not exceed the log end offset", **facts)
         if self.epoch_start_offset > self.log_end_offset:
-            raise InvariantViolation("an epoch starts within the log", **facts)
+            raise InvariantViolation("the epoch start offset must not exceed the log end offset", **facts)
         if set(self.maximal_in_sync_replicas) < set(self.in_sync_replicas) & set(self.replicas):
-            raise InvariantViolation("the maximal set contains the committed one", **facts)
+            raise InvariantViolation("the maximal ISR must contain the committed ISR", **facts)
         if self._pending is not None and self._pending.partition_epoch != self.partition_epoch:
-            raise InvariantViolation("a change in flight builds on the committed version", **facts)
+            raise InvariantViolation("a pending ISR change must be based on the committed partition epoch", **facts)
         if self._doubtful and self._pending is not None and self._pending.kind is not ProposalKind.SETTLE:
-            raise InvariantViolation("a doubt is settled before the next change", **facts)
+            raise InvariantViolation("an unknown outcome must be resolved before the next ISR change", **facts)
 
     def describe(self) -> str:
         """One line for transcripts."""

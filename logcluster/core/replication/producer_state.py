@@ -157,7 +157,7 @@ class ProducerStates:
         if base_sequence != 0:
             probe("producer.new_epoch_refused_in_mid_sequence")
             raise OutOfOrderSequenceNumber(
-                "a new producer epoch starts at sequence 0", producer_id=producer_id, base_sequence=base_sequence
+                "a new producer epoch must start at sequence 0", producer_id=producer_id, base_sequence=base_sequence
             )
         return None
 
@@ -312,14 +312,14 @@ class ProducerStates:
             CorruptLog: it is damaged, or of a later version; nothing was changed. The log can rebuild what it said.
         """
         if len(data) < _SNAPSHOT_HEADER.size:
-            raise CorruptLog("a producer snapshot is cut short", size_bytes=len(data))
+            raise CorruptLog("the producer snapshot is truncated", size_bytes=len(data))
         magic, version, crc, offset, count = _SNAPSHOT_HEADER.unpack_from(data)
         if (
             magic != _SNAPSHOT_MAGIC
             or not _SNAPSHOT_VERSION <= version <= _SNAPSHOT_VERSION_WITH_NUMBERS
             or zlib.crc32(data[_SNAPSHOT_CRC_START:]) != crc
         ):
-            raise CorruptLog("a producer snapshot is damaged", size_bytes=len(data))
+            raise CorruptLog("the producer snapshot is corrupt", size_bytes=len(data))
         entries: dict[int, ProducerEntry] = {}
         position = _SNAPSHOT_HEADER.size
         for _ in range(count):
@@ -348,15 +348,22 @@ class ProducerStates:
         """
         for producer_id in self.transactions.open:
             if producer_id not in self._entries or not self._entries[producer_id].is_pinned:
-                raise InvariantViolation("an open transaction pins its producer", producer_id=producer_id)
+                raise InvariantViolation("a producer with an open transaction must be pinned", producer_id=producer_id)
         if len(self._entries) > self._producers_max and not any(entry.is_pinned for entry in self._entries.values()):
-            raise InvariantViolation("producers are bounded", producer_count=len(self._entries))
+            raise InvariantViolation(
+                "the number of producers must not exceed the limit", producer_count=len(self._entries)
+            )
         for producer_id, entry in self._entries.items():
             if len(entry.batches) > PRODUCER_BATCHES_REMEMBERED:
-                raise InvariantViolation("five batches are remembered", producer_id=producer_id)
+                raise InvariantViolation("at most five batches per producer may be remembered", producer_id=producer_id)
             for before, after in pairwise(entry.batches):
                 if after.base_offset <= before.last_offset:
-                    raise InvariantViolation("batches ascend", producer_id=producer_id, before=before, after=after)
+                    raise InvariantViolation(
+                        "a producer's batches must be in ascending order",
+                        producer_id=producer_id,
+                        before=before,
+                        after=after,
+                    )
 
     def describe(self) -> str:
         """One line for transcripts."""

@@ -220,11 +220,12 @@ def check_transaction(
         if not is_transactional:
             probe("transactions.plain_batch_refused")
             raise InvalidTransactionState(
-                "the producer has a transaction open here, and this batch is not part of it", producer_id=producer_id
+                "the batch is not transactional, but its producer has an open transaction in this partition",
+                producer_id=producer_id,
             )
         if open_transaction.producer_epoch != producer_epoch:
             raise InvalidTransactionState(
-                "the producer's transaction before this one has not ended here",
+                "the producer's previous transaction has not completed in this partition",
                 producer_id=producer_id,
                 producer_epoch=producer_epoch,
                 open_producer_epoch=open_transaction.producer_epoch,
@@ -233,7 +234,7 @@ def check_transaction(
         if enrolment is None or not enrolment.is_granted:
             probe("transactions.unknown_transaction_refused")
             raise InvalidTransactionState(
-                "the transaction is not open here", producer_id=producer_id, producer_epoch=producer_epoch
+                "the transaction is not open in this partition", producer_id=producer_id, producer_epoch=producer_epoch
             )
         check_first_sequence(producer_id, base_sequence, enrolment.first_sequence)
 
@@ -246,5 +247,7 @@ def check_first_sequence(producer_id: int, base_sequence: int, first_sequence: i
     """
     if base_sequence > first_sequence:
         raise OutOfOrderSequenceNumber(
-            f"the transaction starts at sequence {first_sequence}", producer_id=producer_id, base_sequence=base_sequence
+            f"the first batch of the transaction must have sequence {first_sequence}, got {base_sequence}",
+            producer_id=producer_id,
+            base_sequence=base_sequence,
         )

@@ -118,4 +118,4 @@ def _compiled(regex: str) -> Any:
     except (re2.error, UnicodeError) as error:
         reason = error.args[0] if error.args else error
         text = reason.decode(errors="replace") if isinstance(reason, bytes) else str(error)
-        raise InvalidRegularExpression(f"{regex!r} cannot be used: {text}") from error
+        raise InvalidRegularExpression(f"invalid regular expression {regex!r}: {text}") from error

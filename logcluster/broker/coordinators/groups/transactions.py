@@ -56,8 +56,8 @@ class Enrolment:
             return
         probe("coordinator.transaction.added_late")
         if self.ended == (self.transaction, "abort"):
-            raise TransactionAborted("the transaction was aborted before its offsets came")
-        raise InvalidProducerEpoch("the transaction ended before its offsets came")
+            raise TransactionAborted("the transaction was aborted before its offset commit arrived")
+        raise InvalidProducerEpoch("the transaction completed before its offset commit arrived")
 
 
 def _order(transaction: TransactionIdentity) -> tuple[int, int]:
@@ -95,7 +95,7 @@ class GroupTransactions:
         Cancellation: they may be held back.
         """
         if self._add_to_transaction is None:
-            raise UnsupportedVersion("this broker keeps no offsets of transactions")
+            raise UnsupportedVersion("this broker does not support transactional offset commits")
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
         group, key = request.group, (request.group, transaction.producer_id)
         enrolment = Enrolment(transaction)
@@ -149,7 +149,7 @@ class GroupTransactions:
         if enrolment.leadership is not self._leadership(request.group):
             # An earlier coordinator of the group may have heard of the end meanwhile.
             probe("coordinator.transaction.added_elsewhere")
-            raise NotCoordinator(f"group {request.group!r} has had another coordinator meanwhile")
+            raise NotCoordinator(f"the coordinator of group {request.group!r} changed during the offset commit")
         return self._coordinator.commit(entity, request, now_ms, wall_ms)
 
     def _leadership(self, group: str) -> object:

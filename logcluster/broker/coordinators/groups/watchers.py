@@ -83,7 +83,7 @@ class Watchers:
                 is_concerned = True
             if is_concerned:
                 for member_id in self.members(key):
-                    self.end(key, member_id, NotCoordinator("the group has another coordinator now"))
+                    self.end(key, member_id, NotCoordinator("the group has moved to another coordinator"))
 
     def end(self, key: str, member_id: str, error: LogClusterError) -> None:
         """Tell a member that its stream is over."""

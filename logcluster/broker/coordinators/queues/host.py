@@ -121,12 +121,12 @@ class LocalQueueStates:
         shard = self._runtime.shard_of(prefix)
         epoch = shard.epoch
         if shard.state == "loading":
-            raise CoordinatorLoadInProgress("the coordinator is still loading what was committed last")
+            raise CoordinatorLoadInProgress("the coordinator is still loading its latest state")
         names = await self._names(shard, prefix)
         # Nobody else has led the shard meanwhile when this is committed, in the same epoch.
         await self._runtime.submit(prefix, _nothing, timeout_ms=timeout_ms, is_linearizable=True)
         if epoch is None or shard.epoch != epoch:
-            raise NotCoordinator("the queues of the partition have another coordinator now")
+            raise NotCoordinator("the queue state of the partition has moved to another coordinator")
         return [queue_of(name).group for name in names]
 
     # -- people --------------------------------------------------------------------------------------------------------
@@ -163,7 +163,7 @@ class LocalQueueStates:
         """
         names, loading = await self._runtime.list_shards(self._names)
         if loading:
-            raise CoordinatorLoadInProgress("the coordinator is still loading what was committed last")
+            raise CoordinatorLoadInProgress("the coordinator is still loading its latest state")
         queues = [queue for queue in map(queue_of, names) if queue.group == group]
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
         count = 0

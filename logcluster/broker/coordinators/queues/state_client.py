@@ -125,7 +125,7 @@ class QueueStates:
                 await self._write(queue, leader_epoch, version, part, deadline_ms)
             except LogClusterError as error:
                 if written_count and error.definite and not isinstance(error, FencedQueueState):
-                    raise Disconnected(f"written in part: {error.message}") from error
+                    raise Disconnected(f"the queue state was only partly written: {error.message}") from error
                 raise
 
     async def _write(

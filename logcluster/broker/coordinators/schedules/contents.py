@@ -29,15 +29,17 @@ def encode_content(record: pb.Record, config: TopicConfig) -> bytes:
     """
     if record.HasField("timestamp_ms"):
         raise InvalidTimestamp(
-            "a scheduled record has no timestamp of its own", hint="it gets the time at which it is delivered"
+            "`timestamp_ms` cannot be set on a scheduled record",
+            hint="omit the timestamp; the record is stamped when it is delivered",
         )
     if config.is_compacted and not record.HasField("key"):
-        raise InvalidRecord("the topic is compacted: a record needs a key")
+        raise InvalidRecord("a record for a compacted topic must have a key")
     content = pb.Record(key=_key(record), value=_value(record), headers=record.headers).SerializeToString()
     size_bytes_max = min(SCHEDULED_SIZE_BYTES_MAX, config.max_message_bytes - HEADER_SIZE_BYTES)
     if len(content) + RECORD_OVERHEAD_BYTES > size_bytes_max:
         raise MessageTooLarge(
-            f"a record of {len(content)} bytes cannot be scheduled in this topic",
+            f"the record has {len(content)} bytes, but a scheduled record in this topic must not exceed "
+            f"{max(0, size_bytes_max - RECORD_OVERHEAD_BYTES)} bytes",
             size_bytes=len(content),
             size_bytes_max=size_bytes_max,
         )

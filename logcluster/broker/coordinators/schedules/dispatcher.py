@@ -283,7 +283,7 @@ class ScheduleDispatcher(Listener):
         partition = partition_of_timeline(name)
         topic = self._image().topics.get(partition.topic_id)
         if topic is None:
-            raise UnknownTopicId("the topic is not known here yet", topic_id=partition.topic_id.hex())
+            raise UnknownTopicId("the topic is not yet in this broker's metadata", topic_id=partition.topic_id.hex())
         room = room_of(TopicConfig.from_overrides(topic.config))
         new_id = await self._ids.take() if timeline.producer is None else None
         compose = self._coordinator.compose
@@ -292,7 +292,7 @@ class ScheduleDispatcher(Listener):
             name, lambda entity, *now: compose(entity, terms, *now), timeout_ms=SUBMIT_TIMEOUT_MS
         )
         if flight is None and timeline.due_count(wall_ms):
-            raise InvalidRecord("the topic's settings do not allow any of the records that are due")
+            raise InvalidRecord("the topic's configuration rejects all of the scheduled records that are due")
         while flight is not None:
             failpoint("schedules.flight.committed")
             contents = await self._contents(item, flight)
@@ -318,7 +318,7 @@ class ScheduleDispatcher(Listener):
         contents = [content for key in flight.keys if isinstance(content := found.get(key), bytes)]
         if len(contents) < len(flight.keys):
             # It was finished meanwhile, or this broker is not the coordinator any more.
-            raise UnknownTopicId("the records of the batch are gone")
+            raise UnknownTopicId("the scheduled records of the batch are no longer stored on this broker")
         return contents
 
     # -- what is over ------------------------------------------------------------------------------------------------

@@ -94,7 +94,7 @@ class LocalScheduleHost:
         if topic is None or named.partition not in topic.partitions:
             raise UnknownTopicOrPartition(topic=named.topic, partition=named.partition)
         if named.topic_id and named.topic_id != topic.topic_id:
-            raise UnknownTopicId(f"topic {named.topic!r} is not the one that the request was made for")
+            raise UnknownTopicId(f"the topic ID in the request does not match the current ID of topic {named.topic!r}")
         return TopicIdPartition(topic.topic_id, named.partition), topic
 
     async def schedule(self, named: NamedPartition, schedules: Sequence[NewSchedule], *, timeout_ms: int) -> None:
@@ -114,12 +114,16 @@ class LocalScheduleHost:
         for schedule in schedules:
             if schedule.deliver_at_ms > latest_ms:
                 raise InvalidRequest(
-                    "a record can be scheduled up to a year ahead", deliver_at_ms=schedule.deliver_at_ms
+                    "a record can be scheduled at most one year ahead", deliver_at_ms=schedule.deliver_at_ms
                 )
             records.append((schedule.key, encode_content(schedule.record, config)))
         size_bytes = sum(len(content) for _, content in records)
         if size_bytes > SCHEDULED_SIZE_BYTES_MAX:
-            raise MessageTooLarge("these are too many records for one request", size_bytes=size_bytes)
+            raise MessageTooLarge(
+                f"the scheduled records have {size_bytes} bytes in total, but the limit per request is "
+                f"{SCHEDULED_SIZE_BYTES_MAX} bytes",
+                size_bytes=size_bytes,
+            )
         decide = self._coordinator.schedule
         await self._ask(
             timeline_name(partition),
@@ -212,7 +216,9 @@ class LocalScheduleHost:
 
     def _check_deadline(self, deadline_ms: int) -> None:
         if self._clock.monotonic_ms() >= deadline_ms:
-            raise RequestTimedOut("the coordinator changes faster than it can be looked at")
+            raise RequestTimedOut(
+                "the request timed out because the coordinator's state kept changing while it was read"
+            )
 
 
 def _count(timeline: Timeline, _now_ms: int, _wall_ms: int) -> Result[TimelineRecord, Counts]:

@@ -122,7 +122,7 @@ class CheckBacks(Listener):
                 del self._names[name]
                 if asked.timer is not None:
                     asked.timer.cancel()
-        raise NotCoordinator("this broker does not coordinate it")
+        raise NotCoordinator("this broker is not the coordinator")
 
     def _is_here(self, name: str) -> bool:
         return self._runtime.shard_of(f"{name}#").state != "standby"
@@ -245,7 +245,9 @@ class CheckBacks(Listener):
             if asked.shard == shard:
                 for waiter in asked.waiting:
                     if not waiter.done():
-                        waiter.set_exception(NotCoordinator("the name has another coordinator now"))
+                        waiter.set_exception(
+                            NotCoordinator("the prepared transactions of this name have moved to another coordinator")
+                        )
 
     async def _load(self, shard: Shard, epoch: int) -> None:
         key, codec = shard.partition.topic_id_partition, self._codec

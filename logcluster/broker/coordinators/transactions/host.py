@@ -139,9 +139,9 @@ class LocalTransactionHost(Listener):
         if result.is_ending:
             told = await self.endings.wait(request.transactional_id, timeout_ms=self._remaining_ms(deadline_ms))
             if told == "moved":
-                raise NotCoordinator("the transactional id has another coordinator now")
+                raise NotCoordinator("the transactional id has moved to another coordinator")
             if told == "late":
-                raise ConcurrentTransactions("the transaction before it is still being ended")
+                raise ConcurrentTransactions("the previous transaction is still completing")
         return result.producer
 
     async def _init(self, request: InitTransactions, new_producer_id: int | None, *, timeout_ms: int) -> InitResult:
@@ -277,7 +277,7 @@ class LocalTransactionHost(Listener):
             async with asyncio.timeout(self._remaining_ms(deadline_ms) / 1000):
                 return await self._ids.take()
         except (LogClusterError, TimeoutError) as error:
-            raise CoordinatorNotAvailable(f"the controller gave no producer id: {error}") from error
+            raise CoordinatorNotAvailable(f"could not obtain a producer id from the controller: {error}") from error
 
     def _remaining_ms(self, deadline_ms: int) -> int:
         return max(1, deadline_ms - self._clock.monotonic_ms())

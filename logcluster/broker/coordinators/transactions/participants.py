@@ -123,7 +123,7 @@ class ClusterParticipants:
                 if detail.code != 0:
                     results[index] = error_from_detail(detail)
         if [len(indexes) for indexes in by_ending.values()] != [len(result.errors) for result in response.markers]:
-            raise UnknownServerError("the answer does not fit the markers that were asked for")
+            raise UnknownServerError("the response does not have one result for each requested marker")
         return results
 
     async def end_offsets(

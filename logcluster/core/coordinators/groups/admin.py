@@ -24,7 +24,7 @@ def describe(group: Group, *, now_ms: int) -> Result[GroupStateRecord, GroupDesc
     """
     value = group.value
     if value is None:
-        raise GroupIdNotFound(f"there is no group {group.name!r}", group=group.name)
+        raise GroupIdNotFound(f"group {group.name!r} does not exist", group=group.name)
     classic = classic_description(group, now_ms=now_ms) if group.kind == "classic" else None
     return Result(
         response=GroupDescription(
@@ -138,7 +138,7 @@ def delete(group: Group) -> Result[GroupStateRecord, None]:
         NonEmptyGroup: it has members; one that is away counts.
     """
     if group.value is None:
-        raise GroupIdNotFound(f"there is no group {group.name!r}", group=group.name)
+        raise GroupIdNotFound(f"group {group.name!r} does not exist", group=group.name)
     if group.member_count:
         raise NonEmptyGroup(f"group {group.name!r} has {group.member_count} members", member_count=group.member_count)
     return Result(records=group.removal(), response=None)
@@ -152,9 +152,9 @@ def read_events(group: Group, *, after_sequence: int, count_max: int) -> Result[
         InvalidRequest: the count is negative.
     """
     if group.value is None:
-        raise GroupIdNotFound(f"there is no group {group.name!r}", group=group.name)
+        raise GroupIdNotFound(f"group {group.name!r} does not exist", group=group.name)
     if count_max < 0:
-        raise InvalidRequest(f"{count_max} events: ask for at least 1, or for all with 0")
+        raise InvalidRequest(f"the number of events must be positive, or 0 for all, got {count_max}")
     sequences = [sequence for sequence in sorted(group.events) if sequence > after_sequence]
     newest = sequences[-count_max:] if count_max else sequences
     return Result(response=GroupEvents(events=tuple((sequence, group.events[sequence]) for sequence in newest)))

@@ -83,13 +83,15 @@ def checked_subscription(
     names = tuple(sorted(set(subscription.topics)))
     regex = subscription.topic_regex or None
     if not names and regex is None and not is_change:
-        raise InvalidRequest("the subscription is empty", hint="name topics, or give a regular expression")
+        raise InvalidRequest(
+            "the subscription is empty", hint="subscribe to at least one topic or to a regular expression"
+        )
     if "" in names:
-        raise InvalidRequest("the subscription has an empty topic name")
+        raise InvalidRequest("the subscription contains an empty topic name")
     if regex is not None:
         if len(regex) > TOPIC_REGEX_LENGTH_MAX:
             raise InvalidRegularExpression(
-                f"the expression has {len(regex)} characters, at most {TOPIC_REGEX_LENGTH_MAX} are allowed"
+                f"the regular expression has {len(regex)} characters, but the limit is {TOPIC_REGEX_LENGTH_MAX}"
             )
         topics.matching(regex)
     return Subscription(topics=names, topic_regex=regex)
@@ -134,10 +136,10 @@ def _look_up(member: MemberValue, topics: Topics) -> list[TopicSize]:
 
 def difference(before: Mapping[TopicId, TopicSize], after: Mapping[TopicId, TopicSize]) -> str:
     """Say for people how the topics of a group changed."""
-    changes = [f"{size.topic} is new" for topic_id, size in after.items() if topic_id not in before]
-    changes += [f"{size.topic} is gone" for topic_id, size in before.items() if topic_id not in after]
+    changes = [f"{size.topic} was added" for topic_id, size in after.items() if topic_id not in before]
+    changes += [f"{size.topic} was removed" for topic_id, size in before.items() if topic_id not in after]
     changes += [
-        f"{size.topic} has {size.partitions} partitions, had {before[topic_id].partitions}"
+        f"{size.topic} changed from {before[topic_id].partitions} to {size.partitions} partitions"
         for topic_id, size in after.items()
         if topic_id in before and before[topic_id].partitions != size.partitions
     ]
@@ -176,7 +178,7 @@ def rebalance(draft: Draft, topics: Topics, *, reason: str, is_due: bool) -> Non
     if not is_due:
         if not reason and all(target[member_id] == _target_of(draft.group, member_id) for member_id in target):
             return
-        reason = reason or "members may read more topics than before"
+        reason = reason or "members are now allowed to read more topics"
         draft.event("topics-changed", reason)
     moved = _moved_count(draft, target)
     epoch = draft.value.group_epoch + 1
@@ -203,7 +205,7 @@ def _lost_rights(group: Group, subscriptions: Subscriptions) -> str:
         target, may_read = group.targets[member_id], subscriptions.by_member.get(member_id, frozenset())
         for topic_id, name in target.topic_names.items():
             if topic_id not in may_read:
-                return f"member {member_id} may not read {name} any more"
+                return f"member {member_id} is no longer allowed to read {name}"
     return ""
 
 

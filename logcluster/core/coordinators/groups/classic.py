@@ -56,10 +56,10 @@ def _generation(group: Group, member_id: str, instance_id: str | None, number: i
     check_member(group, member_id, instance_id)
     value = group.value
     if value is None or value.generation is None or member_id not in group.classic_members:
-        raise IllegalGeneration(f"member {member_id} has not come to a generation yet")
+        raise IllegalGeneration(f"member {member_id} has not joined a generation yet")
     if number != value.group_epoch:
         raise IllegalGeneration(
-            f"generation {number} of group {group.name!r} is not the present one, which is {value.group_epoch}",
+            f"generation {number} is not the current generation of group {group.name!r}, which is {value.group_epoch}",
             generation=value.group_epoch,
         )
     return value.generation
@@ -70,7 +70,7 @@ def _is_assigned(group: Group) -> bool:
 
 
 def _join_again(group: Group) -> RebalanceInProgress:
-    return RebalanceInProgress(f"the members of group {group.name!r} are coming together: join again")
+    return RebalanceInProgress(f"group {group.name!r} is rebalancing; the member must rejoin")
 
 
 def heartbeat(
@@ -110,7 +110,7 @@ def sync(group: Group, request: SyncGroup, context: Context) -> Result[GroupStat
     generation = _generation(group, member_id, request.instance_id, request.generation)
     for said, known in ((request.protocol_type, generation.protocol_type), (request.protocol, generation.protocol)):
         if said is not None and said != known:
-            raise InconsistentGroupProtocol(f"group {group.name!r} speaks {known!r}, not {said!r}")
+            raise InconsistentGroupProtocol(f"group {group.name!r} uses {known!r}, not {said!r}")
     if group.rounds.round is not None:
         raise _join_again(group)
     if not _is_assigned(group):
@@ -207,7 +207,9 @@ def leave(group: Group, request: LeaveGroup, context: Context) -> Result[GroupSt
         try:
             member_id = _leaving(group, leaving)
             if member_id in gone:
-                raise UnknownMemberId(f"member {member_id} leaves already", member_id=member_id)
+                raise UnknownMemberId(
+                    f"member {member_id} is listed more than once in the leave request", member_id=member_id
+                )
         except LogClusterError as error:
             errors.append(error)
             continue
@@ -282,7 +284,7 @@ def expire(group: Group, context: Context) -> Result[GroupStateRecord, None]:
         return Result(response=None, on_appended=partial(_forget_promises, group, now_ms))
     reasons = {member_id: _silent(group, member_id) for member_id, _ in group.sessions.due(now_ms)}
     if rounds.unsynced and rounds.sync_deadline_ms <= now_ms:
-        reasons |= _too_late(group, rounds.unsynced, "ask for its assignment")
+        reasons |= _too_late(group, rounds.unsynced, "request its assignment")
     if reasons:
         return _remove(group, reasons, "evicted", context)
     due_ms = rounds.round_due_ms(group.classic_members)
@@ -290,7 +292,7 @@ def expire(group: Group, context: Context) -> Result[GroupStateRecord, None]:
         return Result(response=None)
     late = joining.stragglers(group)
     if late:
-        return _remove(group, _too_late(group, late, "join again"), "evicted", context)
+        return _remove(group, _too_late(group, late, "rejoin"), "evicted", context)
     return joining.complete(group, context)
 
 
@@ -302,13 +304,13 @@ def _forget_promises(group: Group, now_ms: int) -> None:
 
 def _silent(group: Group, member_id: str) -> str:
     timeout_ms = group.classic_members[member_id].session_timeout_ms
-    return f"member {member_id} said nothing for {timeout_ms} ms, its session timeout"
+    return f"member {member_id} sent no heartbeat within its session timeout of {timeout_ms} ms"
 
 
 def _too_late(group: Group, member_ids: Iterable[str], what: str) -> dict[str, str]:
     timeout_ms = group.rebalance_timeout_ms
     return {
-        member_id: f"member {member_id} did not {what} within {timeout_ms} ms, the group's rebalance timeout"
+        member_id: f"member {member_id} did not {what} within the group's rebalance timeout of {timeout_ms} ms"
         for member_id in sorted(member_ids)
     }
 
@@ -331,7 +333,7 @@ def check_committer(group: Group, request: CommitOffsets) -> None:
         generation = None if group.value is None else group.value.generation
         if request.transaction is None and (generation is None or generation.protocol_type == CONSUMER):
             raise NonEmptyGroup(
-                f"group {group.name!r} has {group.member_count} members, which commit by themselves",
+                f"group {group.name!r} has {group.member_count} active members, so only members can commit offsets",
                 member_count=group.member_count,
             )
         return

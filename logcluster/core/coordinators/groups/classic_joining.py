@@ -85,7 +85,7 @@ def join(
     if request.must_know_member_id and request.instance_id is None:
         return Result(
             response=MemberIdRequired(
-                f"join group {group.name!r} with the member id that comes with this", member_id=request.member_id
+                f"rejoin group {group.name!r} with the member id from this response", member_id=request.member_id
             ),
             on_appended=partial(group.rounds.promised.__setitem__, request.member_id, context.now_ms + PROMISE_MS),
         )
@@ -136,14 +136,14 @@ def check_member(group: Group, member_id: str, instance_id: str | None) -> None:
     holder_id = None if instance_id is None else holder_of(group, instance_id)
     if holder_id is not None and holder_id != member_id:
         raise FencedInstanceId(
-            f"member {holder_id} has taken the place of {member_id} as {instance_id!r}",
+            f"member {holder_id} has replaced member {member_id} as instance {instance_id!r}",
             instance_id=instance_id,
             member_id=holder_id,
         )
     if member_id not in group.classic_members and member_id not in group.rounds.joined:
         raise UnknownMemberId(
             f"group {group.name!r} has no member {member_id!r}: it left, was evicted or was replaced",
-            hint="join again without a member id",
+            hint="rejoin without a member id",
             member_id=member_id,
         )
 
@@ -159,7 +159,8 @@ def _check_timeout(request: JoinGroup, settings: GroupSettings) -> None:
     shortest_ms, longest_ms = settings.session_timeout_ms_min, settings.session_timeout_ms_max
     if not shortest_ms <= request.session_timeout_ms <= longest_ms:
         raise InvalidSessionTimeout(
-            f"a session timeout of {request.session_timeout_ms} ms: from {shortest_ms} to {longest_ms} ms are possible",
+            f"the session timeout must be between {shortest_ms} and {longest_ms} ms, got {request.session_timeout_ms} "
+            "ms",
             session_timeout_ms_min=shortest_ms,
             session_timeout_ms_max=longest_ms,
         )
@@ -167,9 +168,11 @@ def _check_timeout(request: JoinGroup, settings: GroupSettings) -> None:
 
 def _check_protocols(group: Group, request: JoinGroup) -> None:
     if group.members:
-        raise InconsistentGroupProtocol(f"the coordinator assigns partitions to the members of group {group.name!r}")
+        raise InconsistentGroupProtocol(
+            f"group {group.name!r} uses server-side assignment, so a member with Kafka's classic protocol cannot join"
+        )
     if not request.protocol_type or not request.protocols:
-        raise InconsistentGroupProtocol("a member names its protocol type and at least one protocol")
+        raise InconsistentGroupProtocol("a protocol type and at least one protocol are required")
     others = {member_id: member.protocols for member_id, member in group.classic_members.items()}
     others.update((member_id, joined.protocols) for member_id, joined in group.rounds.joined.items())
     others.pop(request.member_id, None)
@@ -182,18 +185,18 @@ def _check_protocols(group: Group, request: JoinGroup) -> None:
     )
     if size_bytes > CLASSIC_METADATA_BYTES_MAX:
         raise GroupMaxSizeReached(
-            f"what the members of group {group.name!r} say of themselves has {size_bytes} bytes, at most "
-            f"{CLASSIC_METADATA_BYTES_MAX} are possible",
-            hint="use fewer members, or an assignor that needs to know less",
+            f"the member metadata of group {group.name!r} has {size_bytes} bytes in total, but the limit is "
+            f"{CLASSIC_METADATA_BYTES_MAX}",
+            hint="use fewer members, or an assignor with smaller metadata",
         )
     if not others:
         return
     protocol_type = _protocol_type(group)
     if request.protocol_type != protocol_type:
-        raise InconsistentGroupProtocol(f"group {group.name!r} is of type {protocol_type!r}")
+        raise InconsistentGroupProtocol(f"group {group.name!r} uses protocol type {protocol_type!r}")
     if not _common((*others.values(), request.protocols)):
         names = ", ".join(name for name, _ in request.protocols[:PROTOCOLS_NAMED_MAX])
-        raise InconsistentGroupProtocol(f"no protocol of this member ({names}) is one that all others speak")
+        raise InconsistentGroupProtocol(f"none of this member's protocols ({names}) is supported by all other members")
 
 
 def _protocol_type(group: Group) -> str:
@@ -213,7 +216,7 @@ def _check_size(group: Group, settings: GroupSettings) -> None:
     count = group.member_count + len(group.rounds.promised)
     if count >= settings.members_max:
         raise GroupMaxSizeReached(
-            f"group {group.name!r} has {count} members, which is as many as it may have",
+            f"group {group.name!r} has reached its maximum size of {count} members",
             members_max=settings.members_max,
         )
 
@@ -293,7 +296,7 @@ def _replace(
     is_settled = group.rounds.round is None and group.value.assignment_epoch == group.value.group_epoch
     is_quiet = is_settled and _wants_the_same(old.protocols, request.protocols, generation)
     draft = Draft(group, context)
-    reason = f"member {member_id} took the place of {old_id}"
+    reason = f"member {member_id} replaced member {old_id}"
     draft.put(ClassicMemberRecord(group=group.name, member_id=old_id, value=None))
     value = replace(_member(request, joined_ms=context.wall_ms), assignment=old.assignment)
     draft.put(ClassicMemberRecord(group=group.name, member_id=member_id, value=value))

@@ -34,14 +34,14 @@ class _Reader:
         (value,) = _INT.unpack_from(self._data, self._position)
         self._position += _INT.size
         if not 0 <= value * item_size_bytes_min <= len(self._data) - self._position:
-            raise ValueError("a list is longer than the message")
+            raise ValueError("a list is longer than the rest of the message")
         return int(value)
 
     def text(self) -> str:
         length = self.short()
         end = self._position + length
         if length < 0 or end > len(self._data):
-            raise ValueError("a name is cut off")
+            raise ValueError("a string is truncated")
         text = self._data[self._position : end].decode()
         self._position = end
         return text

@@ -117,7 +117,7 @@ class Draft:
         """The records in the order in which they were added, events last; all events carry the final group epoch."""
         has_news = self.before.state != "stable" or self.before.epoch != self.group.epoch
         if self._records and has_news and self.group.state == "stable":
-            self.event("settled", "every member has what it is to have")
+            self.event("settled", "all members have their target assignment")
         if self._events:
             epoch = self.value.group_epoch
             events = [replace(event, group_epoch=epoch) for event in self._events]

@@ -261,23 +261,23 @@ class Group(Entity[GroupStateRecord]):
         """
         value = self.value
         if value is None:
-            invariant(self.key_count == 0, "a group that does not exist has no records", group=self.name)
+            invariant(self.key_count == 0, "a group that does not exist must have no records", group=self.name)
             return
         invariant(
             0 <= value.assignment_epoch <= value.group_epoch,
-            "a target is made for an epoch that has come",
+            "the assignment epoch must not exceed the group epoch",
             group=self.name,
             assignment_epoch=value.assignment_epoch,
             group_epoch=value.group_epoch,
         )
         invariant(
             (value.empty_since_ms is None) == bool(self.members or self.classic_members),
-            "a group knows since when it is empty just while it is",
+            "empty_since_ms must be set if and only if the group is empty",
             group=self.name,
             empty_since_ms=value.empty_since_ms,
         )
         for what, keys in (("target", self.targets.keys()), ("current assignment", self.currents.keys())):
-            invariant(keys == self.members.keys(), f"every member has a {what}, and nobody else", group=self.name)
+            invariant(keys == self.members.keys(), f"exactly the members must have a {what}", group=self.name)
         for member_id in sorted(self.members):
             _check_member(self, value, member_id)
         _check_holders(self)
@@ -336,22 +336,42 @@ def _check_member(group: Group, value: GroupValue, member_id: str) -> None:
     facts = {"group": group.name, "member_id": member_id, "current": current}
     invariant(
         0 <= current.previous_member_epoch <= current.member_epoch <= value.assignment_epoch,
-        "member epochs grow up to the target's",
+        "member epochs must ascend and not exceed the assignment epoch",
         **facts,
     )
     epochs = (*current.assigned.values(), *current.revoking.values())
     invariant(
         all(0 < epoch <= current.member_epoch for epoch in epochs),
-        "a partition was given in an epoch of its holder",
+        "a partition's assignment epoch must not exceed its owner's member epoch",
         **facts,
     )
-    invariant(not current.assigned.keys() & current.revoking.keys(), "what is given up is not assigned", **facts)
-    invariant((current.state == "revoking") == bool(current.revoking), "who revokes has something to revoke", **facts)
-    invariant(not (current.is_away and current.revoking), "who is away has let go", **facts)
+    invariant(
+        not current.assigned.keys() & current.revoking.keys(),
+        "a partition must not be both assigned and being revoked",
+        **facts,
+    )
+    invariant(
+        (current.state == "revoking") == bool(current.revoking),
+        "a member must be revoking if and only if it has partitions to revoke",
+        **facts,
+    )
+    invariant(
+        not (current.is_away and current.revoking), "a member that is away must have no partitions to revoke", **facts
+    )
     if current.state != "revoking" and current.member_epoch == value.assignment_epoch:
         have, want = current.assigned.keys(), target.partitions
-        invariant(have <= want, "who is led to the target has nothing beside it", target=want, **facts)
-        invariant((current.state == "stable") == (have == want), "who is stable has its target", target=want, **facts)
+        invariant(
+            have <= want,
+            "a member at the assignment epoch must own only partitions of its target",
+            target=want,
+            **facts,
+        )
+        invariant(
+            (current.state == "stable") == (have == want),
+            "a member must be stable if and only if it owns its whole target",
+            target=want,
+            **facts,
+        )
 
 
 def _check_holders(group: Group) -> None:
@@ -362,9 +382,12 @@ def _check_holders(group: Group) -> None:
             other = holders.setdefault(partition, member_id)
             if other != member_id:
                 raise InvariantViolation(
-                    "a partition has one holder", group=group.name, partition=partition, holders=(other, member_id)
+                    "a partition must have only one owner",
+                    group=group.name,
+                    partition=partition,
+                    holders=(other, member_id),
                 )
-    invariant(holders == group.holders, "the index of holders is right", group=group.name)
+    invariant(holders == group.holders, "the index of owners must match the assignments", group=group.name)
 
 
 def _check_targets(group: Group) -> None:
@@ -374,7 +397,7 @@ def _check_targets(group: Group) -> None:
             other = owners.setdefault(partition, member_id)
             if other != member_id:
                 raise InvariantViolation(
-                    "a partition is meant for one member",
+                    "a partition must be in the target of only one member",
                     group=group.name,
                     partition=partition,
                     members=(other, member_id),
@@ -384,7 +407,9 @@ def _check_targets(group: Group) -> None:
         for member_id in group.members
         if not _is_at_target(group.currents[member_id], group.targets[member_id])
     }
-    invariant(unsettled == group.unsettled, "the index of unsettled members is right", group=group.name)
+    invariant(
+        unsettled == group.unsettled, "the index of unsettled members must match the assignments", group=group.name
+    )
 
 
 def _check_members(group: Group) -> None:
@@ -396,32 +421,40 @@ def _check_members(group: Group) -> None:
             other = instances.setdefault(instance_id, member_id)
             invariant(
                 other == member_id,
-                "an instance id has one member",
+                "an instance id must belong to only one member",
                 group=group.name,
                 instance_id=instance_id,
                 members=(other, member_id),
             )
-    invariant(instances == group.instances, "the index of instances is right", group=group.name)
+    invariant(instances == group.instances, "the index of instances must match the members", group=group.name)
 
 
 def _check_classic(group: Group, value: GroupValue) -> None:
     generation, members = value.generation, group.classic_members
     facts = {"group": group.name, "generation": generation, "members": sorted(members)}
     is_classic = bool(members or group.rounds.joined)
-    invariant(not (is_classic and group.members), "a group speaks one protocol at a time", **facts)
+    invariant(not (is_classic and group.members), "a group must use one protocol at a time", **facts)
     if generation is None:
-        invariant(not members, "classic members have a generation", **facts)
+        invariant(not members, "a group with classic members must have a generation", **facts)
         return
-    invariant(not group.members, "members who are assigned to have no generation", **facts)
+    invariant(not group.members, "a group with server-side assignment must have no generation", **facts)
     if not members:
         return
-    invariant(generation.is_over or generation.leader_id in members, "a generation has its leader, or is over", **facts)
     invariant(
-        generation.is_over or all(generation.protocol in dict(member.protocols) for member in members.values()),
-        "every member speaks the protocol of its generation",
+        generation.is_over or generation.leader_id in members,
+        "the leader of a current generation must be a member",
         **facts,
     )
-    invariant(not generation.is_over or group.rounds.round is not None, "after a generation comes a round", **facts)
+    invariant(
+        generation.is_over or all(generation.protocol in dict(member.protocols) for member in members.values()),
+        "every member must support the protocol of its generation",
+        **facts,
+    )
+    invariant(
+        not generation.is_over or group.rounds.round is not None,
+        "a rebalance must be in progress when the generation has ended",
+        **facts,
+    )
     invariant(
         all(
             member_id in group.rounds.joined
@@ -429,7 +462,7 @@ def _check_classic(group: Group, value: GroupValue) -> None:
             or member_id in group.rounds.syncing
             for member_id in members
         ),
-        "a member waits for an answer, or has a session",
+        "a member must have a pending request or a session",
         **facts,
     )
 
@@ -438,14 +471,17 @@ def _check_pending(group: Group) -> None:
     unstable = [(partition, producer_id) for producer_id, offsets in group.pending.items() for partition in offsets]
     invariant(
         len(unstable) == len(dict(unstable)) and dict(unstable) == group.unstable,
-        "a partition waits for one transaction, and the index of them is right",
+        "a partition must have pending offsets of only one transaction, and their index must match",
         group=group.name,
         pending=sorted(unstable),
     )
     for producer_id, offsets in sorted(group.pending.items()):
         transactions = {(value.producer_epoch, value.number) for value in offsets.values()}
         invariant(
-            len(transactions) == 1, "a producer has one open transaction", group=group.name, producer_id=producer_id
+            len(transactions) == 1,
+            "a producer must have only one open transaction",
+            group=group.name,
+            producer_id=producer_id,
         )
 
 
@@ -453,7 +489,7 @@ def _check_events(group: Group, value: GroupValue) -> None:
     sequences = sorted(group.events)
     invariant(
         sequences == list(range(value.next_event_sequence - len(sequences), value.next_event_sequence)),
-        "the newest events are kept, without a gap",
+        "the stored events must be the newest ones, without gaps",
         group=group.name,
         sequences=sequences,
         next_event_sequence=value.next_event_sequence,

@@ -72,7 +72,7 @@ def heartbeat(group: Group, request: Heartbeat, context: Context) -> Result[Grou
     """
     _check_member_id(request.member_id)
     if request.member_epoch < LEAVE_FOR_A_WHILE_EPOCH:
-        raise InvalidRequest(f"there is no member epoch {request.member_epoch}")
+        raise InvalidRequest(f"invalid member epoch {request.member_epoch}")
     match request.member_epoch:
         case _ if request.member_epoch == JOIN_EPOCH:
             return join(group, request, context)
@@ -114,22 +114,20 @@ def _check_epoch(request: Heartbeat, current: CurrentValue) -> bool:
     """Whether the member knows its last answer (False) or lost it (True)."""
     epoch, known = request.member_epoch, current.member_epoch
     if current.is_away:
-        raise FencedMemberEpoch(
-            f"member {request.member_id} left for a while: it has to join again", member_epoch=known
-        )
+        raise FencedMemberEpoch(f"member {request.member_id} has left temporarily and must rejoin", member_epoch=known)
     if epoch > known:
         raise FencedMemberEpoch(
-            f"member epoch {epoch} is above {known}, the last one that was given", member_epoch=known
+            f"member epoch {epoch} is greater than the current member epoch {known}", member_epoch=known
         )
     if epoch < known and epoch != current.previous_member_epoch:
         raise FencedMemberEpoch(
-            f"member epoch {epoch} is over: the last one that was given is {known}", member_epoch=known
+            f"member epoch {epoch} is stale; the current member epoch is {known}", member_epoch=known
         )
     if request.owned is not None:
         others = sum(1 for item in request.owned if item not in current.assigned and item not in current.revoking)
         if others:
             raise FencedMemberEpoch(
-                f"member {request.member_id} says that it has {others} partitions that are not its",
+                f"member {request.member_id} reports {others} partitions that are not assigned to it",
                 member_epoch=known,
             )
     return epoch < known
@@ -142,7 +140,7 @@ def _check_instance(group: Group, request: Heartbeat) -> None:
     other = group.instances.get(request.instance_id)
     if other is not None:
         raise UnreleasedInstanceId(
-            f"member {other} has the instance id {request.instance_id!r}",
+            f"instance id {request.instance_id!r} is in use by member {other}",
             instance_id=request.instance_id,
             member_id=other,
         )
@@ -189,7 +187,7 @@ def join(group: Group, request: Heartbeat, context: Context) -> Result[GroupStat
     """
     if group.classic_members or group.rounds.joined:
         raise InconsistentGroupProtocol(
-            f"group {group.name!r} has {group.member_count} members of Kafka's classic protocol",
+            f"group {group.name!r} has {group.member_count} members that use Kafka's classic protocol",
             hint="stop its members first, or use another group",
         )
     member = _member(request, context)
@@ -199,7 +197,7 @@ def join(group: Group, request: Heartbeat, context: Context) -> Result[GroupStat
     predecessor_id = _predecessor(group, request.instance_id)
     if predecessor_id is None and len(group.members) >= context.settings.members_max:
         raise GroupMaxSizeReached(
-            f"group {group.name!r} has {len(group.members)} members, which is as many as it may have",
+            f"group {group.name!r} has reached its maximum size of {len(group.members)} members",
             members_max=context.settings.members_max,
         )
     if group.value is None:
@@ -208,7 +206,7 @@ def join(group: Group, request: Heartbeat, context: Context) -> Result[GroupStat
     reason = f"member {request.member_id} joined"
     is_due = True
     if predecessor_id is not None:
-        reason = f"member {request.member_id} took the place of {predecessor_id}"
+        reason = f"member {request.member_id} replaced member {predecessor_id}"
         is_due = _reads_otherwise(group.members[predecessor_id], member)
         _remove_member(draft, predecessor_id)
     draft.put(MemberRecord(group=group.name, member_id=request.member_id, value=member))
@@ -230,11 +228,11 @@ _NOTHING = CurrentValue(
 def _member(request: Heartbeat, context: Context) -> MemberValue:
     """Check what the request says of the member, and make a value of it."""
     if request.subscription is None:
-        raise InvalidRequest("a member that joins says what it subscribes to")
+        raise InvalidRequest("a subscription is required to join a group")
     if request.owned:
         raise InvalidRequest(
-            f"a member that joins has no partitions, this one says {len(request.owned)}",
-            hint="give up all partitions before joining",
+            f"a joining member must own no partitions, but this one reports {len(request.owned)}",
+            hint="release all partitions before joining",
         )
     check_instance_id(request.instance_id)
     check_assignor(request.assignor)
@@ -265,7 +263,7 @@ def _predecessor(group: Group, instance_id: str | None) -> str | None:
     if group.currents[member_id].is_away or (session is not None and session.is_lost):
         return member_id
     raise UnreleasedInstanceId(
-        f"member {member_id} has the instance id {instance_id!r}", instance_id=instance_id, member_id=member_id
+        f"instance id {instance_id!r} is in use by member {member_id}", instance_id=instance_id, member_id=member_id
     )
 
 
@@ -283,7 +281,7 @@ def _join_again(
     if is_back:
         current = replace(group.currents[request.member_id], is_away=False)
         draft.put(CurrentRecord(group=group.name, member_id=request.member_id, value=current))
-        draft.event("joined", f"member {request.member_id} came back", member_id=request.member_id)
+        draft.event("joined", f"member {request.member_id} rejoined", member_id=request.member_id)
     _revise_member(draft, request.member_id, member, context)
     if is_back:
         lead(draft, request.member_id, owned=None)
@@ -341,7 +339,7 @@ def leave_for_a_while(group: Group, request: Heartbeat, context: Context) -> Res
     member = group.members[request.member_id]
     if member.instance_id is None:
         raise InvalidRequest(
-            f"member {request.member_id} has no instance id, and so no place to come back to",
+            f"member {request.member_id} has no instance id, so it cannot leave temporarily",
             hint="leave with member epoch -1",
         )
     draft = Draft(group, context)
@@ -349,7 +347,7 @@ def leave_for_a_while(group: Group, request: Heartbeat, context: Context) -> Res
     if not current.is_away:
         kept = replace(stand_in(current, group.targets[request.member_id]), is_away=True)
         draft.put(CurrentRecord(group=group.name, member_id=request.member_id, value=kept))
-        reason = f"member {request.member_id} left and may come back within {member.session_timeout_ms} ms"
+        reason = f"member {request.member_id} left temporarily and may rejoin within {member.session_timeout_ms} ms"
         draft.event("left", reason, member_id=request.member_id)
 
     def on_appended() -> None:
@@ -392,18 +390,18 @@ def _why(group: Group, member_id: str, lapse: Lapse, context: Context) -> str:
     member = group.members[member_id]
     match lapse:
         case "silent" if group.currents[member_id].is_away:
-            return f"member {member_id} left and did not come back within {member.session_timeout_ms} ms"
+            return f"member {member_id} left and did not rejoin within {member.session_timeout_ms} ms"
         case "silent":
-            return f"member {member_id} said nothing for {member.session_timeout_ms} ms, its session timeout"
+            return f"member {member_id} sent no heartbeat within its session timeout of {member.session_timeout_ms} ms"
         case "disconnected":
             session = group.sessions.get(member_id)
             grace_ms = 0 if session is None else session.grace_ms
-            return f"member {member_id} lost its connection and said nothing for {grace_ms} ms"
+            return f"member {member_id} lost its connection and sent no heartbeat for {grace_ms} ms"
         case "revoking":
             count = len(group.currents[member_id].revoking)
             return (
-                f"member {member_id} did not give up {count} partitions within {member.rebalance_timeout_ms} ms, "
-                "its rebalance timeout"
+                f"member {member_id} did not release {count} partitions within its rebalance timeout of "
+                f"{member.rebalance_timeout_ms} ms"
             )
 
 
@@ -524,7 +522,7 @@ def check_instance_id(instance_id: str | None) -> None:
 def _check_id(what: str, name: str, size_bytes_max: int) -> None:
     size_bytes = len(name.encode(errors="surrogatepass"))
     if not 1 <= size_bytes <= size_bytes_max:
-        raise InvalidRequest(f"the {what} has {size_bytes} bytes: from 1 to {size_bytes_max} are possible")
+        raise InvalidRequest(f"the {what} must have between 1 and {size_bytes_max} bytes, got {size_bytes}")
 
 
 def _session_timeout_ms(request: Heartbeat, settings: GroupSettings, *, default_ms: int) -> int:
@@ -538,8 +536,8 @@ def _session_timeout_ms(request: Heartbeat, settings: GroupSettings, *, default_
         return default_ms
     if not settings.session_timeout_ms_min <= asked_ms <= settings.session_timeout_ms_max:
         raise InvalidRequest(
-            f"a session timeout of {asked_ms} ms: from {settings.session_timeout_ms_min} "
-            f"to {settings.session_timeout_ms_max} ms are possible",
+            f"the session timeout must be between {settings.session_timeout_ms_min} and "
+            f"{settings.session_timeout_ms_max} ms, got {asked_ms} ms",
             session_timeout_ms_min=settings.session_timeout_ms_min,
             session_timeout_ms_max=settings.session_timeout_ms_max,
         )
@@ -555,7 +553,7 @@ def _rebalance_timeout_ms(request: Heartbeat, *, default_ms: int) -> int:
     asked_ms = request.rebalance_timeout_ms
     if not 0 <= asked_ms <= REBALANCE_TIMEOUT_MS_MAX:
         raise InvalidRequest(
-            f"a rebalance timeout of {asked_ms} ms: from 1 to {REBALANCE_TIMEOUT_MS_MAX} ms are possible",
+            f"the rebalance timeout must be between 1 and {REBALANCE_TIMEOUT_MS_MAX} ms, got {asked_ms} ms",
             rebalance_timeout_ms_max=REBALANCE_TIMEOUT_MS_MAX,
         )
     return asked_ms or default_ms

@@ -113,10 +113,10 @@ def _committer(group: Group, request: CommitOffsets) -> CurrentValue | None:
         return None
     if request.member_id is None:
         if request.member_epoch != NO_MEMBER_EPOCH:
-            raise InvalidRequest(f"member epoch {request.member_epoch} without a member id")
+            raise InvalidRequest(f"member epoch {request.member_epoch} requires a member id")
         if group.members:
             raise NonEmptyGroup(
-                f"group {group.name!r} has {len(group.members)} members, which commit by themselves",
+                f"group {group.name!r} has {len(group.members)} active members, so only members can commit offsets",
                 member_count=len(group.members),
             )
         return None
@@ -131,7 +131,8 @@ def _check_order(group: Group, request: CommitOffsets) -> None:
     session = None if request.member_id is None else group.sessions.get(request.member_id)
     if session is not None and 0 < request.sequence < session.commit_sequence:
         raise StaleMemberEpoch(
-            f"commit {request.sequence} of member {request.member_id} came after its commit {session.commit_sequence}"
+            f"commit {request.sequence} of member {request.member_id} arrived after its later commit "
+            f"{session.commit_sequence}"
         )
 
 
@@ -151,14 +152,15 @@ def _commit_one(
         _check_fence(partition, topic, current, request.member_epoch)
     size_bytes, size_bytes_max = len(item.metadata.encode()), context.settings.offset_metadata_bytes_max
     if size_bytes > size_bytes_max:
-        raise OffsetMetadataTooLarge(
-            f"the text with the offset has {size_bytes} bytes, at most {size_bytes_max} are allowed"
-        )
+        raise OffsetMetadataTooLarge(f"the offset metadata has {size_bytes} bytes, but the limit is {size_bytes_max}")
     if (item.offset < 0 and not request.allow_negative) or (item.leader_epoch or 0) < 0:
-        raise InvalidRequest(f"offset {item.offset} of leader epoch {item.leader_epoch}: neither can be negative")
+        raise InvalidRequest(
+            f"the offset and leader epoch must not be negative, got offset {item.offset} and leader epoch "
+            f"{item.leader_epoch}"
+        )
     if item.end_offset is not None and item.offset > item.end_offset and not request.allow_out_of_range:
         raise OffsetOutOfRange(
-            f"offset {item.offset} is beyond the end of {topic}-{item.partition}, which is {item.end_offset}",
+            f"offset {item.offset} is beyond the end offset {item.end_offset} of {topic}-{item.partition}",
             hint="commit the offset of the next record to read",
             end_offset=item.end_offset,
         )
@@ -200,12 +202,14 @@ def locate(topic: str, topic_id: TopicId | None, partition: int, topics: Topics)
             raise UnknownTopicId(f"no topic has the id {topic_id.hex()}")
     size = topics.size(name)
     if size is None:
-        raise UnknownTopicOrPartition(f"there is no topic {name!r}", topic=name)
+        raise UnknownTopicOrPartition(f"topic {name!r} does not exist", topic=name)
     known_id, partitions = size
     if topic_id is not None and topic_id != known_id:
         raise UnknownTopicId(f"topic {name} has the id {known_id.hex()}, not {topic_id.hex()}", topic=name)
     if not 0 <= partition < partitions:
-        raise UnknownTopicOrPartition(f"topic {name} has {partitions} partitions, not {partition}", topic=name)
+        raise UnknownTopicOrPartition(
+            f"topic {name} has {partitions} partitions, so partition {partition} does not exist", topic=name
+        )
     return TopicIdPartition(known_id, partition), name
 
 
@@ -213,7 +217,7 @@ def _check_fence(partition: TopicIdPartition, topic: str, current: CurrentValue,
     label = f"{topic}-{partition.partition}"
     if member_epoch > current.member_epoch:
         raise FencedMemberEpoch(
-            f"member epoch {member_epoch} is above {current.member_epoch}, the last one that was given",
+            f"member epoch {member_epoch} is greater than the current member epoch {current.member_epoch}",
             member_epoch=current.member_epoch,
         )
     given_epoch = current.assigned.get(partition, current.revoking.get(partition))
@@ -221,7 +225,7 @@ def _check_fence(partition: TopicIdPartition, topic: str, current: CurrentValue,
         raise PartitionNotAssigned(f"{label} is not assigned to the member")
     if member_epoch < given_epoch:
         raise StaleMemberEpoch(
-            f"{label} was given in member epoch {given_epoch}, the commit is of {member_epoch}",
+            f"{label} was assigned in member epoch {given_epoch}, but the commit has member epoch {member_epoch}",
             member_epoch=current.member_epoch,
         )
 
@@ -245,7 +249,7 @@ def fetch(group: Group, request: FetchOffsets, topics: Topics) -> Result[GroupSt
             )
         if request.member_epoch > current.member_epoch:
             raise FencedMemberEpoch(
-                f"member epoch {request.member_epoch} is above {current.member_epoch}, the last one that was given"
+                f"member epoch {request.member_epoch} is greater than the current member epoch {current.member_epoch}"
             )
     if request.partitions is None:
         found = [item for item in all_offsets(group) if _is_known(item, topics)]
@@ -305,7 +309,7 @@ def delete_offsets(group: Group, request: DeleteOffsets, context: Context) -> Re
         GroupIdNotFound: there is no such group.
     """
     if group.value is None:
-        raise GroupIdNotFound(f"there is no group {group.name!r}", group=group.name)
+        raise GroupIdNotFound(f"group {group.name!r} does not exist", group=group.name)
     draft = Draft(group, context)
     errors: list[LogClusterError | None] = []
     count = 0
@@ -350,7 +354,7 @@ def _check_not_read(group: Group, partition: TopicIdPartition, topic: str) -> No
         for _, metadata in member.protocols
     )
     if is_wanted or partition.topic_id in subscribed or partition in group.holders:
-        raise GroupSubscribedToTopic(f"members of group {group.name!r} read {topic}", topic=topic)
+        raise GroupSubscribedToTopic(f"group {group.name!r} is still subscribed to topic {topic}", topic=topic)
 
 
 # -- offsets that grow old ---------------------------------------------------------------------------------------------
@@ -396,5 +400,5 @@ def sweep(group: Group, context: Context) -> Result[GroupStateRecord, int]:
     draft = Draft(group, context)
     for partition in expired:
         draft.put(OffsetRecord(group=group.name, partition=partition, value=None))
-    draft.event("expired", f"committed offsets of {len(expired)} partitions grew old, or their topics were deleted")
+    draft.event("expired", f"committed offsets of {len(expired)} partitions expired, or their topics were deleted")
     return Result(records=draft.finish(), response=len(expired))

@@ -59,11 +59,12 @@ def check_transaction(group: Group, transaction: TransactionIdentity) -> None:
     epoch = _epoch(group, transaction.producer_id)
     if epoch is not None and epoch < transaction.producer_epoch:
         raise ConcurrentTransactions(
-            f"the transaction before it, of producer epoch {epoch}, has not ended in group {group.name!r} yet"
+            f"the previous transaction (producer epoch {epoch}) has not completed in group {group.name!r} yet"
         )
     if epoch is not None and epoch > transaction.producer_epoch:
         raise InvalidProducerEpoch(
-            f"the transaction of producer epoch {transaction.producer_epoch} is over: the producer is at epoch {epoch}"
+            f"the transaction of producer epoch {transaction.producer_epoch} has ended; the current producer epoch is "
+            f"{epoch}"
         )
 
 
@@ -80,7 +81,7 @@ def check_stable(
         return
     transactional_id = group.pending[producer_id][partition].transactional_id
     raise UnstableOffsetCommit(
-        f"the offset of {topic}-{partition.partition} waits for the end of a transaction of {transactional_id!r}",
+        f"the offset of {topic}-{partition.partition} is pending in an open transaction of {transactional_id!r}",
         transactional_id=transactional_id,
     )
 

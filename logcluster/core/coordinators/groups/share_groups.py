@@ -90,7 +90,7 @@ class ShareGroups:
         self._expire(now_ms)
         group, member_id, epoch = request.group, request.member_id, request.member_epoch
         if epoch < LEAVE_EPOCH or not 0 < len(member_id) <= MEMBER_ID_LENGTH_MAX:
-            raise InvalidRequest("a member of a share group has an id, and an epoch from -1 on")
+            raise InvalidRequest("a share group heartbeat requires a member id and a member epoch of at least -1")
         if epoch == LEAVE_EPOCH:
             self._remove(group, member_id)
             return ShareHeartbeatResult(LEAVE_EPOCH, None)
@@ -98,7 +98,9 @@ class ShareGroups:
         before = members.get(member_id)
         if epoch == JOIN_EPOCH:
             if before is None and len(members) >= self._members_max:
-                raise GroupMaxSizeReached(f"{group!r} has {self._members_max} members already", group=group)
+                raise GroupMaxSizeReached(
+                    f"share group {group!r} has reached its maximum size of {self._members_max} members", group=group
+                )
         elif before is None:
             raise UnknownMemberId(f"share group {group!r} has no member {member_id}", member_id=member_id)
         elif epoch > before.member_epoch:
@@ -106,10 +108,10 @@ class ShareGroups:
         names = request.topics
         if names is None:
             if before is None or epoch == JOIN_EPOCH:
-                raise InvalidRequest("a member that joins names its topics")
+                raise InvalidRequest("at least one topic is required to join a share group")
             names = before.topics
         elif len(names) > QUEUE_TOPICS_MAX:
-            raise InvalidRequest(f"a member names at most {QUEUE_TOPICS_MAX} topics, not {len(names)}")
+            raise InvalidRequest(f"a member can subscribe to at most {QUEUE_TOPICS_MAX} topics, got {len(names)}")
         assignment = tuple(
             ShareTopic(found[0], name, found[1])
             for name in dict.fromkeys(names)

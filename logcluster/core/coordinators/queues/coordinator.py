@@ -77,7 +77,7 @@ class QueueCoordinator(Coordinator[QueueState, QueueRecord]):
         """
         value = state.value
         if value is None or (leader_epoch, version) != (value.leader_epoch, value.version):
-            raise FencedQueueState("the queue's state has changed, and is to be read again")
+            raise FencedQueueState("the queue state has changed and must be read again")
         offsets = sorted(offset for offset in state.records if offset >= from_offset)
         return Result(response=tuple(state.records[offset] for offset in offsets))
 
@@ -127,8 +127,8 @@ class QueueCoordinator(Coordinator[QueueState, QueueRecord]):
         """
         if state.has_workers(leader_epoch):
             raise NonEmptyGroup(
-                "the queue has workers",
-                hint="stop them first, or wait until the partition's leader has noticed that they are gone",
+                "the queue has active workers",
+                hint="stop the workers first; if they have stopped, wait until their sessions expire",
             )
         return _forget(state)
 
@@ -155,7 +155,7 @@ def _check_epoch(value: StateValue | None, leader_epoch: int) -> None:
     if value is not None and leader_epoch < value.leader_epoch:
         probe("queues.leader.fenced")
         raise FencedQueueState(
-            f"the leader of epoch {value.leader_epoch} keeps the queue's state by now",
+            f"the queue state now belongs to the leader of epoch {value.leader_epoch}",
             leader_epoch=value.leader_epoch,
         )
 
@@ -164,12 +164,12 @@ def _check_write(value: StateValue | None, leader_epoch: int, version: int) -> S
     """The value that a write comes after, or that it has made before."""
     _check_epoch(value, leader_epoch)
     if value is None:
-        raise FencedQueueState("the queue's state was deleted, and is to be read again")
+        raise FencedQueueState("the queue state was deleted and must be read again")
     is_next = version == value.version + 1
     if leader_epoch != value.leader_epoch or not (is_next or (value.is_written and version == value.version)):
         raise FencedQueueState(
-            f"write {version} of leader epoch {leader_epoch} does not follow {value.version} of leader epoch "
-            f"{value.leader_epoch}: the queue's state is to be read again"
+            f"version {version} of leader epoch {leader_epoch} does not follow version {value.version} of leader "
+            f"epoch {value.leader_epoch}; the queue state must be read again"
         )
     return value
 

@@ -59,10 +59,10 @@ class QueueState(Entity[QueueRecord]):
         """
         value = self.value
         if value is None:
-            invariant(not self.records, "what has histories has a value", queue=self.name)
+            invariant(not self.records, "a queue with record states must have a value", queue=self.name)
         elif value.progress is not None:
             flags = value.progress.finished.flags()
-            invariant(not flags or not flags[0], "the start offset is not finished", queue=self.name)
+            invariant(not flags or not flags[0], "the record at the start offset must not be finished", queue=self.name)
 
 
 def partition_prefix(partition: TopicIdPartition) -> str:

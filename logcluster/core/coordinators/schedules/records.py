@@ -51,7 +51,7 @@ def partition_of_timeline(name: str) -> TopicIdPartition:
     try:
         return TopicIdPartition(TopicId(bytes.fromhex(topic_id)), int(partition))
     except ValueError as error:
-        raise CorruptMessage(f"{name!r} is no name of a timeline") from error
+        raise CorruptMessage(f"invalid timeline name {name!r}") from error
 
 
 class Flight(NamedTuple):

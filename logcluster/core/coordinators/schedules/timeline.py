@@ -160,7 +160,15 @@ class Timeline(Entity[TimelineRecord]):
             InvariantViolation: something does not.
         """
         flying = () if self.flight is None else self.flight.keys
-        invariant(self.counts.pending >= len(self.order) + len(flying), "all that waits is counted", name=self.name)
-        invariant(self.order == sorted(set(self.order)), "records are in order of their time", name=self.name)
-        invariant(not self.order or self.order[-1] <= self.read_to, "memory ends where it says", name=self.name)
-        invariant(not set(flying) & set(self.order), "what is on its way does not wait", name=self.name)
+        invariant(
+            self.counts.pending >= len(self.order) + len(flying),
+            "the pending count must include all records in memory",
+            name=self.name,
+        )
+        invariant(self.order == sorted(set(self.order)), "records must be ordered by delivery time", name=self.name)
+        invariant(
+            not self.order or self.order[-1] <= self.read_to,
+            "records in memory must not lie beyond the read position",
+            name=self.name,
+        )
+        invariant(not set(flying) & set(self.order), "a record in flight must not also be waiting", name=self.name)

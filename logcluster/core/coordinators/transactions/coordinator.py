@@ -54,10 +54,10 @@ TOLD_PAUSE_MS: Final = 1_000
 """An ended transaction whose producer begins no other one for so long is taken out of the log."""
 REASONS: Final[dict[EndCause, str]] = {
     "producer": "",
-    "timeout": "it was open for longer than its timeout",
-    "instance": "another producer began to use the transactional id",
+    "timeout": "it exceeded its timeout",
+    "instance": "another producer started with the same transactional id",
     "operator": "an operator aborted it",
-    "decision": "it was decided to abort what had been prepared",
+    "decision": "the prepared transaction was resolved as aborted",
 }
 
 AnyResult = Result[TransactionRecord, None]
@@ -92,10 +92,11 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
         check_transactional_id(request.transactional_id)
         is_known = request.resumes and request.latest is not None
         if not (request.instance_id or is_known) or len(request.instance_id.encode()) > INSTANCE_ID_BYTES_MAX:
-            raise InvalidRequest(f"an instance id has 1 to {INSTANCE_ID_BYTES_MAX} bytes")
+            raise InvalidRequest(f"the instance id must have between 1 and {INSTANCE_ID_BYTES_MAX} bytes")
         if not 0 <= request.timeout_ms <= self.settings.timeout_ms_max:
             raise InvalidTransactionTimeout(
-                f"a timeout of {request.timeout_ms} ms is impossible, it may be up to {self.settings.timeout_ms_max} ms"
+                f"the transaction timeout must be between 0 and {self.settings.timeout_ms_max} ms, got "
+                f"{request.timeout_ms} ms"
             )
 
     def init(
@@ -175,10 +176,12 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
         producer = entity.newest(transaction)
         value = _current_to_join(entity, producer)
         if queues and producer.number:
-            raise InvalidTransactionState("records of queues are accepted in transactions with an epoch of their own")
+            raise InvalidTransactionState(
+                "queue records can be accepted only in a transaction that has its own producer epoch"
+            )
         if entity.is_ending:
             probe("transactions.add.waits_for_previous")
-            raise ConcurrentTransactions("the transaction before it is still being ended")
+            raise ConcurrentTransactions("the previous transaction is still completing")
         before = entity.current
         after = OpenValue(
             "ongoing",
@@ -193,8 +196,8 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
         count, count_max = after.participant_count, self.settings.participants_max
         if count > count_max:
             raise InvalidRequest(
-                f"the transaction would have {count} partitions, groups and queues, at most {count_max} are possible",
-                hint="end it, and begin another one",
+                f"the transaction would include {count} partitions, groups and queues, but the limit is {count_max}",
+                hint="commit or abort the transaction, and start a new one",
             )
         return Result(
             records=(OpenRecord(entity.name, after),),
@@ -229,7 +232,7 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
             is_part = _with(current.groups, groups) == current.groups
         if not is_part:
             probe("transactions.unannounced.refused")
-            raise InvalidTransactionState("the producer has not announced it for the open transaction")
+            raise InvalidTransactionState("the producer has not added the partition or group to its open transaction")
         return Result(response=producer.number)
 
     def told(self, entity: TransactionalId, producer: ProducerKey, now_ms: int, _wall_ms: int) -> AnyResult:
@@ -336,7 +339,7 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
             return value, ()
         if entity.is_ending:
             probe("transactions.continued.waits_for_previous")
-            raise ConcurrentTransactions("the transaction before it is still being ended")
+            raise ConcurrentTransactions("the previous transaction is still completing")
         is_possible = is_same_id and following.producer_epoch <= TRANSACTION_EPOCH_MAX
         is_possible = is_possible and not transaction.groups and not transaction.queues
         keeps_epoch = following.is_of(transaction.producer)
@@ -359,12 +362,13 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
         """
         value = entity.value
         if value is None:
-            raise TransactionalIdNotFound(f"nobody uses the transactional id {entity.name!r}")
+            raise TransactionalIdNotFound(f"transactional id {entity.name!r} does not exist")
         if not entity.is_ongoing:
-            raise InvalidTransactionState(f"{entity.name!r} has no open transaction")
+            raise InvalidTransactionState(f"transactional id {entity.name!r} has no open transaction")
         if producer_epoch is not None and producer_epoch != value.producer.producer_epoch:
             raise InvalidTransactionState(
-                f"{entity.name!r} has another open transaction now, with epoch {value.producer.producer_epoch}"
+                f"transactional id {entity.name!r} now has a different open transaction, with producer epoch "
+                f"{value.producer.producer_epoch}"
             )
         return self.abort_because(entity, value, "operator")
 
@@ -427,7 +431,7 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
         """
         value = entity.value
         if value is None:
-            raise TransactionalIdNotFound(f"nobody uses the transactional id {entity.name!r}")
+            raise TransactionalIdNotFound(f"transactional id {entity.name!r} does not exist")
         shown, last = None if entity.is_told else entity.open, value.last
         return Result(
             response=TransactionDescription(
@@ -491,7 +495,7 @@ def _end_nothing(value: IdValue, outcome: Outcome) -> Result[TransactionRecord, 
 
 def _ended_otherwise(last: EndedTransaction) -> InvalidTransactionState:
     done = "committed" if last.outcome == "commit" else "aborted"
-    return InvalidTransactionState(f"the transaction was {done} before")
+    return InvalidTransactionState(f"the transaction was already {done}")
 
 
 def _is_instance(request: InitTransactions, value: IdValue) -> bool:
@@ -510,7 +514,7 @@ def _current_to_join(entity: TransactionalId, producer: ProducerKey) -> IdValue:
         TransactionAborted: the id was forgotten, because nobody used it; its producer can begin again.
     """
     if entity.value is None:
-        raise TransactionAborted(f"nobody has used the transactional id {entity.name!r} for long: it was forgotten")
+        raise TransactionAborted(f"transactional id {entity.name!r} has expired because it was not used")
     return _current(entity, producer)
 
 
@@ -522,7 +526,7 @@ def _current(entity: TransactionalId, producer: ProducerKey) -> IdValue:
     """
     value = entity.value
     if value is None:
-        raise TransactionalIdNotFound(f"nobody uses the transactional id {entity.name!r}")
+        raise TransactionalIdNotFound(f"transactional id {entity.name!r} does not exist")
     if value.producer != producer or producer.producer_epoch > TRANSACTION_EPOCH_MAX:
         raise _refusal(value, producer)
     return value
@@ -534,15 +538,15 @@ def _refusal(value: IdValue, producer: ProducerKey) -> LogClusterError:
     if last is not None and last.producer == producer:
         if last.cause == "instance":
             return _fenced()
-        return InvalidProducerEpoch("the transaction is over") if last.cause == "producer" else _aborted(last)
+        return InvalidProducerEpoch("the transaction has already ended") if last.cause == "producer" else _aborted(last)
     if producer.producer_id != value.producer.producer_id or producer.producer_epoch < value.first_epoch:
         return _fenced()
-    return InvalidProducerEpoch("the transaction is not the current one of its producer")
+    return InvalidProducerEpoch("the transaction is not the producer's current transaction")
 
 
 def _fenced() -> ProducerFenced:
     probe("transactions.producer.fenced")
-    return ProducerFenced("another producer with the same transactional id has begun since")
+    return ProducerFenced("a newer producer has started with the same transactional id")
 
 
 def _aborted(last: EndedTransaction) -> TransactionAborted:

@@ -47,7 +47,8 @@ def check_token(token: str) -> None:
     check_transactional_id(token)
     if not is_token(token):
         raise InvalidRequest(
-            f"{token!r} is no token of a prepared transaction", hint="`txn.prepare()` gives it, as NAME#UUID"
+            f"{token!r} is not a valid prepared transaction token",
+            hint="use the token that `txn.prepare()` returns, in the form NAME#UUID",
         )
 
 
@@ -84,7 +85,8 @@ class PreparedTransactions:
         """
         if len(content) > PREPARED_SIZE_BYTES_MAX:
             raise MessageTooLarge(
-                f"the records have {len(content)} bytes, at most {PREPARED_SIZE_BYTES_MAX} can be put aside",
+                f"the records have {len(content)} bytes, but a prepared transaction is limited to "
+                f"{PREPARED_SIZE_BYTES_MAX}",
                 hint="prepare fewer records, or one record that refers to the rest",
                 size_bytes=len(content),
                 size_bytes_max=PREPARED_SIZE_BYTES_MAX,
@@ -123,7 +125,10 @@ class PreparedTransactions:
             return Result(response=None)
         entity.check_undecided()
         if outcome == "commit" and prepared.record_count:
-            raise InvalidTransactionState("its records have to be appended in a transaction that has the token as id")
+            raise InvalidTransactionState(
+                "a prepared transaction with records must be committed by appending them in a transaction "
+                "whose transactional id is the token"
+            )
         records = entity.decide(outcome, wall_ms)
         value = entity.value
         if value is not None and value.producer.producer_epoch <= TRANSACTION_EPOCH_MAX:

@@ -123,8 +123,8 @@ class TransactionalId(Entity[TransactionRecord]):
         """
         if self.prepared is None:
             raise TransactionalIdNotFound(
-                f"nothing was prepared under {self.name!r}, or it was decided long ago",
-                hint="see `logcluster txn ls --prepared`",
+                f"prepared transaction {self.name!r} does not exist, or its outcome has expired",
+                hint="list prepared transactions with `logcluster txn ls --prepared`",
             )
         return self.prepared
 
@@ -138,7 +138,7 @@ class TransactionalId(Entity[TransactionRecord]):
         outcome = self.check_prepared().outcome
         if outcome is not None:
             done = "committed" if outcome == "commit" else "aborted"
-            raise InvalidTransactionState(f"the prepared transaction was {done} before", outcome=outcome)
+            raise InvalidTransactionState(f"the prepared transaction was already {done}", outcome=outcome)
 
     def decide(self, outcome: Outcome, wall_ms: int) -> tuple[TransactionRecord, ...]:
         """Records by which it is decided what becomes of what was put aside; none when nothing waits for that."""
@@ -164,26 +164,54 @@ class TransactionalId(Entity[TransactionRecord]):
         value, transaction = self.value, self.open
         invariant(
             self.is_undecided == (self.content is not None),
-            "records are there as long as nobody has decided about them",
+            "prepared records must be stored exactly while the outcome is undecided",
             transactional_id=self.name,
         )
         if value is None:
-            invariant(transaction is None, "who has a transaction has an id", transactional_id=self.name)
+            invariant(
+                transaction is None,
+                "a transaction must belong to an existing transactional id",
+                transactional_id=self.name,
+            )
             return
         facts = {"transactional_id": self.name, "value": value, "open": transaction}
-        invariant(0 <= value.producer.producer_epoch <= TRANSACTION_EPOCH_MAX + 1, "epochs fit a marker", **facts)
-        invariant(value.first_epoch <= value.producer.producer_epoch, "an instance's epochs grow", **facts)
+        invariant(
+            0 <= value.producer.producer_epoch <= TRANSACTION_EPOCH_MAX + 1,
+            "the producer epoch must fit into a marker",
+            **facts,
+        )
+        invariant(
+            value.first_epoch <= value.producer.producer_epoch,
+            "the producer epoch must not be below the instance's first epoch",
+            **facts,
+        )
         if transaction is None:
             return
-        invariant(bool(transaction.participant_count), "a transaction begins with something", **facts)
+        invariant(bool(transaction.participant_count), "a transaction must have at least one participant", **facts)
         if transaction.state == "ongoing":
-            invariant(transaction.producer == value.producer, "what is open is the newest", **facts)
+            invariant(
+                transaction.producer == value.producer,
+                "an ongoing transaction must have the current producer epoch",
+                **facts,
+            )
         else:
-            invariant(transaction.producer != value.producer, "an ended transaction's epoch is used up", **facts)
+            invariant(
+                transaction.producer != value.producer,
+                "an ended transaction must not have the current producer epoch",
+                **facts,
+            )
         if transaction.continues:
             producer_id, producer_epoch, _ = transaction.producer
-            invariant(value.producer == (producer_id, producer_epoch + 1, 0), "the next epoch continues it", **facts)
-            invariant(transaction.state != "ongoing" and not transaction.groups, "partitions continue it", **facts)
+            invariant(
+                value.producer == (producer_id, producer_epoch + 1, 0),
+                "a continued transaction must be followed by the next producer epoch",
+                **facts,
+            )
+            invariant(
+                transaction.state != "ongoing" and not transaction.groups,
+                "a continued transaction must have ended and have no groups",
+                **facts,
+            )
 
 
 def check_transactional_id(name: str) -> None:
@@ -193,11 +221,11 @@ def check_transactional_id(name: str) -> None:
         InvalidRequest: it is empty, longer than 255 bytes of UTF-8, or has characters that cannot be printed.
     """
     if not name:
-        raise InvalidRequest("a transactional id needs at least one character")
+        raise InvalidRequest("the transactional id must not be empty")
     if not name.isprintable():
-        raise InvalidRequest(f"{name!r} has characters that a transactional id cannot have")
+        raise InvalidRequest(f"transactional id {name!r} contains invalid characters")
     size_bytes = len(name.encode())
     if size_bytes > TRANSACTIONAL_ID_BYTES_MAX:
         raise InvalidRequest(
-            f"the transactional id has {size_bytes} bytes, at most {TRANSACTIONAL_ID_BYTES_MAX} are allowed"
+            f"the transactional id has {size_bytes} bytes, but the limit is {TRANSACTIONAL_ID_BYTES_MAX}"
         )

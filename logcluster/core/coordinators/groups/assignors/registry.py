@@ -21,7 +21,7 @@ def check_assignor(name: str) -> None:
         UnsupportedAssignor: there is none.
     """
     if name and name not in ASSIGNORS:
-        raise UnsupportedAssignor(f"there is no assignor {name!r}", assignor=name)
+        raise UnsupportedAssignor(f"unknown assignor {name!r}", assignor=name)
 
 
 def wished_assignor(wishes: Iterable[str], present: str) -> str:
