@@ -72,7 +72,7 @@ def test_group_of_three_processes_survives_the_kill_of_a_member_and_of_its_coord
     assert "not_committed=0" in told
     assert "group delays: stable, 2 members" in told
     assert told.count(" joined ") >= 3
-    assert "lost its connection and said nothing for 500 ms" in told
+    assert "lost its connection and sent no heartbeat for 500 ms" in told
 
 
 def test_workers_finish_every_job_although_work_fails_and_a_worker_and_a_broker_die() -> None:

@@ -39,4 +39,4 @@ def test_the_life_of_a_group_on_the_command_line(cluster: SyncCluster) -> None:
     cli("group", "delete", "sorting", "--yes")
     gone = run_cli("group", "describe", "sorting", bootstrap=cluster.bootstrap)
     assert gone.returncode == 3
-    assert "there is no group 'sorting'" in gone.stderr
+    assert "group 'sorting' does not exist" in gone.stderr

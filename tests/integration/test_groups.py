@@ -78,7 +78,7 @@ def test_a_commit_that_was_held_up_does_not_undo_a_later_one() -> None:
         await commit(2, 1)
         await commit(4, 2)
         await commit(4, 2)  # a repetition
-        with pytest.raises(Exception, match="came after its commit 2"):
+        with pytest.raises(Exception, match="arrived after its later commit 2"):
             await commit(2, 1)
         offsets = await scene.client.admin.groups.offsets("billing")
         assert [found.offset for found in offsets.values()] == [4]
@@ -229,7 +229,7 @@ def test_the_internal_topic_belongs_to_the_cluster_and_bad_requests_harm_nobody(
             await client.admin.groups.alter_offsets("billing", {("orders", 0): 0})
         bad = joining("n")
         bad.subscription.topic_regex = "(a"
-        with pytest.raises(Exception, match="cannot be used"):
+        with pytest.raises(Exception, match="invalid regular expression"):
             await call(stub.Heartbeat, bad, timeout_ms=5_000)
         still = pb.HeartbeatRequest(group="billing", member_id="m", member_epoch=answer.member_epoch)
         assert (await call(stub.Heartbeat, still, timeout_ms=5_000)).member_epoch == answer.member_epoch

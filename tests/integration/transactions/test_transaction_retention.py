@@ -41,7 +41,7 @@ def test_delete_records_stops_at_an_open_transaction() -> None:
         async with scene.client.producer(transactional_id="t") as producer, producer.transaction() as txn:
             await txn.send_many("orders", [b"1", b"2"], partition=0)
             assert await admin.delete_records({("orders", 0): None}) == {("orders", 0): 1}
-            with pytest.raises(ConcurrentTransactions, match="from 1 on"):
+            with pytest.raises(ConcurrentTransactions, match="at or after offset 1,"):
                 await admin.delete_records({("orders", 0): 2})
         assert await admin.delete_records({("orders", 0): 2}) == {("orders", 0): 2}
 

@@ -99,7 +99,7 @@ def test_a_producer_whose_id_was_forgotten_goes_on_with_its_next_transaction() -
             async with producer.transaction() as txn:
                 await txn.send("orders", b"before", partition=0)
             await scene.sleep(5_000)
-            with pytest.raises(TransactionAborted, match="forgotten"):
+            with pytest.raises(TransactionAborted, match="has expired"):
                 async with producer.transaction() as txn:
                     await txn.send("orders", b"lost", partition=0)
             async with producer.transaction() as txn:

@@ -108,8 +108,8 @@ def test_who_does_not_join_again_in_time_is_evicted(bench):
     assert bench.outcome("a").generation == 2
     assert sorted(bench.group.classic_members) == [bench.ids["a"]]
     assert len(bench.events("evicted")) == 2
-    assert "said nothing" in bench.events("evicted")[0]
-    assert "did not join again" in bench.events("evicted")[1]
+    assert "sent no heartbeat" in bench.events("evicted")[0]
+    assert "did not rejoin" in bench.events("evicted")[1]
 
 
 def test_a_leader_that_does_not_come_is_replaced(bench):

@@ -91,7 +91,7 @@ def test_who_never_asks_for_its_assignment_is_evicted():
             bench.stay(name)
         bench.let_time_pass(SESSION_MS // 2)
     assert sorted(bench.group.classic_members) == [bench.ids["a"]]
-    assert "did not ask for its assignment" in bench.events("evicted")[0]
+    assert "did not request its assignment" in bench.events("evicted")[0]
     assert isinstance(bench.stay("a"), RebalanceInProgress)
 
 
@@ -118,7 +118,9 @@ def test_a_member_that_is_silent_is_evicted_and_the_others_hear_of_it(bench):
     assert isinstance(bench.stay("a"), RebalanceInProgress)
     with pytest.raises(UnknownMemberId):
         bench.stay("c")
-    assert bench.events("evicted") == [f"member {bench.ids['c']} said nothing for {SESSION_MS} ms, its session timeout"]
+    assert bench.events("evicted") == [
+        f"member {bench.ids['c']} sent no heartbeat within its session timeout of {SESSION_MS} ms"
+    ]
 
 
 def test_heartbeats_keep_a_member_that_is_slow_to_join_again(bench):
@@ -211,7 +213,7 @@ def test_a_static_member_that_comes_back_has_its_assignment_and_nobody_notices(s
     assert static.ids["b"] != old_id
     assert static.sync("b", instance_id="j").assignment == assignment("t-1")
     assert static.stay("a") is None
-    assert static.events("replaced") == [f"member {static.ids['b']} took the place of {old_id}"]
+    assert static.events("replaced") == [f"member {static.ids['b']} replaced member {old_id}"]
     static.ids["old"] = old_id
     with pytest.raises(FencedInstanceId):
         static.stay("old", 1, instance_id="j")

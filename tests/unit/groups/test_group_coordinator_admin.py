@@ -138,8 +138,8 @@ def test_of_more_events_than_are_kept_only_the_newest_are_written():
     bench.pass_time(10_000)
     bench.expire()
     assert bench.events("evicted") == [
-        "member d said nothing for 10000 ms, its session timeout",
-        "member e said nothing for 10000 ms, its session timeout",
+        "member d sent no heartbeat within its session timeout of 10000 ms",
+        "member e sent no heartbeat within its session timeout of 10000 ms",
     ]
     assert bench.group.value.next_event_sequence == max(bench.group.events) + 1
 

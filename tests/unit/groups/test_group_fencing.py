@@ -105,7 +105,7 @@ def test_an_old_heartbeat_that_comes_late_takes_nothing_away_that_came_after_it(
 
 
 def test_owned_with_a_partition_that_is_not_the_members_is_fenced(bench):
-    with pytest.raises(FencedMemberEpoch, match="not its"):
+    with pytest.raises(FencedMemberEpoch, match="not assigned to it"):
         bench.beat("a", owned="t-0 t-1 t-2 t-3")
 
 

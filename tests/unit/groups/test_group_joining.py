@@ -63,7 +63,7 @@ def test_a_join_owns_nothing():
 
 @pytest.mark.parametrize("timeout_ms", [-1, 1, 999, 300_001])
 def test_a_session_timeout_outside_of_the_limits_is_refused_with_the_limits(timeout_ms):
-    with pytest.raises(InvalidRequest, match="from 1000 to 300000 ms"):
+    with pytest.raises(InvalidRequest, match="between 1000 and 300000 ms"):
         Bench(t=1).join("a", "t", session_timeout_ms=timeout_ms)
 
 

@@ -335,7 +335,7 @@ def test_offsets_of_deleted_topics_go_with_the_next_sweep_even_with_members(keep
     keeper.topics.delete("t")
     assert keeper.sweep() == 2
     assert keeper.fetch() == {"u-0": 1}
-    assert keeper.events("expired") == ["committed offsets of 2 partitions grew old, or their topics were deleted"]
+    assert keeper.events("expired") == ["committed offsets of 2 partitions expired, or their topics were deleted"]
     keeper.topics.delete("u")
     assert keeper.sweep() == 1
     assert keeper.group.state != "empty"

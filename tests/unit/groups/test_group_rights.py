@@ -48,7 +48,7 @@ def test_who_may_not_read_any_more_loses_its_partitions_to_a_member_that_may() -
     bench.look_at_topics()
     bench.settle()
     assert (bench.has("a"), bench.has("b")) == ("", "orders-0 orders-1")
-    assert "member a may not read orders any more" in str(bench.events("topics-changed", "rebalanced"))
+    assert "member a is no longer allowed to read orders" in str(bench.events("topics-changed", "rebalanced"))
 
 
 def test_who_may_read_more_gets_its_share_of_what_others_read_already() -> None:

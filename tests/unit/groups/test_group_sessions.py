@@ -26,7 +26,7 @@ def test_a_silent_member_is_evicted_when_its_own_session_is_over_and_not_before(
     bench.pass_time(1)
     bench.expire()
     assert sorted(bench.group.members) == ["a"]
-    assert bench.events("evicted") == ["member b said nothing for 4000 ms, its session timeout"]
+    assert bench.events("evicted") == ["member b sent no heartbeat within its session timeout of 4000 ms"]
     assert bench.wake == ("a",)
     assert bench.beat("a").assignment == bench.parts("t-0 t-1 t-2 t-3")
     with pytest.raises(UnknownMemberId):
@@ -86,7 +86,7 @@ def test_a_member_that_does_not_give_up_in_time_is_evicted(bench):
     bench.expire()
     assert revoking not in bench.group.members
     assert bench.events("evicted") == [
-        f"member {revoking} did not give up 1 partitions within 60000 ms, its rebalance timeout"
+        f"member {revoking} did not release 1 partitions within its rebalance timeout of 60000 ms"
     ]
 
 
@@ -121,7 +121,7 @@ def test_a_lost_connection_leaves_a_dynamic_member_the_grace_time(bench):
     bench.pass_time(1)
     bench.expire()
     assert "a" not in bench.group.members
-    assert bench.events("evicted") == ["member a lost its connection and said nothing for 500 ms"]
+    assert bench.events("evicted") == ["member a lost its connection and sent no heartbeat for 500 ms"]
 
 
 @pytest.mark.parametrize("sign_of_life", ["heartbeat", "stream"])

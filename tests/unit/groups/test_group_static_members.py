@@ -51,7 +51,7 @@ def test_who_comes_back_takes_the_place_and_nobody_is_moved(bench):
     assert (answer.group_epoch, answer.member_epoch, answer.is_settled) == (2, 2, True)
     assert bench.wake == ()
     assert sorted(bench.group.members) == ["a2", "b"]
-    assert bench.events("replaced") == ["member a2 took the place of a"]
+    assert bench.events("replaced") == ["member a2 replaced member a"]
     with pytest.raises(UnknownMemberId):
         bench.beat("a", 2)
 
@@ -115,7 +115,7 @@ def test_who_does_not_come_back_within_its_session_is_evicted(bench):
     bench.pass_time(1)
     bench.expire()
     assert sorted(bench.group.members) == ["b"]
-    assert bench.events("evicted") == ["member a left and did not come back within 10000 ms"]
+    assert bench.events("evicted") == ["member a left and did not rejoin within 10000 ms"]
     assert bench.wake == ("b",)
 
 

@@ -41,8 +41,8 @@ def test_a_new_topic_that_matches_or_is_named_is_read():
     assert bench.wake == ("a", "b")
     assert bench.beat("a").assignment == bench.parts("t-0 t2-0")
     assert bench.beat("b").assignment == bench.parts("later-0")
-    assert bench.events("topics-changed") == ["later is new, t2 is new"]
-    assert bench.events("rebalanced")[-1] == "later is new, t2 is new"
+    assert bench.events("topics-changed") == ["later was added, t2 was added"]
+    assert bench.events("rebalanced")[-1] == "later was added, t2 was added"
 
 
 def test_topics_that_nobody_reads_change_nothing():
@@ -64,7 +64,7 @@ def test_new_partitions_are_read():
     bench.topics.grow("t", 4)
     bench.look_at_topics()
     assert bench.group.value.group_epoch == 3
-    assert bench.events("topics-changed") == ["t has 4 partitions, had 2"]
+    assert bench.events("topics-changed") == ["t changed from 2 to 4 partitions"]
     bench.settle()
     assert len(bench.parts(f"{bench.has('a')} {bench.has('b')}")) == 4
 
@@ -75,7 +75,7 @@ def test_a_deleted_topic_is_given_up_and_one_of_the_same_name_is_another():
     old = bench.parts("t-0")
     bench.topics.delete("t")
     bench.look_at_topics()
-    assert bench.events("topics-changed") == ["t is gone"]
+    assert bench.events("topics-changed") == ["t was removed"]
     bench.topics.create("t", 1)
     bench.look_at_topics()
     assert bench.beat("a").assignment == frozenset()
@@ -90,7 +90,7 @@ def test_a_topic_that_is_deleted_and_created_again_between_two_looks_is_another(
     bench.topics.delete("t")
     bench.topics.create("t", 1)
     bench.look_at_topics()
-    assert bench.events("topics-changed") == ["t is gone, t is new"]
+    assert bench.events("topics-changed") == ["t was removed, t was added"]
     assert bench.beat("a").assignment == frozenset()
 
 
@@ -101,7 +101,7 @@ def test_many_changes_are_not_all_named():
         bench.topics.create(f"u{number}", 1)
     bench.look_at_topics()
     assert bench.events("topics-changed") == [
-        "u0 is new, u1 is new, u2 is new, u3 is new, u4 is new, and 3 more changes"
+        "u0 was added, u1 was added, u2 was added, u3 was added, u4 was added, and 3 more changes"
     ]
 
 
@@ -127,7 +127,7 @@ def test_after_a_failover_topics_are_looked_at_by_itself():
     bench.expire()
     assert bench.wake == ("a",)
     assert bench.group.next_deadline_ms() == bench.now_ms + 10_000
-    assert bench.events("topics-changed") == ["t has 3 partitions, had 1"]
+    assert bench.events("topics-changed") == ["t changed from 1 to 3 partitions"]
 
 
 def test_a_look_that_was_not_appended_is_taken_again():

@@ -85,7 +85,7 @@ def test_one_transaction_has_a_record_and_may_say_so_again():
     bench.acquire()
     assert bench.accept_in(FIRST, [0]) == []
     assert bench.accept_in(FIRST, [0]) == []
-    assert bench.accept_in(SECOND, [0]) == ["it is accepted in another transaction"]
+    assert bench.accept_in(SECOND, [0]) == ["the record was accepted in another transaction"]
 
 
 def test_what_is_done_or_in_other_hands_is_refused():
@@ -96,11 +96,11 @@ def test_what_is_done_or_in_other_hands_is_refused():
     bench.wait(100)
     assert bench.acquire("t") == [2]
     assert bench.accept_in(FIRST, [0, 1, 2]) == [
-        "it is finished",
-        "it ended otherwise",
-        "another delivery has begun",
+        "the record is already finished",
+        "the record already ended with a different outcome",
+        "the record has been delivered again",
     ]
-    assert bench.accept_in(FIRST, [3]) == ["there is no such record"]
+    assert bench.accept_in(FIRST, [3]) == ["the record does not exist"]
 
 
 def test_what_nobody_has_can_be_accepted_by_who_had_it():

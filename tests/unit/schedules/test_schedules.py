@@ -208,7 +208,7 @@ async def test_what_its_topic_would_not_take_is_refused():
     async with playing() as world:
         with pytest.raises(InvalidTimestamp):
             await world.schedule((5, b"x"), timestamp_ms=7)
-        with pytest.raises(InvalidRequest, match="a year"):
+        with pytest.raises(InvalidRequest, match="one year"):
             await world.schedule((367 * DAY_MS, b"x"))
         with pytest.raises(MessageTooLarge):
             await world.schedule((5, b"x" * 950_000))

@@ -107,7 +107,7 @@ def test_who_means_to_commit_is_told_when_there_is_nothing_to_commit(bench: Prep
     assert not bench.store, "a token that was made up leaves nothing behind"
     bench.prepare()
     bench.end(bench.init("a", is_prepared=True))
-    with pytest.raises(InvalidTransactionState, match="committed before"):
+    with pytest.raises(InvalidTransactionState, match="already committed"):
         bench.init("b", is_prepared=True)
 
 
@@ -121,7 +121,7 @@ def test_who_is_about_to_commit_cannot_once_it_is_aborted(bench: PreparedBench, 
     if not has_begun:
         with pytest.raises(TransactionAborted):
             bench.add(transaction, 0)
-    with pytest.raises(TransactionAborted, match="decided to abort"):
+    with pytest.raises(TransactionAborted, match="resolved as aborted"):
         bench.end(transaction)
     assert bench.value.outcome == "abort"
 
@@ -154,7 +154,7 @@ def test_a_decision_may_be_repeated_and_not_changed(bench: PreparedBench, outcom
     bench.decide(outcome)
     count = len(bench.batches)
     bench.decide(outcome)
-    with pytest.raises(InvalidTransactionState, match="before") as caught:
+    with pytest.raises(InvalidTransactionState, match="was already") as caught:
         bench.decide(other)
     assert caught.value.facts == {"outcome": outcome}
     with pytest.raises(InvalidTransactionState):

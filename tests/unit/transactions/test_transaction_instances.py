@@ -162,7 +162,7 @@ def test_after_the_last_epoch_was_aborted_by_time_the_producer_goes_on(bench: Be
     bench.expire()
     beyond = last._replace(producer_epoch=TRANSACTION_EPOCH_MAX + 1)
     bench.tell()
-    with pytest.raises(Exception, match="not the current one"):
+    with pytest.raises(Exception, match="not the producer's current transaction"):
         bench.add(beyond, 0)
     following = bench.end(last, "abort", 99)
     assert key(following) == ProducerKey(99, 0)

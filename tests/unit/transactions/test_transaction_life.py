@@ -156,7 +156,7 @@ def test_a_busy_producer_needs_no_record_for_the_end_of_the_end(bench: Bench) ->
 
 def test_nobody_has_used_the_id(bench: Bench) -> None:
     unknown = TransactionIdentity(NAME, 1, 0)
-    with pytest.raises(TransactionAborted, match="forgotten"):
+    with pytest.raises(TransactionAborted, match="has expired"):
         bench.add(unknown, 0)
     with pytest.raises(TransactionalIdNotFound):
         bench.end(unknown)

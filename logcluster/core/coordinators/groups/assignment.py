@@ -135,15 +135,15 @@ def _look_up(member: MemberValue, topics: Topics) -> list[TopicSize]:
 
 
 def difference(before: Mapping[TopicId, TopicSize], after: Mapping[TopicId, TopicSize]) -> str:
-    """Say for people how the topics of a group changed."""
-    changes = [f"{size.topic} was added" for topic_id, size in after.items() if topic_id not in before]
-    changes += [f"{size.topic} was removed" for topic_id, size in before.items() if topic_id not in after]
+    """Describe how the topics of a group changed, for the group's events."""
+    changes = [f"{size.topic} was removed" for topic_id, size in before.items() if topic_id not in after]
+    changes += [f"{size.topic} was added" for topic_id, size in after.items() if topic_id not in before]
     changes += [
         f"{size.topic} changed from {before[topic_id].partitions} to {size.partitions} partitions"
         for topic_id, size in after.items()
         if topic_id in before and before[topic_id].partitions != size.partitions
     ]
-    changes.sort()
+    changes.sort(key=lambda change: change.partition(" ")[0])  # by name; a recreated topic is first removed
     more = len(changes) - TOPICS_NAMED_MAX
     return ", ".join(changes[:TOPICS_NAMED_MAX]) + (f", and {more} more changes" if more > 0 else "")
 

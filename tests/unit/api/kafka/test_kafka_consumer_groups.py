@@ -209,7 +209,7 @@ async def test_a_member_whose_connection_ended_has_a_short_session_until_it_is_h
     world.bench.pass_time(1)
     world.bench.expire()
     assert list(world.bench.group.members) == ["a"]
-    assert world.bench.events("evicted") == ["member b lost its connection and said nothing for 10000 ms"]
+    assert world.bench.events("evicted") == ["member b lost its connection and sent no heartbeat for 10000 ms"]
 
 
 async def test_a_static_member_that_was_killed_is_replaced_at_once(world: World) -> None:

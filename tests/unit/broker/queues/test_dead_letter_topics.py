@@ -86,12 +86,12 @@ def test_one_that_exists_is_taken_as_it_is():
 def test_what_the_controller_refuses_is_told():
     with pytest.raises(InvalidReplicationFactor):
         asyncio.run(Cluster(error=InvalidReplicationFactor(), is_seen=False).topics.find("dlq.g", 0))
-    with pytest.raises(LeaderNotAvailable, match="not known here yet"):
+    with pytest.raises(LeaderNotAvailable, match="not yet in this broker's metadata"):
         asyncio.run(Cluster(is_seen=False).topics.find("dlq.g", 0))
 
 
 def test_a_compacted_topic_would_lose_letters():
-    with pytest.raises(InvalidConfig, match="replace one another"):
+    with pytest.raises(InvalidConfig, match="replace each other"):
         asyncio.run(Cluster(("cleanup.policy", "compact"), exists=True).topics.find("dlq.g", 0))
 
 

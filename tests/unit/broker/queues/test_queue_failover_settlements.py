@@ -70,5 +70,7 @@ async def test_an_accept_does_not_overtake_a_waiting_release():
     async with QueueBroker() as bench:
         await deliver_and_fail_over(bench)
         released, accepted = await asyncio.gather(bench.settle("w1", 0, kind="release"), bench.settle("w1", 0))
-        assert released == [] and [refusal.reason for refusal in accepted] == ["that delivery ended otherwise"]
+        assert released == [] and [refusal.reason for refusal in accepted] == [
+            "the delivery already ended with a different outcome"
+        ]
         assert [stored.failure_count for stored in bench.keeper.writes[-1].records] == [1]
