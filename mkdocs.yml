@@ -1,0 +1,111 @@
+# The manual as a site. `scripts/site` builds it; `scripts/site serve` previews it.
+site_name: logcluster
+site_description: A distributed, replicated commit log and queue in Python
+site_dir: build/site
+strict: true
+use_directory_urls: false
+
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+theme:
+  name: material
+  font: false  # the site loads nothing from other hosts
+  features: [content.code.copy, navigation.footer, navigation.tabs, navigation.top, search.highlight]
+  palette:
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+
+markdown_extensions:
+  - admonition
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc:
+      permalink: true
+      toc_depth: 3
+      # The same anchors as on GitHub, so that one link works in both.
+      slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}
+
+hooks:
+  - scripts/site_pages.py
+
+plugins:
+  - search
+  - mkdocstrings:
+      handlers:
+        python:
+          paths: [.]
+          options:
+            docstring_section_style: list
+            extensions: [scripts/site_api.py]
+            filters: ["!^_"]
+            inherited_members: true
+            members_order: source
+            separate_signature: true
+            show_bases: false
+            show_if_no_docstring: true
+            show_root_heading: true
+            show_signature_annotations: true
+            show_source: false
+
+nav:
+  - Start:
+      - Overview: index.md
+      - installation.md
+      - tutorial.md
+      - cli.md
+      - promises.md
+      - changelog.md
+  - Develop:
+      - client.md
+      - groups.md
+      - queues.md
+      - transactions.md
+      - kafka.md
+      - tracing.md
+  - Operate:
+      - deployment.md
+      - kubernetes.md
+      - security.md
+      - certificates.md
+      - tokens.md
+      - operations.md
+      - monitoring.md
+  - Reference:
+      - reference/commands.md
+      - reference/json-output.md
+      - reference/settings.md
+      - reference/node-limits.md
+      - reference/errors.md
+      - reference/permissions.md
+      - reference/client.md
+      - Python API:
+          - Overview: reference/python.md
+          - reference/python/client.md
+          - reference/python/producer.md
+          - reference/python/consumer.md
+          - reference/python/queue.md
+          - reference/python/transactions.md
+          - reference/python/admin.md
+          - reference/python/admin-types.md
+          - reference/python/blocking.md
+          - reference/python/testing.md
+          - reference/python/tracing.md
+      - reference/kafka-compatibility.md
+      - reference/metrics.md
+      - reference/events.md
+      - reference/runbooks.md
+      - reference/benchmarks.md
+      - reference/dependencies.md
+      - reference/glossary.md
+  # A folder stands for its pages; see scripts/site_pages.py.
+  - Internals:
+      - ARCHITECTURE.md
+      - Protocols: protocol/
+      - Testing: development/
+      - Decisions: adr/

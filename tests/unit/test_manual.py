@@ -1,0 +1,28 @@
+"""The guides stay short, and the API reference is complete."""
+
+import re
+from pathlib import Path
+
+import logcluster
+import logcluster.sync
+import logcluster.testing
+import logcluster.tracing
+
+DOCS = Path(__file__).resolve().parents[2] / "docs"
+GUIDE_WORDS_MAX = 25_000
+INTERNAL = {"logcluster.sync.Blocking", "logcluster.sync.LoopThread"}
+
+
+def test_the_guides_stay_within_their_word_budget():
+    words = {page.name: len(page.read_text(encoding="utf-8").split()) for page in DOCS.glob("*.md")}
+
+    assert sum(words.values()) <= GUIDE_WORDS_MAX, f"move look-up material to docs/reference: {words}"
+
+
+def test_the_api_reference_has_every_exported_name_once():
+    exported = {f"logcluster.{name}" for name in logcluster._NAMES}
+    for module in (logcluster.sync, logcluster.testing, logcluster.tracing):
+        exported |= {module.__name__, *(f"{module.__name__}.{name}" for name in module.__all__)}
+    pages = [page.read_text(encoding="utf-8") for page in (DOCS / "reference" / "python").glob("*.md")]
+
+    assert sorted(re.findall(r"^::: (\S+)", "\n".join(pages), re.MULTILINE)) == sorted(exported - INTERNAL)
