@@ -1,86 +1,49 @@
-"""docs/reference/events.md and the code name the same events, with the same levels and fields; and names are names."""
+"""Logging calls follow the conventions that let docs/reference/events.md be generated from them."""
 
 from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterator
-from dataclasses import dataclass
-from functools import cache
-from pathlib import Path
 
 import pytest
+from compatibility import public_names
 
-ROOT = Path(__file__).resolve().parents[2]
-PACKAGE = ROOT / "logcluster"
-DOCUMENT = ROOT / "docs" / "reference" / "events.md"
-GENERATED = PACKAGE / "wire" / "gen"
-LEVELS = {"debug": "debug", "info": "info", "warning": "warning", "error": "error", "each": "info/debug"}
-NO_FIELDS = {"of", "exc_info"}
+from scripts.reference import page_path
+from scripts.reference._event_calls import (
+    LEVELS,
+    Event,
+    events_in,
+    is_get_logger,
+    logger_areas,
+    logging_calls,
+    package_modules,
+)
+from scripts.reference.events import render
+
 ON_EVERY_LINE = {"timestamp", "level", "node", "area", "event", "exception"}
 SNAKE_CASE = re.compile(r"[a-z][a-z0-9]*(_[a-z0-9]+)*")
 # Libraries in users' processes, what takes records apart, and what makes records of events.
 PLAIN_LOGGING = ("client/", "sim/", "observability/logs.py", "runtime/event_log.py")
 
 
-@dataclass(frozen=True)
-class Entry:
-    """What is known of an event, in the code or in the document."""
-
-    area: str
-    levels: frozenset[str]
-    fields: frozenset[str]
-
-
-def logger_names(tree: ast.Module) -> dict[str, str]:
-    """Module-level names of event loggers, each with its area."""
-    found = {}
-    for node in tree.body:
-        if isinstance(node, ast.Assign) and is_get_logger(node.value):
-            (target,) = node.targets
-            assert isinstance(target, ast.Name) and isinstance(node.value, ast.Call)
-            (area,) = node.value.args
-            assert isinstance(area, ast.Constant) and isinstance(area.value, str), "an area is a literal"
-            found[target.id] = area.value
-    return found
-
-
-def is_get_logger(node: ast.AST) -> bool:
-    if not isinstance(node, ast.Call):
-        return False
-    function = node.func
-    name = function.attr if isinstance(function, ast.Attribute) else getattr(function, "id", "")
-    return name == "get_logger"
-
-
-def calls(tree: ast.Module) -> Iterator[tuple[str, str, ast.Call]]:
-    """Every event that is told: its area, the method, the call."""
-    names = logger_names(tree)
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.func.attr in LEVELS:
-            owner = node.func.value
-            if isinstance(owner, ast.Name) and owner.id in names:
-                yield names[owner.id], node.func.attr, node
-
-
 def problems(name: str, tree: ast.Module) -> list[str]:
-    """What of a file's logging nobody could find by grep, or no document could list."""
+    """The logging calls of a file that grep could not find or the reference could not list."""
     found = []
     for node in ast.walk(tree):
         if isinstance(node, ast.Attribute) and node.attr == "getLogger" and not name.startswith(PLAIN_LOGGING):
             found.append(f"line {node.lineno}: a logger of the standard library: use get_logger")
     if (
-        sum(is_get_logger(node) for node in ast.walk(tree)) != len(logger_names(tree))
+        sum(is_get_logger(node) for node in ast.walk(tree)) != len(logger_areas(tree))
         and name != "runtime/event_log.py"
     ):
         found.append("get_logger is called elsewhere than for a name of the module")
-    names = logger_names(tree)
-    called = {id(call.func) for _, _, call in calls(tree)}
+    names = logger_areas(tree)
+    called = {id(call.func) for _, _, call in logging_calls(tree)}
     for node in ast.walk(tree):
         is_method = isinstance(node, ast.Attribute) and node.attr in LEVELS and getattr(node.value, "id", "") in names
         if is_method and id(node) not in called:
             found.append(f"line {node.lineno}: a method is passed on, and with it the name of the event")
-    for _, _, call in calls(tree):
+    for _, _, call in logging_calls(tree):
         first = call.args[0] if call.args else None
         if len(call.args) != 1 or not isinstance(first, ast.Constant) or not isinstance(first.value, str):
             found.append(f"line {call.lineno}: the one positional argument is not the literal name of an event")
@@ -94,62 +57,8 @@ def problems(name: str, tree: ast.Module) -> list[str]:
     return found
 
 
-@cache
-def files() -> dict[str, ast.Module]:
-    return {
-        path.relative_to(PACKAGE).as_posix(): ast.parse(path.read_text(encoding="utf-8"))
-        for path in sorted(PACKAGE.rglob("*.py"))
-        if GENERATED not in path.parents
-    }
-
-
-def events_in(trees: list[ast.Module]) -> dict[str, Entry]:
-    found: dict[str, Entry] = {}
-    for tree in trees:
-        for area, method, call in calls(tree):
-            first = call.args[0]
-            assert isinstance(first, ast.Constant)
-            levels = frozenset([LEVELS[method]])
-            fields = frozenset(keyword.arg for keyword in call.keywords if keyword.arg) - NO_FIELDS
-            known = found.get(str(first.value))
-            if known is not None:
-                assert known.area == area, f"{first.value} belongs to {known.area} and to {area}"
-                levels, fields = levels | known.levels, fields | known.fields
-            found[str(first.value)] = Entry(area, levels, fields)
-    return found
-
-
-def events_documented(text: str) -> dict[str, Entry]:
-    """Rows `| `event` | level | `field`, … | meaning |`, under a heading that is the area."""
-    found: dict[str, Entry] = {}
-    area = ""
-    for line in text.splitlines():
-        if line.startswith("### "):
-            area = line.removeprefix("### ").strip()
-        row = re.fullmatch(r"\| `([^`]+)` \| ([a-z/]+) \|(.*?)\| (.+) \|", line)
-        if row is not None:
-            name, level, fields, meaning = row.groups()
-            assert name not in found, f"{name} is documented twice"
-            assert meaning.strip(), f"{name} has no meaning"
-            found[name] = Entry(area, frozenset([level]), frozenset(re.findall(r"`([^`]+)`", fields)))
-    return found
-
-
-def test_the_document_lists_every_event_as_it_is_told() -> None:
-    told = events_in(list(files().values()))
-    documented = events_documented(DOCUMENT.read_text(encoding="utf-8"))
-    assert len(told) > 50
-    assert sorted(set(told) - set(documented)) == [], "told, and not in docs/reference/events.md"
-    assert sorted(set(documented) - set(told)) == [], "in docs/reference/events.md, and told nowhere"
-    assert {name: told[name] for name in told} == {name: documented[name] for name in told}
-
-
-def test_every_event_has_one_level() -> None:
-    assert [name for name, entry in events_in(list(files().values())).items() if len(entry.levels) != 1] == []
-
-
 def test_names_are_literals_in_snake_case() -> None:
-    found = {name: problems(name, tree) for name, tree in files().items()}
+    found = {name: problems(name, tree) for name, tree in package_modules().items()}
     assert {name: wrong for name, wrong in found.items() if wrong} == {}
 
 
@@ -174,9 +83,45 @@ def test_a_planted_mistake_is_seen(source: str, problem: str) -> None:
     assert [found for found in problems("broker/planted.py", tree) if problem in found]
 
 
-def test_fields_and_levels_are_read_from_calls_and_from_rows() -> None:
-    tree = ast.parse("log = get_logger('x')\ndef f(): log.each('led', of=2, partition='t-0', leader_epoch=1)")
-    text = "### x\n\n| event | level |\n| `led` | info/debug | `partition`, `leader_epoch` | It leads. |\n"
-    assert events_in([tree]) == events_documented(text)
-    assert events_in([tree]) != events_documented(text.replace(", `leader_epoch`", ""))
-    assert events_in([tree]) != events_documented(text.replace("info/debug", "info"))
+def events_of(source):
+    return events_in([ast.parse(f"log = get_logger('x')\nother = get_logger('y')\n{source}")])
+
+
+def test_an_event_has_the_fields_of_all_its_calls():
+    events = events_of("log.each('led', of=2, partition='t-0')\ndef f(): log.each('led', of=1, leader_epoch=1)")
+    assert events == {"led": Event("x", "info/debug", frozenset({"partition", "leader_epoch"}))}
+    assert render(events, {"x": {"_intro": "Roles.", "led": "It leads."}}) == (
+        "### x\n\nRoles.\n\n| Event | Level | Fields | Description |\n|---|---|---|---|\n"
+        "| `led` | info/debug | `leader_epoch`, `partition` | It leads. |"
+    )
+
+
+@pytest.mark.parametrize(
+    ("second_call", "error"),
+    [("log.warning('led')", "as warning in x"), ("other.info('led')", "as info in y"), ("log.info(name)", "literal")],
+)
+def test_an_event_has_one_level_one_area_and_a_literal_name(second_call, error):
+    with pytest.raises(ValueError, match=error):
+        events_of(f"log.info('led')\n{second_call}")
+
+
+@pytest.mark.parametrize(
+    ("descriptions", "error"),
+    [
+        ({"x": {}}, "add a description .* x.led"),
+        ({"x": {"led": " "}}, "add a description .* x.led"),
+        ({"y": {"led": "It leads."}}, "add a description .* x.led"),
+        ({"x": {"led": "It leads.", "left": "It left."}}, "never logged: x.left"),
+    ],
+)
+def test_events_and_descriptions_must_match(descriptions, error):
+    with pytest.raises(ValueError, match=error):
+        render(events_of("log.info('led')"), descriptions)
+
+
+def test_the_compatibility_check_reads_every_event_from_the_page():
+    events = events_in(package_modules().values())
+    assert len(events) > 50
+    assert public_names.events(page_path("events")) == {
+        name: {"area": event.area, "fields": sorted(event.fields)} for name, event in events.items()
+    }
