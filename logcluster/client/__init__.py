@@ -1,8 +1,8 @@
-"""The client: producer, consumer and admin calls against a cluster, over the lane or gRPC.
+"""The client: producers, consumers, queues and admin calls, over the lane or gRPC.
 
-May import `rpc`, `wire`, `runtime`, `record` and `model`, and nothing of a server. Pure parts (`accumulator`,
-`subscription`, `deliveries`) decide; `sender` and `fetcher` carry out; `producer`, `consumer` and `admin` are what a
-user sees. Start reading at `client`.
+It may import `rpc`, `wire`, `runtime`, `record` and `model`, but no server code. The pure parts (`accumulator`,
+`subscription`, `deliveries`) decide, `sender` and `fetcher` do the I/O, and `producer`, `consumer` and `admin` are the
+public interface. Start reading at `client`.
 
-This file imports nothing, so that `import logcluster` stays quick.
+This file imports nothing, so that `import logcluster` stays fast.
 """

@@ -1,4 +1,4 @@
-"""The real channels of a client, one pool for each carrier."""
+"""Creates the network channels of a client, with one pool for each transport."""
 
 from __future__ import annotations
 

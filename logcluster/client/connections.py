@@ -1,9 +1,8 @@
-"""Reaching brokers: bootstrap addresses, stubs per broker, and calls that any broker answers.
+"""Connections to brokers: bootstrap, stubs for each broker, and requests that any broker can serve.
 
-Bootstrap addresses are gRPC ports; the lane listens one above, by convention. With the lane as carrier, addresses are
-tried as lane port + 1, then as the lane port itself, then over gRPC for the metadata alone, which names the real lane
-ports. After that, brokers come from the metadata. Carriers are ports (`ChannelSource`), so that tests and the
-simulator bring their own.
+Bootstrap addresses are gRPC ports; by convention, the lane listens on the next port. With the lane transport, the
+client tries the given port + 1, then the given port itself, and then fetches the metadata over gRPC to learn the real
+lane ports. After that, addresses come from the metadata. Tests and the simulator supply their own `ChannelSource`.
 """
 
 from __future__ import annotations
@@ -64,7 +63,7 @@ logger = logging.getLogger("logcluster.client")
 
 
 class ChannelSource(Protocol):
-    """One carrier's channels; connecting happens at the first call."""
+    """The channels of one transport. A channel connects on its first call."""
 
     def channel(self, endpoint: Endpoint) -> Channel:
         """The channel to a process; the same one every time."""
@@ -151,12 +150,12 @@ def has_no_place(error: LogClusterError) -> bool:
 
 
 class Connections:
-    """All processes a client talks to.
+    """The connections of one client to all brokers.
 
     Args:
-        sources: channels by carrier.
-        transport: the carrier for brokers.
-        diagnose: asked of an address that hangs up: whether TLS is why.
+        sources: the channels of each transport.
+        transport: the transport to use for brokers.
+        diagnose: checks whether TLS is the reason why an address closes connections.
     """
 
     def __init__(  # wiring

@@ -1,12 +1,12 @@
-"""The asynchronous consumer: reads partitions from wherever the user says, in order, and ends by itself when told to.
+"""The asynchronous consumer, which reads partitions in order from a given position.
 
-A `PartitionSource` decides what is read, `fetcher` reads ahead, this file delivers, and `deliveries` is the record of
-it. Records of a partition come in offset order; partitions take turns batch by batch. Positions are what the user has
-been given: leaving a loop and entering another one skips and repeats nothing.
+A `PartitionSource` decides what is read, `fetcher` prefetches, this module delivers, and `deliveries` tracks what was
+delivered. Partitions take turns batch by batch. Positions reflect what the application has received, so leaving a loop
+and starting another neither skips nor repeats records.
 
-Errors and cancellation: nothing is lost and nothing comes twice; a record is delivered or still to come. An error of
-one partition is raised once, behind the records that are there; the others go on. The partition resumes by itself
-if the cause can go away, such as a withdrawn right; otherwise it waits for a `seek`.
+Errors and cancellation neither lose nor repeat records. An error of one partition is raised once, after the records
+that were already fetched, and the other partitions continue. The partition resumes automatically if the cause can be
+removed, such as a revoked permission; otherwise it waits for a `seek`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What every part of one client shares: how to reach brokers, what is known of the cluster, time and chance."""
+"""The state that all parts of one client share: connections, metadata, clock and random generator."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from logcluster.runtime.clock import Clock
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientOptions:
-    """Times of a client, in ms, and whether it makes traces; see `connect`."""
+    """The timeouts of a client in milliseconds, and whether tracing is enabled; see `connect`."""
 
     connect_timeout_ms: int = 2_000
     request_timeout_ms: int = 30_000
@@ -34,7 +34,7 @@ Connect = Callable[[], AbstractAsyncContextManager["Context"]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Standby:
-    """What goes on while the event loop stands still: another loop, and what connects a client on it."""
+    """Factories for a background event loop and a client on it, which work while the main loop is blocked."""
 
     loop: Callable[[], BackgroundLoop]
     connect: Connect

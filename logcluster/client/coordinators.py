@@ -1,6 +1,6 @@
-"""Calls to coordinators: found through any broker, remembered, and looked for again when they moved.
+"""Sends requests to coordinators, which are looked up through any broker, cached, and looked up again after a move.
 
-What is sent here may be sent again after an unknown outcome: every call of a coordinator's service can be repeated.
+A request may be resent after an unknown outcome, because every call of a coordinator service is idempotent.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ ATTEMPT_MS: Final = 3_000
 
 
 class Coordinators(ABC):
-    """The coordinators of one kind: those of groups, or those of transactional ids. A key names one of these."""
+    """The coordinators of one kind, such as those of groups. A key, such as a group name, selects one."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

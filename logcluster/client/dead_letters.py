@@ -428,7 +428,7 @@ def _write(transaction: Producer, batch: Sequence[DeadLetter], work: _Work) -> N
 
 
 class _Survey:
-    """What a topic has, in the order in which it was written: a letter is undecided until a mark names it."""
+    """The state of a dead-letter topic, built in log order. A dead letter is undecided until a marker names it."""
 
     def __init__(self) -> None:
         self.undecided: dict[int, dict[int, tuple[str, int]]] = {}
@@ -475,7 +475,7 @@ class _Survey:
 
 
 class _Work:
-    """One call that settles letters: how, how fast, and how far it has come."""
+    """The options and progress of one redrive or purge."""
 
     def __init__(
         self,

@@ -1,7 +1,7 @@
-"""Awaitables for records on their way: a batch and a place in it, instead of a future per record.
+"""Awaitables for unacknowledged records. Each is a batch and an index, which avoids an asyncio future per record.
 
-Invariants: asking for an outcome claims the record, so that the producer does not report it as lost a second time;
-cancelling whoever waits changes nothing for the record.
+Invariants: checking a result claims the record, so the producer does not also report it as lost; cancelling a waiting
+task does not affect the record.
 """
 
 from __future__ import annotations
@@ -220,7 +220,7 @@ class SentRecords(Sequence[RecordAck]):
 
 
 class Outcomes(Sequence[RecordAck | LogClusterError]):
-    """What became of each of these records: its acknowledgement, or the error; made when looked at."""
+    """The acknowledgement or error of each record of a `send_many`, created on access."""
 
     def __init__(self, sent: SentRecords) -> None:
         self._sent = sent

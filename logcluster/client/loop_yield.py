@@ -1,8 +1,8 @@
-"""When the event loop gets its turn while an application takes records that are ready.
+"""Decides when to yield to the event loop while an application consumes records that are already buffered.
 
-Handing out a record that is there waits for nothing, so a loop over ready records would keep the event loop, and with
-it fetches, commits and heartbeats, for as long as there are any. Looking at the clock for every record would cost a
-tenth of the throughput; so records go out in runs between two looks, and a run is as long as the application is quick.
+Delivering a buffered record never waits, so a loop over such records would block fetches, commits and heartbeats.
+Reading the clock for every record would cost a tenth of the throughput. Records are therefore delivered in runs between
+clock readings, and a faster application gets longer runs.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ RUN_RECORDS_MAX: Final = 32
 
 
 class LoopYield:
-    """One application's; every look costs one reading of the clock.
+    """The yield schedule of one consumer or queue. Each check reads the clock once.
 
     Attributes:
-        run: how many records to deliver before the next look.
-        looked_ms: the time of the last look.
+        run: the number of records to deliver before the next check.
+        looked_ms: the time of the last check.
     """
 
     __slots__ = ("_clock", "_ran_ms", "looked_ms", "run")

@@ -1,10 +1,9 @@
-"""Asking brokers about the cluster: the cache, kept fresh by one refresh at a time.
+"""Keeps the metadata cache up to date, with one refresh at a time.
 
-Whoever meets a stale leader or a lost connection asks for a refresh; those who ask while one runs share the next,
-because an answer on its way may be older than what they saw. Whoever cannot reach a leader asks about these partitions
-alone: the broker answers when others lead them, and says no more, since topics may have thousands. Listeners are told
-after each answer. A bug in a refresh fails those who wait for it, and no more; one in a listener is logged and kept
-from the others.
+A stale leader or a lost connection triggers a refresh. Requests that arrive during a refresh share the next one,
+because the response in flight may be older than what they observed. A caller that cannot reach a leader queries only
+the affected partitions, since a topic may have thousands; the broker responds when they have new leaders. Listeners are
+notified after each response. A bug in a refresh fails only its waiters, and a bug in a listener is logged.
 """
 
 from __future__ import annotations
@@ -139,9 +138,9 @@ class Metadata:
 
     Args:
         scope: runs the refreshes.
-        refresh_interval_ms_min: pause between the beginnings of two refreshes; doubled, up to eightfold, by each
-            failure.
-        topic_wait_ms: how long a topic that nobody knows is waited for; a fresh one takes a moment to spread.
+        refresh_interval_ms_min: the minimum time between the starts of two refreshes. Each failure doubles it, up to
+            eightfold.
+        topic_wait_ms: how long to wait for an unknown topic, because a new one takes a moment to reach every broker.
     """
 
     def __init__(  # wiring

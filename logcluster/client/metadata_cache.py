@@ -1,10 +1,10 @@
-"""Who leads what, as last heard: answers of brokers and hints in errors, put in order.
+"""The latest known brokers and leaders, merged from metadata responses and from leader hints in errors.
 
-Pure. Invariants: an older answer never replaces a newer one. Brokers and topics are ordered by the metadata offset
-they were read at; a partition's leader also by its leader epoch, because a hint may be newer than any answer. A topic
-created again under its name has another id and starts anew, and hints about the other one are ignored; so does
-everything when the cluster id changes. An id is never used again: a topic that is known to be deleted stays so.
-Source: KIP-320 (leader epochs in clients), KIP-516 (topic ids), KIP-951 (leaders in error answers).
+Pure. Invariants: older information never replaces newer information. Brokers and topics are ordered by metadata offset.
+A partition's leader is also ordered by leader epoch, because a hint may be newer than any response. A recreated topic
+has a new id and starts with empty state, and hints about its predecessor are ignored. A change of cluster id resets
+everything. Topic ids are never reused, so a topic that is known to be deleted stays deleted.
+Source: KIP-320 (leader epochs in clients), KIP-516 (topic ids), KIP-951 (leaders in error responses).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from logcluster.model.probes import probe
 
 
 class Leader(NamedTuple):
-    """Who leads a partition; `broker_id` is None while nobody does."""
+    """The leader of a partition. `broker_id` is None while there is no leader."""
 
     broker_id: int | None
     leader_epoch: int
@@ -111,7 +111,7 @@ class TopicFacts:
 
 
 class TopicNews(NamedTuple):
-    """What routing needs of a topic; the rest of thousands of partitions is read when somebody looks at it."""
+    """The part of a topic's metadata that routing needs. The other partition details are decoded on demand."""
 
     name: str
     topic_id: bytes
@@ -171,7 +171,7 @@ class _Topic:
 
 
 class MetadataCache:
-    """The newest known state of brokers and of the topics somebody asked about."""
+    """The latest known state of the brokers and of the topics that the client uses."""
 
     def __init__(self) -> None:
         self.cluster_id: str | None = None

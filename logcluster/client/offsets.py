@@ -1,4 +1,4 @@
-"""Looking up offsets: the beginning, the end, or the first record at or after a time, of many partitions at once."""
+"""Looks up start offsets, end offsets and offsets by timestamp, for many partitions at once."""
 
 from __future__ import annotations
 

@@ -28,10 +28,10 @@ _watched: Final[dict[OpenProducers, None]] = {}
 
 
 class OpenProducers:
-    """Those of one client.
+    """The open producers of one client.
 
     Args:
-        watches_exit: false for clients on simulated channels, whose end is not that of the process.
+        watches_exit: false for simulated clients, whose lifetime is independent of the process.
     """
 
     def __init__(self, origin: Origin, *, watches_exit: bool) -> None:

@@ -1,4 +1,4 @@
-"""Checks of what users give to a client, a producer or a consumer."""
+"""Validates the options of clients, producers and consumers."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Options that users of Kafka's clients look for, and what they are here: one table for every call.
+"""Maps the option names of Kafka's clients to this client's, for error messages.
 
-An option under Kafka's name is refused with ours, not taken: two names for one thing would have to be documented,
-typed and kept for ever. All that is wrong with a call is said at once.
+A Kafka option name is rejected with a message that names the equivalent. Accepting it would mean documenting, typing
+and supporting two names forever. One error reports all unknown options of a call.
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ _OTHERWISE: Final[dict[str, str]] = {
 
 
 class UnknownOption(InvalidRequest, TypeError):
-    """A call was given an option that it does not have; a TypeError, too, as of any function."""
+    """A call received an unknown option. It is also a `TypeError`, as for any Python function."""
 
 
 def explains_options(

@@ -1,7 +1,6 @@
-"""Where a client was opened: its event loop, and its process. What it waits for happens there and nowhere else.
+"""The event loop and process in which a client was opened, which are the only ones that can use it.
 
-Checked where something is asked of the cluster or waited for, so that a mistake is a sentence instead of a hang; not
-for each record.
+The check runs before requests and waits, not for each record, so that a mistake raises an error instead of hanging.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ def inherited_error() -> InvalidRequest:
 
 
 class Origin:
-    """The running event loop and the process of now."""
+    """The event loop and process that were current when the object was created."""
 
     def __init__(self) -> None:
         self.loop: object = asyncio.get_running_loop()

@@ -1,11 +1,11 @@
-"""The asynchronous producer: records in, acknowledgements out.
+"""The asynchronous producer.
 
-The path of one record is synchronous and short: find the partition, append to its open batch, hand out a
-`RecordFuture`. Topics belong to `routes`, and records whose topic is not known yet to `unrouted`; batches, order and
-retries to `accumulator`, requests to `sender`. Records are taken in the order of the calls, by whatever method.
+The path of one record is short and synchronous: find the partition, append to its open batch, return a `RecordFuture`.
+`routes` owns the topics, `unrouted` the records whose topic is not known yet, `accumulator` the batches with their
+order and retries, and `sender` the requests. Records are buffered in the order of the calls, whichever method is used.
 
-Cancellation: a cancelled `send` has either not taken the record (it waited for metadata or space), or the record
-still goes out and only the answer is lost.
+A cancelled `send` has either not buffered the record (it was waiting for metadata or space), or the record is still
+sent and only its result is lost.
 """
 
 from __future__ import annotations

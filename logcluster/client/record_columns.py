@@ -1,6 +1,6 @@
-"""Records of one partition as columns: what whoever reads much wants of them, and nothing else is made.
+"""The records of one partition as columns, each of which is created only on request.
 
-Pure. A record costs some hundred nanoseconds as an object, to make and to free; a value costs a tenth of that.
+Pure. Creating and freeing a record object costs several hundred nanoseconds; a value alone costs a tenth of that.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ Item = TypeVar("Item")
 
 
 class _MadeRecords(ReadRecords):
-    """Those that the application could have had as records."""
+    """A column source that is backed by existing `ConsumerRecord` objects."""
 
     __slots__ = ()
 

@@ -1,8 +1,8 @@
-"""An asynchronous iterator that outlives errors and cancellation.
+"""An asynchronous iterator that survives errors and cancellation.
 
-A generator is over once an exception has left it; whoever asks again is told that it has ended, which for a log would
-be wrong. Here another generator takes the place of the broken one and goes on from the state they share. Iterating
-costs what the generator itself costs: `__anext__` is the generator's own, held in a slot, so no call lies in between.
+A generator ends when an exception leaves it, which would falsely signal the end of the log. Here a new generator
+replaces the failed one and continues from their shared state. Iteration has no overhead, because `__anext__` is the
+generator's own method, stored in a slot.
 """
 
 from __future__ import annotations

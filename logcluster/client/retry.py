@@ -1,6 +1,6 @@
-"""When to try again: jittered exponential back-off within a deadline, governed by the error's own flags.
+"""Retries with jittered exponential backoff within a deadline, according to the flags of the error.
 
-One policy for producer, consumer and admin calls. Times are in milliseconds of the monotonic clock.
+Producers, consumers and admin calls share one policy. Times are in milliseconds of the monotonic clock.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class RetryPolicy:
 
 
 class AfterUnknownOutcome(LogClusterError):
-    """A definite refusal that follows an attempt whose outcome is unknown."""
+    """A definite error that follows an attempt whose outcome is unknown."""
 
     code = 1098
 
@@ -44,13 +44,12 @@ class AfterUnknownOutcome(LogClusterError):
 
 
 class Doubt:
-    """Remembers whether some attempt of a call may have been carried out, although the last one was refused (P9).
+    """Remembers whether an earlier attempt of a call may have been applied, although the last was rejected (P9).
 
-    As a block around the call and what is made of its answer: a definite refusal that says too much leaves it as
-    `RequestTimedOut`.
+    As a context manager, it turns a definite error into `RequestTimedOut` if such an attempt exists.
 
     Args:
-        what: that nobody knows then, as in "no answer said whether ...".
+        what: completes the message "it is unknown whether ...".
         hint: what the caller can do.
     """
 

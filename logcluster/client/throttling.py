@@ -1,4 +1,4 @@
-"""Brokers that have told this client to slow down: it asks them for nothing until then, and says so once in a while."""
+"""Tracks the brokers that throttle this client. The client pauses its requests to them and logs a periodic warning."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ TOLD_INTERVAL_MS: Final = 60_000
 
 
 class Throttling:
-    """When each broker takes the next request.
+    """The time at which each broker accepts the next request.
 
     Args:
-        doing: what the client does too much of, as in "this client writes more than ...".
+        doing: the throttled activity for messages, "reads" or "writes".
     """
 
     def __init__(self, clock: Clock, *, doing: str) -> None:

@@ -1,11 +1,11 @@
-"""Traces by OpenTelemetry: a span for each record sent, one for each record handled, joined by what records carry.
+"""OpenTelemetry tracing: a span for each record sent and each record processed, linked through record headers.
 
-The only file that knows OpenTelemetry and the names of its conventions for messaging, which are not stable yet. It is
-loaded for clients with `traces=True` and by `logcluster.tracing`; other clients run none of it: a `TracedProducer`
-stands in the place of a `Producer`, instead of questions on the path of every record.
+This is the only module that knows OpenTelemetry and its messaging conventions, which are not stable yet. It is loaded
+only for `traces=True` and by `logcluster.tracing`. `TracedProducer` replaces `Producer`, so other clients have no
+tracing checks on the path of a record.
 
-Invariants: traces change no outcome. A record goes out as it would without them, but for at most two headers more; a
-header that carries no valid context counts as none; asking about an outcome on behalf of a span claims no record.
+Invariants: tracing changes no outcome. A record is sent unchanged except for at most two additional headers. A header
+without a valid context is ignored. Checking a result on behalf of a span does not claim the record.
 
 Sources: W3C Trace Context; OpenTelemetry's semantic conventions for messaging, 1.44, and those for Kafka.
 """
@@ -151,9 +151,9 @@ def _begin_processing_batch(records: Sequence[ConsumerRecord], group: str | None
 
 
 class TracedProducer(Producer):
-    """A producer whose records carry the context they were sent in; made by `Client.producer` with traces on.
+    """A producer that adds the current trace context to its records. `Client.producer` creates it if tracing is on.
 
-    A span "send TOPIC" ends with the outcome of its record, whether somebody waits for it or not.
+    The span "send TOPIC" ends when its record is acknowledged or fails, whether or not the application waits for that.
     """
 
     async def send(  # the record's fields
@@ -243,7 +243,7 @@ class TracedProducer(Producer):
 
 
 class TracedTransaction(Transaction, TracedProducer):
-    """A transaction whose records carry the context they were sent in."""
+    """A transaction that adds the current trace context to its records."""
 
 
 def _begin_sending(

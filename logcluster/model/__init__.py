@@ -1,1 +1,1 @@
-"""Vocabulary and limits: ids, leader epochs, the one error tree, invariants. Standard library only."""
+"""Shared values and limits: ids, leader epochs, the error tree and invariants. Uses only the standard library."""

@@ -10,7 +10,7 @@ from logcluster.model.rights import ANY, Acl, AclOperation, PatternType, Permiss
 
 
 class AclFilter(NamedTuple):
-    """What a rule has to be like; None: that does not matter."""
+    """A filter for ACLs. A field that is None matches any value."""
 
     principal: str | None = None
     host: str | None = None

@@ -1,4 +1,4 @@
-"""Who asks. Carriers make a `Caller` of what they know of the other side; what it may do, others decide."""
+"""The identity of a caller. Transports build a `Caller` from the connection; authorization happens elsewhere."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a broker's disk has room for: said between brokers, and to the controller."""
+"""The levels of free disk space that brokers report to one another and to the controller."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from enum import IntEnum
 
 
 class DiskSpaceLevel(IntEnum):
-    """Each step takes less than the one before; the numbers travel."""
+    """Which writes a disk still accepts. Each level accepts less than the one before; the numbers are on the wire."""
 
     PLENTY = 0
     SHORT = 1

@@ -1,10 +1,10 @@
-"""Which leader epoch wrote which offsets of a partition, and where two histories part.
+"""Which leader epoch wrote which offsets of a partition, and where two histories diverge.
 
-A history is a list of (leader epoch, first offset written in it), strictly increasing in both. It answers where an
-epoch ends, which is all that is needed to cut a follower's log back to what it shares with its leader
-(KIP-101, KIP-279). The high watermark is never used for truncation.
+A history is a list of (leader epoch, first offset written in it), strictly increasing in both. It gives the end of each
+epoch, which is all that is needed to truncate a follower's log to the part that it shares with its leader (KIP-101,
+KIP-279). The high watermark is never used for truncation.
 
-The log that the history describes owns it; the history can always be rebuilt from the batch headers.
+The log owns its history, which can always be rebuilt from the batch headers.
 """
 
 from __future__ import annotations

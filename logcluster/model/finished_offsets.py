@@ -1,7 +1,7 @@
-"""Which offsets behind a start offset are finished, as one value that costs little however scattered they are.
+"""A compact set of the finished offsets after a start offset.
 
-With an order by key there are gaps everywhere, and the value is written with every change: a bit for each offset is
-smaller and a hundred times quicker than a thousand ranges. Whoever only hands it on never looks into it.
+With ordering by key, the set has many gaps and is written on every change. One bit per offset is smaller than a
+thousand ranges, and a hundred times faster. Code that only passes the value on does not decode it.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ class OffsetRange(NamedTuple):
 
 
 class FinishedOffsets(NamedTuple):
-    """See the top of the file.
+    """A bitmap of the finished offsets after a queue's start offset.
 
     Attributes:
-        data: empty: none. Otherwise a byte that says how the others are stored, and one bit for each offset, the start
-            offset's first and lowest.
+        data: empty if no offset is finished. Otherwise a format byte, followed by one bit per offset; the lowest bit of
+            the first byte is the start offset.
     """
 
     data: bytes = b""

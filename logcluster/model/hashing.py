@@ -1,4 +1,4 @@
-"""The hash by which keys find their partition: Kafka's murmur2, so that every client and broker agrees."""
+"""The hash that maps keys to partitions: Kafka's murmur2, so that all clients and brokers agree."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Names of record headers that mean something to logcluster itself; all others are the users' own."""
+"""The names of the record headers that logcluster interprets. All other headers belong to applications."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Names of topics that the cluster keeps for itself.
+"""The names of internal topics.
 
-Other names that begin with two underscores are users': Debezium, Cruise Control and others call their topics so. What
-the cluster may need one day is called `__logcluster…`, so that it meets nobody's.
+Other names that start with two underscores are available to users, because Debezium, Cruise Control and other tools use
+them. Future internal topics will start with `__logcluster`, to avoid collisions.
 """
 
 from __future__ import annotations

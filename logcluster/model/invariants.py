@@ -9,7 +9,7 @@ from __future__ import annotations
 
 
 class InvariantViolation(Exception):
-    """Something that can only be false through a bug was false; carries the facts."""
+    """An invariant was violated, which indicates a bug. The exception carries the relevant values."""
 
     def __init__(self, what: str, **facts: object) -> None:
         self.what = what

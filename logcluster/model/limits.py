@@ -1,7 +1,7 @@
-"""Every bound of the system in one place, with its unit, and checks of how bounds relate.
+"""All limits of the system, with their units, and checks of the relations between them.
 
-A full queue, an oversized message or a full window is refused with a definite error; nothing grows
-without limit. What a user may change is a configuration key whose default is taken from here.
+A full queue, an oversized message or a full window is rejected with a definite error, so nothing grows without bound.
+A configurable limit is a setting whose default is defined here.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What topics and groups may be called."""
+"""Validation of topic and group names."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PEM files as editors, shells and templates save them, brought into the one form that every TLS library reads."""
+"""Normalizes PEM files, as saved by editors, shells and templates, to the form that every TLS library reads."""
 
 from __future__ import annotations
 

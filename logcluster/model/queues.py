@@ -1,6 +1,6 @@
-"""What brokers say of queues among themselves: a queue in one partition, and its state as it is kept.
+"""The queue values that brokers exchange: a queue partition, its stored state and its policy.
 
-A queue is a group on a topic; its workers share partitions and settle each record on its own.
+A queue is a group on a topic. Its workers share the partitions and settle each record individually.
 """
 
 from __future__ import annotations
@@ -58,20 +58,20 @@ class QueuePartitionKey(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueueRecordState:
-    """An unfinished record that has a history.
+    """The delivery history of an unfinished record.
 
     Attributes:
-        failure_count: deliveries that ended with a failure, or with a worker that was lost.
-        lost_count: how many of those with a worker that was lost, or that let the lock run out.
-        returned_count: deliveries that ended with a worker that did not want it.
-        refused_delivery: the last delivery that its worker released or rejected; 0: none.
-        not_before_ms: wall clock.
-        delay_ms: how long before that the delay began; 0: not known, or there is none.
+        failure_count: deliveries that failed or whose worker was lost.
+        lost_count: the failures in which the worker was lost or the lock expired.
+        returned_count: deliveries that the worker returned without a failure.
+        refused_delivery: the last delivery that its worker released or rejected; 0 if none.
+        not_before_ms: the earliest time of the next delivery, by the wall clock.
+        delay_ms: the length of the delay that ends then; 0 if unknown or none.
         key_hash: None for a record without a key.
-        first_delivered_ms: wall clock.
-        end_reason: set when it has ended so, and is on its way to the dead letters or waits for an operator.
-        expires_at_ms: wall clock; 0: it lives for ever.
-        transaction: it is accepted when this one is committed.
+        first_delivered_ms: the time of the first delivery, by the wall clock.
+        end_reason: why delivery ended; set while the record is being dead-lettered or waits for an operator.
+        expires_at_ms: the expiry time by the wall clock; 0 if the record does not expire.
+        transaction: the transaction whose commit accepts the record.
     """
 
     offset: int
@@ -92,10 +92,10 @@ class QueueRecordState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeadLetterBatch:
-    """What is being copied to the dead letters. Sent again with the same sequence, it is there once.
+    """A batch that is being copied to the dead-letter topic. Its sequence makes a retry idempotent.
 
     Attributes:
-        offsets: none: the next batch has this sequence.
+        offsets: the original offsets. If empty, the next batch uses this sequence.
     """
 
     producer_id: int
@@ -109,16 +109,16 @@ class DeadLetterBatch:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueueProgress:
-    """How far a queue has come in a partition.
+    """The progress of a queue in one partition.
 
     Attributes:
-        start_offset: everything below is finished, but for what has a `QueueRecordState`.
-        finished: those above it, but for what has a `QueueRecordState`.
-        rejected_offsets: the last ones that ended otherwise than accepted.
-        session_count: when this was written.
-        first_partition_count: how many partitions the topic had when the queue began; 0: unknown.
-        idle_since_ms: wall clock; since when the queue has had no worker. 0: it has one, or the time is unknown.
-        idle_expired_count: records that have expired into the dead letters since then.
+        start_offset: all earlier records are finished, except those that have a `QueueRecordState`.
+        finished: the finished records after it, except those that have a `QueueRecordState`.
+        rejected_offsets: the most recent records that finished without being accepted.
+        session_count: the number of sessions when this was written.
+        first_partition_count: the partition count of the topic when the queue was created; 0 if unknown.
+        idle_since_ms: since when the queue has had no worker, by the wall clock; 0 if it has one or the time is
+        unknown. idle_expired_count: the records that have expired into the dead-letter topic since then.
     """
 
     start_offset: int
@@ -143,11 +143,11 @@ class QueueStateChange:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredQueue:
-    """The state of a queue as it was read.
+    """The stored state of a queue, as it was read.
 
     Attributes:
-        version: of this read; the next write has one more.
-        progress: None: nothing was written yet.
+        version: the version that was read; the next write increments it.
+        progress: None if nothing has been written yet.
     """
 
     version: int = 0
@@ -157,21 +157,22 @@ class StoredQueue:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueuePolicy:
-    """How a group's queues deliver, and what becomes of records that fail; made of the group's settings.
+    """The delivery and retry policy of a group's queues, derived from the group's settings.
 
     Attributes:
-        failure_count_limit: a record that failed so often ends as `end_action` says.
-        retry_delays_ms: after the first failure, the second, ...; the last one stays. None: exponential ones.
-        retry_backoff_ms, retry_backoff_max_ms: the first exponential delay, which doubles, and the longest.
-        retry_jitter: up to which part of a delay is added to it by chance.
-        errors: by the name of an error, a delay in milliseconds, or "reject".
-        end_action: "block" stops handing out the partition's records at this one until an operator decides.
+        failure_count_limit: the number of failures after which `end_action` applies.
+        retry_delays_ms: the delay after each failure; the last one repeats. None selects exponential backoff.
+        retry_backoff_ms: the first exponential delay, which doubles with each failure.
+        retry_backoff_max_ms: the longest exponential delay.
+        retry_jitter: the maximum fraction of a delay that is added at random.
+        errors: a delay in milliseconds, or "reject", by error name.
+        end_action: "block" stops delivery from the partition at the failed record until an operator decides.
         dead_letter_topic: by default `dlq.GROUP`.
-        expired_action: for records whose time to live, or whose topic's retention, is over.
-        idle_expired_count_max: without workers, at most this many records of a partition expire into the dead letters.
-        lock_duration_ms: of an acquired record.
-        in_flight_count_max: of one partition.
-        start: where a new queue begins. Partitions that are added later begin at their first record.
+        expired_action: the action for records that outlive their time to live or the topic's retention.
+        idle_expired_count_max: without workers, at most this many records of a partition expire into dead letters.
+        lock_duration_ms: how long an acquired record stays locked.
+        in_flight_count_max: the maximum number of acquired records per partition.
+        start: where a new queue starts. Partitions that are added later start at their first record.
     """
 
     failure_count_limit: int = 16

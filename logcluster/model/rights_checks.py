@@ -1,4 +1,4 @@
-"""What users, rules and quotas may look like."""
+"""Validation of users, ACLs and quotas."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a transaction is called, how it ends, and how something becomes part of it."""
+"""The identity and outcome of a transaction, and the request that adds participants to it."""
 
 from __future__ import annotations
 
@@ -37,11 +37,11 @@ def new_token(name: str, bits: int) -> str:
 
 
 class TransactionIdentity(NamedTuple):
-    """One transaction.
+    """The identity of one transaction.
 
     Attributes:
-        number: tells transactions of one producer epoch apart. Only producers that keep their epoch have several
-            (docs/adr/0018); they do not know it, and mean the newest.
+        number: distinguishes the transactions of one producer epoch. Only producers that keep their epoch have several
+            (docs/adr/0018). They do not know the number, and always mean the latest transaction.
     """
 
     transactional_id: str
@@ -51,7 +51,7 @@ class TransactionIdentity(NamedTuple):
 
 
 class AddToTransaction(Protocol):
-    """Asks the coordinator of a transaction to make partitions, groups and queues part of it."""
+    """A request to a transaction's coordinator to add partitions, groups and queues to the transaction."""
 
     async def __call__(
         self,

@@ -1,8 +1,8 @@
-"""The thread in which all blocking clients of this process have their event loop, and the way there and back.
+"""The thread that runs the event loop of all blocking clients in a process, and the calls into it.
 
-A call crosses by one callback and one latch. Ctrl-C in a waiting thread cancels what it waits for and waits until that
-has ended, as `asyncio.run` does; a second Ctrl-C does not wait. Under gevent the thread is a real one, and only the
-calling greenlet waits.
+A call uses one callback and one latch. Ctrl-C in a waiting thread cancels the call and waits for it to end, as
+`asyncio.run` does; a second Ctrl-C does not wait. Under gevent, the loop runs in a real thread, and only the calling
+greenlet waits.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ instance that both share."""
 
 
 class _Call(Generic[Result]):
-    """Something that is done on the loop while another thread waits for it."""
+    """A call that runs on the loop while another thread waits for it."""
 
     __slots__ = ("_error", "_has_ended", "_result")
 
@@ -105,7 +105,7 @@ class _Work(_Call[Result]):
 
 
 class LoopThread:
-    """One event loop in a thread of its own; users hold it, the last one to let go ends it."""
+    """An event loop in its own thread. It is reference-counted and stops when its last user releases it."""
 
     def __init__(self) -> None:
         self._lock = native_lock()

@@ -1,4 +1,4 @@
-"""Settings of topics and groups as admin calls write and read them; they are text on the wire."""
+"""Converts topic and group settings to and from the strings that admin requests carry."""
 
 from __future__ import annotations
 

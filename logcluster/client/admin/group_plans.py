@@ -1,7 +1,7 @@
-"""What is worked out from a group's description and the logs it reads: its lag, and what a reset would change.
+"""Computes a group's lag and the effect of a reset from its description and the logs that it reads.
 
-Both look at the topics of this moment. Offsets of a topic that was deleted, or created again under its name, are left
-out: they say nothing about the one that has the name now.
+Both use the current topics. Offsets of a deleted or recreated topic are omitted, because they do not apply to the topic
+that has the name now.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Where a reset leads each partition: pure decisions; looking up and committing are in `group_admin`.
+"""Pure functions that choose the target offset of a reset. `groups` does the lookups and the commit.
 
-Invariant: an offset that is chosen here lies within its log, so that the group's next reader finds it.
+Invariant: a chosen offset lies within its log, so the group's next consumer can read from it.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""How far a group is behind, and where that is going: pure arithmetic.
+"""Pure arithmetic for the lag of a group and its trend.
 
-One look at a group gives, per partition, what it has committed and where the log ends. Two looks give rates: what
-came in and what was worked off per second, and from these the time until nothing is left, if that ever comes.
+One sample gives the committed offset and the end offset of each partition. Two samples give the produce and consume
+rates, and from these the time until the lag reaches zero.
 
-Invariant: what cannot be known is None, never a guess. In particular a partition without a committed offset has no
-lag (where its reader would begin is the reader's affair), and one whose committed offset or end went back between two
-looks (a reset, a topic created again) has no rates.
+Invariant: an unknown value is None, never an estimate. A partition without a committed offset has no lag, because its
+consumer chooses where to start. A partition whose committed or end offset decreased between two samples (after a reset,
+or because the topic was recreated) has no rates.
 """
 
 from __future__ import annotations
@@ -70,12 +70,12 @@ class LagTotal:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LagTrend:
-    """Where the lag of one partition, or of a group, is going.
+    """The trend of the lag of one partition or group.
 
-    Args:
-        produced_per_second, consumed_per_second: records; None when two looks do not tell.
-        clear_seconds: until nothing is left if both rates stay; 0 when there is no lag; None when that never comes
-            (`is_never`), or is not known.
+    Attributes:
+        produced_per_second: records; None if the samples do not determine it.
+        consumed_per_second: records; None if the samples do not determine it.
+        clear_seconds: the time until the lag is zero at these rates; None if that is unknown or never (`is_never`).
     """
 
     direction: Direction
@@ -94,7 +94,7 @@ UNKNOWN_TREND = LagTrend(direction="unknown")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LagSample:
-    """One look at a group; `at_ms` is of a clock that does not go back."""
+    """One sample of a group's lag. `at_ms` is monotonic time."""
 
     at_ms: int
     lags: tuple[PartitionLag, ...]
@@ -102,7 +102,7 @@ class LagSample:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LagReport:
-    """Two looks at a group, compared. The trends are in the order of the lags."""
+    """The comparison of two samples. The trends are in the same order as the lags."""
 
     lags: tuple[PartitionLag, ...]
     trends: tuple[LagTrend, ...]

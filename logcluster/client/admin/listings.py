@@ -1,4 +1,4 @@
-"""Lists of what coordinators coordinate: each broker knows its own, so all of them are asked."""
+"""Lists coordinator state by querying every broker, because each knows only its own part."""
 
 from __future__ import annotations
 

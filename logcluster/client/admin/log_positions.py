@@ -1,7 +1,7 @@
-"""Where logs begin and end, and how old the record at an offset is: what the administration of groups asks leaders.
+"""Queries leaders for start offsets, end offsets and record timestamps, for the administration of groups.
 
-Partitions without a leader, and topics that do not exist (any more), are left out of the answers instead of failing
-the others: a group is looked at above all when something is wrong.
+Partitions without a leader and missing topics are omitted from the results instead of failing the call, because
+operators inspect a group mostly when something is wrong.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Checks of the numbers of partitions and replicas that a topic is to have."""
+"""Validates the partition count and replication factor of a topic."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which groups read which topics, as far as the caller may see them."""
+"""Finds the groups that read given topics, among the groups that the caller may describe."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Changes of the metadata quorum's voters as the admin client makes them: asked for again until they are done.
+"""Changes the voters of the metadata quorum by repeating the request until the change is complete.
 
-The same request tells how a change stands, and after a change of the active controller it does what is left to do, so
-nothing has to be remembered here but that a removal was begun.
+The same request reports the status of a change, and resumes it after a controller failover. The client therefore only
+has to remember that a removal has started.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""One partition's part of a fetch answer, decoded batch by batch when the user gets there.
+"""One partition's part of a fetch response, decoded batch by batch as the application reads it.
 
-Checks every batch's checksum; leaves out control records, records before the position, and, reading committed
-records only, those of aborted transactions. Source: Kafka's fetch protocol, KIP-98.
+It verifies the checksum of every batch. It omits control records, records before the position and, for
+`read_committed`, records of aborted transactions. Source: Kafka's fetch protocol, KIP-98.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ def placed(error: LogClusterError, state: PartitionState, offset: int, *, hint: 
 
 
 class Chunk:
-    """Batches of one partition as they came, or an error in their place.
+    """The fetched batches of one partition, or an error instead.
 
     Args:
-        next_offset: where the partition goes on after all of it.
-        aborted: None unless only committed records are wanted.
-        wall_ms: the time by which records expire; None: those that have are wanted, too.
+        next_offset: the offset after all of the batches.
+        aborted: the aborted transactions; None unless reading `read_committed`.
+        wall_ms: the clock by which records expire; None includes expired records.
     """
 
     __slots__ = (

@@ -1,16 +1,15 @@
-"""What a consumer has delivered to its application, and how much of it the application has processed.
+"""Tracks what a consumer has delivered to its application, and how much of that is processed.
 
-Pure. This is the one answer to "how far is the application?": positions, commits and what is read again go by it.
-Records are delivered in one of two ways:
+Pure. Positions, commits and redeliveries all derive from this state. Records are delivered in one of two ways:
 
-- **In a row**, by a loop or as a list: whoever asks for more has processed all of them.
-- **Singly**, to handlers that run side by side: each is processed or released by itself, in any order.
+- **Sequentially**, by a loop or as a list. A request for more records marks all earlier ones as processed.
+- **Singly**, to concurrent handlers. Each record is processed or released individually, in any order.
 
-A record counts as delivered from the moment it is taken out of the buffer, so nobody can commit beyond it while a
-`read` is still gathering. Invariant: everything below the commit limit of a partition has been processed.
+A record counts as delivered as soon as it leaves the buffer, so no commit can pass it while a `read` is still
+collecting. Invariant: every record below the commit limit of a partition has been processed.
 
-With transactions, what was delivered is done when the transaction is committed, and comes again when it is aborted.
-What the application still has in hand then counts no more: it must not get into the next transaction.
+With transactions, delivered records are processed when the transaction commits, and delivered again if it aborts. The
+records that the application still holds are then outdated, and must not enter the next transaction.
 """
 
 from __future__ import annotations
@@ -33,19 +32,19 @@ _NOTHING: Final[Mapping[PartitionState, int]] = {}
 
 
 class Deliveries:
-    """One consumer's, from entering its block to leaving it.
+    """The delivery state of one consumer while it is open.
 
     Args:
-        records_left: how many records may be delivered in all; None: any number.
+        records_left: the total number of records that may be delivered; None for no limit.
 
     Attributes:
-        since_ms: since when the application has had what it has; None: it waits for more. Other threads read it.
-        singly: the records that are processed one by one.
-        is_transactional: offsets are committed with transactions, and with nothing else.
-        is_outdated: what the application has in hand comes again, or is another member's.
-        lost: partitions that went away with records which may be part of the next commit of a transaction.
-        lost_count: how often a partition went away of which records were delivered in a row and not processed.
-        on_processed: called when the application has processed something.
+        since_ms: when the application received its current records; None while it waits. Other threads read it.
+        singly: the records that are processed individually.
+        is_transactional: offsets are committed only through transactions.
+        is_outdated: the application's current records will be delivered again, or belong to another member.
+        lost: lost partitions whose records might be part of the next transactional commit.
+        lost_count: how often a partition was lost that had sequentially delivered, unprocessed records.
+        on_processed: called when the application has processed records.
     """
 
     def __init__(self, records_left: int | None = None) -> None:
@@ -390,10 +389,10 @@ class Deliveries:
 
 
 class SingleDeliveries:
-    """Records that are processed each by itself, in any order.
+    """The records that are processed individually, in any order.
 
-    A partition that is finished (it was revoked, or the consumer stops) is processed up to the last record that was
-    begun, so that nothing of it is processed twice; the records above are released, and come again elsewhere.
+    When a partition is revoked or the consumer stops, processing continues up to the last record that was started, so
+    that no record is processed twice. Later records are released and delivered again elsewhere.
 
     Args:
         on_processed: called whenever a record is processed or released.

@@ -1,13 +1,13 @@
-"""Fetches ahead of the user within a byte budget: one request per leader, for all its partitions that want data.
+"""Prefetches records within a byte budget, with one request per leader for all of its partitions that need data.
 
-A request that finds nothing waits at the broker. It may wait long if it is the only one there. Others that come beside
-it, for partitions that were busy with something else, wait for a moment; if nothing comes they are made one again.
+A request that finds no records waits at the broker. It may wait long if it is the only request there. Additional
+requests, for partitions that were busy, wait only briefly and are then merged into one again.
 
-`pump` launches requests; an answer becomes chunks in the order it names the partitions, and pumps again, so the next
-request is on its way while the user works through the last answer. Errors that pass are retried here with a fresh
-leader; others take the records' place in the queue, so that the user meets them in order. If the cause
-can go away by itself (a withdrawn right), fetching is retried every second; otherwise it waits for a seek. A bug
-in a task or a callback ends all fetching, and the user is told after the records that are there already.
+`pump` sends requests. A response becomes chunks, in the order of its partitions, and triggers the next request while
+the application reads. Transient errors are retried here with fresh metadata. Other errors are queued in place of
+records, so the application sees them in order. If the cause can be removed (a revoked permission), the fetch is retried
+every second; otherwise the partition waits for a seek. A bug in a task or callback stops all fetching, and is raised
+after the records that were already fetched.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ OUT_OF_RANGE_HINT = 'create the consumer with `on_out_of_range="earliest"` or `"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FetchOptions:
-    """How a consumer fetches; see `Client.consumer`."""
+    """The fetch options of a consumer; see `Client.consumer`."""
 
     max_wait_ms: int
     min_bytes: int

@@ -1,4 +1,4 @@
-"""Where a consumer's partitions come from: the user names them (`selection`), or a group assigns them."""
+"""The source of a consumer's partitions: the application's own choice (`selection`), or a group's assignment."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from logcluster.runtime.scope import TaskScope
 
 
 class PartitionSource(ABC):
-    """Decides what one consumer reads; what is not said here is as for partitions that the user has named."""
+    """Decides which partitions a consumer reads. The defaults are those of a consumer without a group."""
 
     @property
     @abstractmethod

@@ -1,6 +1,6 @@
-"""A batch on its way to the application: it goes out as records, as columns, or first as the one and then as the other.
+"""A batch that is being delivered, as records, as columns, or partly as each.
 
-Pure. What nobody asks for is not made.
+Pure. Each form is created only on request.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from logcluster.client.records import ConsumerRecord
 
 
 class ReadyBatch:
-    """Some records of one partition, of which the first may be delivered already."""
+    """Records of one partition, of which a prefix may already be delivered."""
 
     __slots__ = ("_begin", "_columns", "_records", "_rest", "offsets")
 

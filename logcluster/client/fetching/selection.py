@@ -1,4 +1,4 @@
-"""Which partitions a consumer without a group reads, and from where to where: what the user said, made into offsets."""
+"""Resolves the topics, partitions, `start` and `until` of a consumer without a group into offsets."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from logcluster.model.ids import TopicPartition
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReadRange:
-    """What a consumer reads; see `Client.consumer`."""
+    """The topics, partitions and positions that a consumer reads; see `Client.consumer`."""
 
     topics: Sequence[str]
     start: Points
@@ -27,7 +27,7 @@ class ReadRange:
 
 
 class Selection(PartitionSource):
-    """Puts what a `ReadRange` names into a subscription."""
+    """Adds the partitions of a `ReadRange` to a subscription."""
 
     def __init__(self, read_range: ReadRange, subscription: Subscription, *, context: Context, isolation: str) -> None:
         self._range = read_range

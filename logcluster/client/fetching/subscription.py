@@ -1,8 +1,8 @@
-"""Which partitions a consumer reads and how far it is in each.
+"""The partitions that a consumer reads, and its position in each.
 
-Pure. Invariants: a position is a place in one topic, not in whichever has the name; an answer to an older position is
-ignored (`generation` grows with every seek and pause); `fetch_offset` never lies before `position`; a partition whose
-`end_offset` is reached is not asked for any more.
+Pure. Invariants: a position belongs to a topic id, not to a name; a response for an older position is ignored
+(`generation` increases with every seek and pause); `fetch_offset` is never before `position`; a partition that has
+reached its `end_offset` is no longer fetched.
 """
 
 from __future__ import annotations

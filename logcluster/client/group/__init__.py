@@ -1,1 +1,1 @@
-"""The client's side of consumer groups: finding coordinators, being a member, reading what is assigned, committing."""
+"""The client side of consumer groups: finding the coordinator, membership, reading the assignment, and commits."""

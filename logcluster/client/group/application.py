@@ -1,7 +1,7 @@
-"""How long the application of a group consumer has been with its records, and what is done when that is too long.
+"""Measures how long the application of a group consumer holds its records, and reacts when that is too long.
 
-It has them in the body of its loop or in handlers, each of which counts for itself. While it awaits something, the
-event loop runs on; while it does not, the loop stands still, and so does everything else of this program that is on it.
+The application holds records in its loop body or in handlers, each of which is timed separately. If it blocks instead
+of awaiting, it also blocks everything else on the event loop.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ class _Handling:
 
 
 class Application:
-    """One consumer's; its times may be read from other threads.
+    """The processing times of one consumer's application. Other threads may read them.
 
     Args:
-        stuck_after_ms: an absence that is reported.
-        limit_ms: an absence that ends the membership; None: none does.
+        stuck_after_ms: the processing time after which a warning is logged.
+        limit_ms: the processing time after which the member leaves the group; None for no limit.
     """
 
     def __init__(

@@ -1,8 +1,8 @@
-"""What a group has assigned to one member: where each partition begins, what is committed of it, how it is handed over.
+"""The partitions that a group has assigned to one member: their start offsets, commits and handover.
 
-`member` keeps the membership and says what is assigned, revoked or lost; `deliveries` knows what the application has
-processed. Nothing is committed that is not processed, and a partition is handed over when nobody works on it any more.
-A partition whose place a transaction may still change is read when that has ended, the others at once.
+`member` maintains the membership and reports assigned, revoked and lost partitions; `deliveries` knows what the
+application has processed. Only processed records are committed, and a partition is handed over only when no work on it
+is running. A partition with pending transactional offsets is read after that transaction ends; the others immediately.
 """
 
 from __future__ import annotations
@@ -49,14 +49,14 @@ UNSTABLE_PAUSE_MS: Final = 100
 
 
 class Assignment(PartitionSource):
-    """One member's, from entering its consumer's block to leaving it; the `Reader` of its membership.
+    """The assignment of one member while its consumer is open. It is the `Reader` of the membership.
 
     Args:
-        on_failed: called with the error when the consumer can be no member any more.
+        on_failed: called with the error when the membership fails permanently.
 
     Attributes:
-        partitions: what is read.
-        unstable: what is assigned, and not read yet, because a transaction may still change where to begin.
+        partitions: the partitions that are being read.
+        unstable: assigned partitions that are not read yet, because a transaction may still change their offsets.
     """
 
     def __init__(

@@ -1,11 +1,11 @@
-"""Keeps a membership alive while the event loop stands still, because the application does not let go of it.
+"""Keeps a group membership alive while the application blocks the event loop.
 
-Runs on a second loop with a client of its own, which it makes when it is needed for the first time. There it says the
-member's last heartbeat again: nothing new, and what the answer assigns is left alone, as if it had been lost on its
-way; the coordinator gives it again (docs/protocol/groups.md). It holds a stream as well: the coordinator takes the end
-of the member's own, which dies with a loop that answers no pings, for the end of the process.
+It runs on a background loop with its own client, which it creates on first need. It repeats the member's last heartbeat
+and ignores any assignment in the response, as if the response were lost; the coordinator sends it again
+(docs/protocol/groups.md). It also holds a stream open. The member's own stream dies when the blocked loop misses pings,
+and the coordinator would take that for the exit of the process.
 
-The limit of `processing_timeout_ms` holds here, too: an application that is over it is taken out of the group.
+`processing_timeout_ms` still applies: the member leaves the group if the application exceeds it.
 """
 
 from __future__ import annotations
@@ -46,11 +46,13 @@ class Said(NamedTuple):
 
 
 class BackgroundHeartbeat:
-    """One consumer's. The member's side writes `said`, whole; the rest belongs to the second loop.
+    """The background heartbeat of one consumer.
+
+    The main loop replaces `said` as a whole; all other state belongs to the background loop.
 
     Args:
-        connect: gives a client for the loop that `run` runs on.
-        where: which line keeps the first loop busy.
+        connect: returns a client for the loop on which `run` runs.
+        where: returns the source line at which the main loop is blocked.
     """
 
     def __init__(

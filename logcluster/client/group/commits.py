@@ -1,4 +1,4 @@
-"""Committed offsets of one group, as a member keeps and reads them."""
+"""Commits and fetches the offsets of a group on behalf of one member."""
 
 from __future__ import annotations
 

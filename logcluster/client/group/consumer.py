@@ -1,11 +1,8 @@
-"""A consumer that is a member of a group: it reads what the coordinator assigns, and commits what is done.
+"""The consumer that is a member of a group: it reads its assignment and commits processed records.
 
-Done is a record whose loop body has ended: when the next one is asked for, or the block is left without an exception.
-What is done is committed once a second or so, before a partition is handed over, and when the block is left; a record
-that the application has is never committed. So every record is handled at least once, whoever crashes.
-
-`assignment` is what the group sees of it, `member` keeps the membership alive in tasks of its own, however long the
-application takes.
+A record that the application still holds is never committed automatically, so every record is processed at least once,
+whichever process crashes. `assignment` tracks the partitions, and `member` keeps the membership alive in its own tasks,
+however long the application takes.
 """
 
 from __future__ import annotations

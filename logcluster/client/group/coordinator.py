@@ -14,7 +14,7 @@ from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb
 
 
 class CoordinatorCalls(Coordinators):
-    """Finds coordinators of groups and calls them; one for all groups of a client's part."""
+    """Finds the coordinators of groups and sends requests to them. One instance can serve many groups."""
 
     def _service(self, stubs: Stubs) -> Any:
         return stubs.groups

@@ -1,4 +1,4 @@
-"""Dead letters of a consumer group: records whose handler has failed, in the same form as those of queues."""
+"""Writes the records whose handler failed in a consumer group as dead letters, in the same format as queues do."""
 
 from __future__ import annotations
 

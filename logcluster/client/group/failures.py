@@ -45,14 +45,14 @@ SendLetter = Callable[[ConsumerRecord, Exception, int], Awaitable[None]]
 
 
 class FailedRecords:
-    """Carries out one `on_error`.
+    """Applies one `on_error` setting.
 
     Args:
-        on_skipped: told of every record that is skipped.
-        send_letter: writes a dead letter of a record, given the error and how often the handler was called.
+        on_skipped: called for every skipped record.
+        send_letter: writes a dead letter, given the record, the error and the number of attempts.
 
     Raises:
-        InvalidRequest: `on_error` is no action, and nothing that could name one.
+        InvalidRequest: `on_error` is neither an action nor a function.
     """
 
     def __init__(

@@ -1,7 +1,7 @@
-"""Being a member: heartbeats in a task of their own, the stream that says when one is due, what answers bring about.
+"""Runs a group membership: the heartbeat task, the stream that requests early heartbeats, and their effects.
 
-The application may take as long as it likes for a record: only the revocation of partitions waits for it, while
-heartbeats go on. What an answer asks for is done by `Reader`, one thing at a time, in a task beside the heartbeats.
+The application may take any time for a record. Only the revocation of partitions waits for it, while heartbeats
+continue. A second task has the `Reader` apply the responses, one step at a time.
 """
 
 from __future__ import annotations
@@ -33,7 +33,10 @@ LEAVE_TIMEOUT_MS: Final = 2_000
 
 
 class Reader(Protocol):
-    """The consumer, as its membership sees it; partitions come in order, so that a seed gives one run."""
+    """The consumer's interface to its membership.
+
+    Partitions are passed in order, so that simulations are repeatable.
+    """
 
     @property
     def processing_since_ms(self) -> int:
@@ -71,7 +74,7 @@ class Reader(Protocol):
 
 
 class Member:
-    """One membership; `start` it once, `leave` it once."""
+    """One membership. Call `start` once and `leave` once."""
 
     def __init__(
         self, membership: Membership, reader: Reader, *, calls: CoordinatorCalls, context: Context, scope: TaskScope

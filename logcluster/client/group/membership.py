@@ -1,11 +1,10 @@
-"""What a member of a group knows of its membership, and what it says next. Pure: no time, no calls.
+"""The state of a group membership, and the content of the next heartbeat. Pure: no clock and no I/O.
 
-    joining --answered--> member --UnknownMemberId, FencedMemberEpoch--> joining (everything is lost)
+    joining --response--> member --UnknownMemberId, FencedMemberEpoch--> joining (all partitions are lost)
 
-The coordinator's answer says what the member may have; what it has (`owned`) changes only when partitions were revoked
-from the consumer, or assigned to it. Until then heartbeats go on and say nothing new, so that a slow application loses
-nothing. An answer to what an earlier life of the member said is ignored.
-Source: KIP-848, docs/protocol/groups.md.
+The coordinator's response lists the partitions that the member may have. `owned` changes only after the consumer has
+given up or taken on partitions. Until then, heartbeats continue unchanged, so a slow application loses nothing. A
+response to a heartbeat of an earlier membership is ignored. Source: KIP-848, docs/protocol/groups.md.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ LEAVE_FOR_A_WHILE_EPOCH: Final = -2
 
 
 class AssignedPartition(NamedTuple):
-    """A partition of one topic, and not of another one that may have its name."""
+    """A partition identified by topic id, so that a recreated topic is a different one."""
 
     topic: str
     topic_id: bytes
@@ -32,7 +31,10 @@ class AssignedPartition(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberOptions:
-    """How a member takes part; see `Client.consumer`. Times in milliseconds, 0 is the coordinator's default."""
+    """The membership options.
+
+    See `Client.consumer`. Times are in milliseconds, and 0 means the coordinator's default.
+    """
 
     group: str
     topics: tuple[str, ...]
@@ -46,15 +48,15 @@ class MemberOptions:
 
 
 class Membership:
-    """One member's state.
+    """The state of one member.
 
     Args:
-        new_id: gives a member id that nobody else has.
+        new_id: returns a unique member id.
 
     Attributes:
-        member_epoch: 0 while it is no member.
-        may_have: what the coordinator assigned last.
-        owned: what the consumer reads, is about to read, or has not finished with yet.
+        member_epoch: 0 while it is not a member.
+        may_have: the coordinator's latest assignment.
+        owned: the partitions that the consumer reads, is about to read, or has not finished with.
     """
 
     def __init__(self, options: MemberOptions, new_id: Callable[[], str]) -> None:

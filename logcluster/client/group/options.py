@@ -18,7 +18,7 @@ Hook = Callable[[list[TopicPartition]], Awaitable[None] | None]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupOptions:
-    """How a consumer behaves in its group; see `Client.consumer`. Times in milliseconds."""
+    """The validated group options of a consumer; see `ConsumerGroupOptions`. Times are in milliseconds."""
 
     member: MemberOptions
     start: Point

@@ -1,7 +1,7 @@
-"""Handling records in parallel with correct commits: records of one key in order, the others as they come.
+"""Processes records concurrently with correct commits. Records with the same key are processed in order.
 
-Every record goes to one of a fixed number of workers, all records of a key to the same one, and a worker handles one at
-a time. `deliveries` knows which are processed; a partition is done below its first record that is not.
+Each record goes to one of a fixed number of workers, chosen by key, and a worker handles one record at a time.
+`deliveries` tracks which are processed; a partition can be committed up to its first unprocessed record.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ Take = Callable[[int], Coroutine[Any, Any, list[Item] | None]]
 
 
 class Processing:
-    """One call of `GroupConsumer.process`: queues with one worker each; the first failure ends everything.
+    """One call of `GroupConsumer.process`, with one queue per worker. The first failure stops all workers.
 
     Args:
-        runner: what `handler` calls, if it may use threads.
+        runner: the runner that `handler` calls, if it may use threads.
     """
 
     def __init__(

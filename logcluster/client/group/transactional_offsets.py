@@ -1,8 +1,8 @@
-"""Offsets of one consumer that are committed with transactions; what a producer's transaction asks of a consumer.
+"""The consumer's side of a transaction: offsets that are committed with a producer's transactions.
 
-From the first transaction on nothing else commits for the consumer. What was delivered belongs to the transaction that
-commits next; an abort takes it back, and it is delivered again. So a record is processed in just one transaction that
-counts. What could get into two, or into none, is refused, and the transaction has to abort.
+After the first transaction, the consumer commits in no other way. Delivered records belong to the next transaction that
+commits; after an abort, they are delivered again. Each record is therefore processed in exactly one committed
+transaction. A commit that could put a record into two transactions, or into none, is rejected and must be aborted.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from logcluster.model.transactions import Outcome, TransactionIdentity
 
 
 class TransactionalOffsets:
-    """One consumer's, from entering its block to leaving it.
+    """The transactional offsets of one consumer while it is open.
 
     Args:
-        find: gives the partition that the user names; raises InvalidRequest.
-        check: raises InvalidRequest when the consumer can take part in no transaction.
+        find: returns the partition that the application names, or raises `InvalidRequest`.
+        check: raises `InvalidRequest` if the consumer cannot take part in a transaction.
     """
 
     def __init__(

@@ -1,1 +1,1 @@
-"""The client of queues: many workers share partitions, and settle each record on its own."""
+"""The client side of queues, in which many workers share partitions and settle each record individually."""

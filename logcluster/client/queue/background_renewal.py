@@ -1,8 +1,8 @@
-"""Keeps a worker's sessions and locks while the event loop stands still, because the application does not let go of it.
+"""Keeps a worker's sessions and locks alive while the application blocks the event loop.
 
-Runs on a second loop with a client of its own, which it makes when it is needed for the first time. There it opens the
-sessions' streams anew, so that brokers do not take the worker for lost, and renews what is held. Once the first loop
-runs again its own streams take the place of these.
+It runs on a background loop with its own client, which it creates on first need. It reopens the session streams, so
+that brokers do not consider the worker lost, and renews the locks. When the main loop runs again, its streams replace
+these.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ CALL_MS_MAX: Final = 5_000
 
 
 class BackgroundRenewal:
-    """One worker's. The first loop writes `ran_ms`, `sessions` and `renewal_ms`, each as a whole.
+    """The background renewal of one worker. The main loop replaces `ran_ms`, `sessions` and `renewal_ms` as a whole.
 
     Args:
-        connect: gives a client for the loop that `run` runs on.
-        where: which line keeps the first loop busy.
-        processing_timeout_ms: what the application has had for longer is not renewed.
+        connect: returns a client for the loop on which `run` runs.
+        where: returns the source line at which the main loop is blocked.
+        processing_timeout_ms: records that the application has held for longer are not renewed.
     """
 
     def __init__(

@@ -56,7 +56,7 @@ def coroutine_function(method: Method) -> Method:
 
 
 class Owner(Protocol):
-    """What a delivery asks of the queue that it came from."""
+    """The interface through which a delivery calls its queue."""
 
     def settle(
         self, deliveries: Sequence[Delivery], outcome: Outcome, transaction: TransactionIdentity | None = None

@@ -1,8 +1,7 @@
-"""What was fetched ahead of the application: how much that should be, and who gets the next record.
+"""The prefetched records of a worker: how many to fetch, and which task receives the next one.
 
-A record that waits here is one that no other worker can have. So by default little is fetched ahead, and more only when
-the application is found waiting although a broker had more than it was asked for. What waits behind a record that takes
-long goes back.
+A prefetched record is unavailable to other workers. The default prefetch is therefore small, and grows only when the
+application has to wait although a broker had more records. Records that wait behind a slow one return to the queue.
 
 The blocking loop takes from `ready` in its own thread (`take_from_thread`). Records therefore leave it only by
 `popleft`, which is atomic, and the event loop never iterates over it or assumes that it is still non-empty.
@@ -25,10 +24,10 @@ QUICK_MS: Final = 50
 
 
 class Inbox:
-    """One worker's.
+    """The prefetch buffer of one worker.
 
     Args:
-        prefetch: how many records may wait here; None: as the application is quick.
+        prefetch: the maximum number of buffered records; None adapts it to the speed of the application.
     """
 
     def __init__(self, prefetch: int | None) -> None:

@@ -1,7 +1,7 @@
-"""Which records this worker holds, and since when: what it renews, and what it names to a new leader.
+"""The records that a worker holds, and since when. The worker renews these and reports them to a new leader.
 
-Pure. Invariant: a record is held from its arrival until the outcome of its settlement is known; of two deliveries of
-one record the later one counts.
+Pure. Invariant: a record is held from its arrival until the result of its settlement is known. If a record is delivered
+twice, the later delivery counts.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ OLD_MS: Final = 60_000
 
 
 class Place:
-    """One partition, and what this worker holds of it."""
+    """One partition, and the records of it that this worker holds."""
 
     __slots__ = ("broker_id", "leader_epoch", "leases", "partition", "taken_ms", "topic", "topic_id")
 
@@ -52,7 +52,7 @@ class Place:
 
 
 class Lease:
-    """Records of one partition that were delivered together and alike."""
+    """Records of one partition that were delivered together, with the same delivery history."""
 
     __slots__ = (
         "acquired_ms",
@@ -109,7 +109,7 @@ class Lease:
 
 
 class HeldRange(NamedTuple):
-    """Records side by side with the same delivery count; both ends included."""
+    """An inclusive range of consecutive offsets with the same delivery count."""
 
     first_offset: int
     last_offset: int

@@ -1,4 +1,4 @@
-"""What may be said to `Client.queue`, and what becomes of it."""
+"""The options of `Client.queue`, and their validation."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ Ordered = Literal["key"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueueOptions:
-    """How a worker takes part in a queue; see `Client.queue`. Times in milliseconds."""
+    """The validated options of a queue worker; see `Client.queue`. Times are in milliseconds."""
 
     topics: tuple[str, ...]
     group: str

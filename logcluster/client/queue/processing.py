@@ -1,4 +1,4 @@
-"""Handling records side by side: a record that fails goes back to the queue, and the others go on."""
+"""Runs queue handlers concurrently. A record that fails returns to the queue, and the others continue."""
 
 from __future__ import annotations
 

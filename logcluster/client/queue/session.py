@@ -1,8 +1,8 @@
-"""This worker's session with one broker: a stream that says it is there, and a long poll beside it.
+"""A worker's session with one broker: a stream that signals liveness, and a long poll for records.
 
-Whenever an answer with records may be lost, and when the broker has become the leader of a partition of which something
-is held, the stream is opened anew, and names what is held of every partition there: so no record stays locked for a
-worker that does not know of it.
+The stream is reopened whenever a response with records may have been lost, and when the broker becomes the leader of a
+partition from which the worker holds records. The opening message lists all held records of that broker's partitions,
+so no record stays locked for a worker that does not know about it.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _new = tuple.__new__
 
 
 class Worker(Protocol):
-    """What a session asks of the queue that it belongs to."""
+    """The interface through which a session calls its worker."""
 
     leases: Leases
     inbox: Inbox
@@ -72,7 +72,7 @@ class Worker(Protocol):
 
 
 class Session:
-    """See the top of the file; `run` is a task of its own."""
+    """The session of a worker with one broker. `run` runs as a separate task."""
 
     def __init__(
         self, broker_id: int, worker: Worker, *, context: Context, options: QueueOptions, session_id: str

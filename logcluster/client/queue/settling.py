@@ -1,7 +1,7 @@
-"""Telling brokers how deliveries ended, until it is known that they know.
+"""Sends settlements to brokers, and retries them until they are confirmed.
 
-What is settled in one turn of the event loop travels in one call for each broker. After a lost answer the same is said
-again: brokers answer a repeated settlement with what became of it (docs/protocol/queues.md).
+The settlements of one turn of the event loop are sent in one request per broker. After a lost response, the request is
+repeated; a broker responds to a repeated settlement with its original result (docs/protocol/queues.md).
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ GRACE_MS: Final = 1_000
 
 
 class Asked:
-    """One wish to settle, of any number of records; `future` has the outcome when all of them have theirs."""
+    """One settle call for any number of records. `future` completes when all of them have a result."""
 
     __slots__ = ("count", "deadline_ms", "error", "future", "left", "outcome", "refused_count")
 
@@ -71,7 +71,7 @@ class Asked:
 
 
 class Part:
-    """What one wish says of records that were delivered alike."""
+    """The part of a settle call that concerns one lease."""
 
     __slots__ = ("asked", "attempts", "lease", "offsets", "outcome", "transaction")
 
@@ -92,12 +92,12 @@ class Part:
 
 
 class Settler:
-    """One worker's.
+    """Batches and sends the settlements of one worker.
 
     Args:
-        broker_of: whom to tell of a place; None while nobody can be.
-        on_lost_session: a broker does not know the session.
-        on_refused: these records are not this worker's any more.
+        broker_of: returns the broker to notify for a partition; None while there is none.
+        on_lost_session: called when a broker does not know the session.
+        on_refused: called with records that this worker no longer holds.
     """
 
     def __init__(

@@ -1,7 +1,7 @@
-"""What runs for one open queue: sessions with all brokers that lead partitions of it, locks that are renewed, outcomes.
+"""The background work of one open queue: sessions with the partition leaders, lock renewal and settlement.
 
-`leases` knows what is held, `inbox` what of it waits for the application, `settling` tells brokers how it ended. This
-file keeps them together with the metadata and the time.
+`leases` tracks the held records, `inbox` buffers those that the application has not received, and `settling` sends the
+outcomes. This module connects them to the metadata and the clock.
 """
 
 from __future__ import annotations
@@ -53,10 +53,10 @@ LEAVE_MS_MAX: Final = 2_000
 
 
 class Worker:
-    """One entered queue.
+    """The state and tasks of one open queue.
 
     Args:
-        owner: to whom deliveries speak.
+        owner: the queue through which deliveries are settled.
     """
 
     def __init__(self, options: QueueOptions, owner: Owner, *, context: Context, scope: TaskScope) -> None:

@@ -1,1 +1,1 @@
-"""Records that come into their partition at a time."""
+"""The client side of delayed records."""

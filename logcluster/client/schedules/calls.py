@@ -1,4 +1,4 @@
-"""Calls to who keeps what is scheduled for a partition, and the names that scheduled records have."""
+"""Requests to the coordinators of delayed records, and the format of schedule ids."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ ID_SIZE_BYTES: Final = 16
 
 
 class ScheduleId(NamedTuple):
-    """What a scheduled record is called: `TOPIC-PARTITION-TIME-ID`."""
+    """The id of a delayed record: `TOPIC-PARTITION-TIME-ID`."""
 
     topic: str
     partition: int
@@ -47,7 +47,7 @@ class ScheduleId(NamedTuple):
 
 
 class ScheduleCoordinators(Coordinators):
-    """Finds who keeps the records of a partition, named `TOPIC-PARTITION`, and calls them."""
+    """Finds the coordinator for the delayed records of a partition, by the key `TOPIC-PARTITION`, and calls it."""
 
     def _service(self, stubs: Stubs) -> Any:
         return stubs.schedules

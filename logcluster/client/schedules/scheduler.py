@@ -1,7 +1,7 @@
-"""Sends a producer's scheduled records to who keeps them.
+"""Sends a producer's delayed records to their coordinators.
 
-Each record is a batch of its own as far as its future is concerned. For each partition one request is on its way at a
-time, and takes all that came meanwhile. A record keeps its id when it is sent again, so it is kept once.
+Each record has its own batch, which backs its future. One request per partition is in flight at a time, and the next
+carries all records that arrived meanwhile. A retried record keeps its id, so it is stored once.
 """
 
 from __future__ import annotations
@@ -51,11 +51,11 @@ class _Scheduled(NamedTuple):
 
 
 class Scheduler:
-    """Those of one producer.
+    """Buffers and sends the delayed records of one producer.
 
     Args:
-        accumulator: counts the bytes of all records without an outcome, and keeps what was lost.
-        on_freed: called when some of these bytes are free.
+        accumulator: counts the bytes of all unacknowledged records, and collects the failed ones.
+        on_freed: called when buffer space becomes free.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""When a record comes, and how long it is wanted, as users say it."""
+"""Validates and resolves the delivery time and the time to live of a record."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from logcluster.model.limits import SCHEDULE_AHEAD_MS_MAX
 
 
 class Timing(NamedTuple):
-    """The options of `Producer.send` that are about time."""
+    """The timing options of `Producer.send`."""
 
     deliver_at_ms: int | None
     delay_ms: int | None

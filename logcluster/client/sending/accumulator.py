@@ -1,24 +1,25 @@
-"""Batches per partition: which records wait, what may be sent now, and what an answer means for order and sequence.
+"""The batches of each partition: which records wait, what can be sent now, and how responses affect sequences.
 
-Pure: time comes as `now_ms`; `sender` carries out. The rules, per partition:
+Pure: time is passed as `now_ms`, and `sender` does the I/O. The rules for each partition:
 
-- A batch goes out at once when nothing is in flight; otherwise when it is full, closed by a flush, or `linger_ms` old.
-  So a lone record never waits, and under load batches fill while earlier ones are on their way.
-- At most `max_in_flight` batches are sent and unresolved; one only until the broker has accepted a first one, because a
-  broker takes any sequence from a producer it does not know; and nothing new while a retry or a batch to an older
-  leader is on its way. A failed one is sent again under the same sequence, in order,
-  before anything new; its records never change, because a broker knows duplicates by their exact range.
-- *Out of order* behind an unresolved batch is normal: it waits its turn.
-- When a sent batch is given up, there is a gap that the broker will not let later batches cross. Then a new producer
-  epoch begins for this partition alone, at sequence 0, but only when everything sent is resolved: a batch whose
-  outcome is unknown keeps its sequence until the broker has spoken, or it would be written twice.
-- A batch of several records that is too large for its topic is split, like a gap, and later ones are made smaller.
-- A batch behind a gap that is *certain* cannot have been written, whatever its own attempts seemed to say.
-- A queue belongs to one topic, not to its name: when the topic is gone, what waits is given up, and a topic created
-  again under the name has other queues. They begin a producer epoch that no earlier queue has used, at sequence 0: if
-  it should be the same topic after all, new records would otherwise be taken for duplicates of older ones.
-- In a transaction there is one producer epoch, given from outside, and no gap: with the first record that is lost
-  nothing of it counts any more. What is split keeps its range of sequences.
+- A batch is sent immediately if nothing is in flight; otherwise when it is full, flushed, or `linger_ms` old. A single
+  record therefore never waits, and under load batches fill while earlier ones are in flight.
+- At most `max_in_flight` batches are unresolved. The limit is one until the broker has accepted a first batch, because
+  a broker accepts any sequence from an unknown producer. No new batch is sent while a retry or a batch to an older
+  leader is in flight. A failed batch is resent with the same sequence, in order and before new ones. Its records never
+  change, because a broker detects duplicates by their exact sequence range.
+- An *out of order* error behind an unresolved batch is expected, and the batch is retried in order.
+- Giving up a sent batch leaves a sequence gap, and the broker rejects later batches. The partition then starts a new
+  producer epoch at sequence 0, but only when all sent batches are resolved. A batch with an unknown outcome keeps its
+  sequence until the broker responds; otherwise it could be written twice.
+- A batch of several records that is too large for its topic is split, which is handled like a gap. Later batches are
+  made smaller.
+- A batch behind a *certain* gap cannot have been written, whatever its own attempts suggested.
+- A queue belongs to a topic id, not to a name. When the topic is deleted, its waiting batches fail. A recreated topic
+  gets new queues, which start at sequence 0 with an unused producer epoch. If it turns out to be the same topic, new
+  records could otherwise be mistaken for duplicates.
+- A transaction has one externally assigned producer epoch and allows no gap: the first lost record fails the
+  transaction. A split batch keeps its sequence range.
 
 Sources: KIP-98, KIP-360, KAFKA-14034, librdkafka #4953 and #4382, Redpanda #3039.
 """
@@ -58,7 +59,7 @@ _by_order = attrgetter("order")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AccumulatorOptions:
-    """How a producer batches; see `Client.producer` for the meaning."""
+    """The batching options of a producer; see `Client.producer`."""
 
     batch_size_bytes: int
     buffer_size_bytes: int
@@ -72,7 +73,7 @@ class AccumulatorOptions:
 
 
 class WrittenBatch(NamedTuple):
-    """Records of a transaction that were written or are held; `order` is their place in the partition."""
+    """A written or held batch of a transaction. `order` is its position among the batches of its partition."""
 
     topic: str
     partition: int
@@ -188,7 +189,7 @@ class Accumulator:
 
 
 class PartitionQueue:
-    """The batches of one partition: waiting, sent, and to be sent again."""
+    """The batches of one partition: waiting, in flight, and due for a retry."""
 
     __slots__ = (
         "_accumulator",

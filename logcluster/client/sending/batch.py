@@ -18,7 +18,7 @@ from logcluster.record.compression import Compression
 
 
 class Waiter(Protocol):
-    """Somebody who waits for a batch; an asyncio future is one."""
+    """An object that waits for a batch, such as an asyncio future."""
 
     def done(self) -> bool: ...
 
@@ -65,8 +65,9 @@ class Batch:
     """Records of one partition that are written together.
 
     Args:
-        created_ms, deadline_ms: monotonic; after the deadline it is given up.
-        size_bytes_max: before compression; see `BatchBuilder`.
+        created_ms: the monotonic time of creation.
+        deadline_ms: the monotonic time after which the batch fails.
+        size_bytes_max: the size limit before compression; see `BatchBuilder`.
     """
 
     __slots__ = (

@@ -1,7 +1,7 @@
-"""Many records at once into batches that are open: what `send_many` does without a call of `send_nowait` for each.
+"""The fast path of `send_many`, which appends many records to open batches without calling `send_nowait` for each.
 
-Each function takes what is sure to go in, accounts for it, and leaves the first record that needs more thought to
-`Producer.send_nowait`: another batch, a full buffer, something that is no record.
+Each function appends and accounts for the records that certainly fit. It leaves the first special case to
+`Producer.send_nowait`: a new batch, a full buffer, or an invalid record.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""Brokers that cannot be connected to: one batch at a time finds out whether they are back.
+"""Tracks unreachable brokers, and lets one batch at a time test whether they are back.
 
-Making hundreds of batches ready for a broker that is gone, again and again, would take the time that is needed to
-follow its successors.
+Repeatedly preparing hundreds of batches for an unreachable broker would delay the switch to the new leaders.
 """
 
 from __future__ import annotations
@@ -15,12 +14,12 @@ from logcluster.model.probes import probe
 
 
 class Outages:
-    """See the top of the file; for one sender.
+    """The brokers that one sender cannot connect to.
 
     Args:
-        trial_ms: how long the one batch may take before another one is tried.
-        broker_epoch: of a broker's newest registration that is known. Another one is of another process, which the
-            controller has heard of: that is better to know than that its predecessor was gone.
+        trial_ms: how long a trial batch may take before another is sent.
+        broker_epoch: returns the latest known epoch of a broker. A new epoch means that the broker has restarted and
+            registered, which ends its outage.
     """
 
     def __init__(

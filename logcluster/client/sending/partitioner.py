@@ -1,8 +1,8 @@
-"""Which partition a record goes to.
+"""Chooses the partition of a record.
 
-With a key: Kafka's murmur2, so that every client of whatever language puts a key into the same partition.
-Without: sticky (KIP-480), one partition until its batch is closed, then another one, which fills batches well
-and spreads evenly over time. Pure; randomness is injected.
+A record with a key uses Kafka's murmur2 hash, so all clients map a key to the same partition. Records without a key use
+sticky partitioning (KIP-480): one partition until its batch is closed, then another. That fills batches and spreads
+records evenly over time. Pure; randomness is injected.
 """
 
 from __future__ import annotations

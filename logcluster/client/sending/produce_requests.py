@@ -1,7 +1,7 @@
-"""Produce requests as bytes: batches are put where protobuf has them, instead of being copied in and out of messages.
+"""Encodes produce requests directly as bytes, which avoids copying batches into and out of protobuf messages.
 
-Everything but the batches is still encoded by the generated classes. Protobuf lets fields come in any order, so that a
-batch may follow what else is said of its partition.
+The generated classes still encode everything except the batches. Protobuf allows fields in any order, so a batch can
+follow the other fields of its partition.
 """
 
 from __future__ import annotations

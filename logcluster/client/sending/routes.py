@@ -1,4 +1,4 @@
-"""Topics as a producer sees them: which partition a record goes to, and what becomes of topics that change."""
+"""A producer's view of its topics: routing records to partitions, and following topic changes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from logcluster.runtime import forks
 
 
 class _Queues(dict[int, PartitionQueue]):
-    """The queues of a topic by partition; each made for its first record, since most of a large topic may get none."""
+    """The queues of a topic by partition.
+
+    Each is created on first use, since a large topic may have idle partitions.
+    """
 
     __slots__ = ("_accumulator", "_topic", "_topic_id")
 
@@ -84,7 +87,7 @@ class Route:
 
 
 class Routes(dict[str, Route]):
-    """The topics of one producer by name; in a forked child none, so that no record joins a batch of the parent's."""
+    """The topics of one producer by name. It is empty in a forked child, so no record joins a batch of the parent."""
 
     __hash__ = object.__hash__  # type: ignore[assignment]  # for `forks`: one producer's are no other's
 

@@ -1,13 +1,12 @@
-"""Carries out what the accumulator decides: requests per leader, answers, timers, the producer id.
+"""Performs the I/O for the accumulator: requests to leaders, responses, timers and the producer id.
 
-Over the lane nothing waits for an answer: it is dealt with as it is read from the socket, so that a record alone takes
-as few turns of the event loop as possible. Over gRPC a task waits for each.
+On the lane, a response is handled as soon as it is read from the socket, so a single record needs as few turns of the
+event loop as possible. Over gRPC, a task waits for each response.
 
-All ready batches for one leader travel in one request. A lost connection, a stale leader or a request without an answer
-leads to a metadata refresh at once; batches go to the new leader as soon as it is known. A broker that keeps the
-connection but is silent does not hold batches: once the metadata names a newer leader, the request to the old one is
-cancelled and its batches, whose outcome is unknown, are sent again under their sequence. An answer to a batch that has
-its outcome already (its producer failed or was closed meanwhile) is ignored.
+All ready batches for one leader are sent in one request. A lost connection, a stale leader or a timeout triggers an
+immediate metadata refresh, and the batches go to the new leader as soon as it is known. A silent broker cannot hold
+batches back: when the metadata names a newer leader, the old request is cancelled, and its batches are resent with the
+same sequences. A response for a batch that is already finished (its producer failed or closed) is ignored.
 """
 
 from __future__ import annotations
@@ -75,12 +74,12 @@ class _Flight:
 
 
 class Sender:
-    """Sends the batches of one producer, all on the event loop: in `_drain`, and as answers come.
+    """Sends the batches of one producer. It runs on the event loop, in `_drain` and in response callbacks.
 
     Args:
-        on_fault: told of bugs in callbacks, as the scope's handler is of those in tasks.
+        on_fault: called for a bug in a callback, like the scope's handler for a bug in a task.
         acks: a value of the enum `Acks`.
-        timeout_ms: of one request.
+        timeout_ms: the timeout of one request.
     """
 
     def __init__(

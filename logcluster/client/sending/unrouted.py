@@ -1,7 +1,7 @@
-"""Records for topics that a producer does not know yet: they wait in the order of the calls, whatever method took them.
+"""Holds the records for topics whose metadata a producer does not have yet, in the order of the calls.
 
-The records of a topic wait as one batch without a partition. Once the topic is known they move to batches of its
-partitions; whoever holds their futures need not know.
+The records of a topic wait as one batch without a partition. When the metadata arrives, they move to the batches of
+their partitions, and their futures follow automatically.
 """
 
 from __future__ import annotations
@@ -55,11 +55,11 @@ class _Waiting:
 
 
 class UnroutedRecords:
-    """Those of one producer.
+    """The records of one producer that are waiting for topic metadata.
 
     Args:
-        append: for records whose topic is known by now.
-        on_failed: called when records were given up, and their bytes are free.
+        append: appends a record whose topic is now known.
+        on_failed: called when records have failed and their buffer space is free.
     """
 
     def __init__(

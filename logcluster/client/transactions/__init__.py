@@ -1,1 +1,1 @@
-"""Records and offsets that count together or not at all, as a client writes them."""
+"""The client side of transactions, which commit records and offsets atomically."""

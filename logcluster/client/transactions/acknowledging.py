@@ -1,4 +1,4 @@
-"""Records of queues that are accepted with a transaction."""
+"""Accepts queue records as part of a transaction."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Answers the cluster when it asks what has become of prepared transactions.
+"""Responds to the cluster's check-backs for undecided prepared transactions.
 
-The questions come over a stream that this client has opened to the coordinator of the name, so nothing has to reach
-the client; it is opened again wherever the coordinator is then. What the application decides is carried out here.
+Check-backs arrive on a stream that the client opens to the coordinator of the name, so the client needs no listener.
+The stream is reopened when the coordinator moves. This module also applies the application's decision.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Whether the transactions of a producer continue one another: without long pauses, in the same partitions.
+"""Detects whether the transactions of a producer follow one another without long pauses, in the same partitions.
 
-Then the coordinator lets the next one begin there unasked, which saves a round of calls. In return the producer begins
-it soon, or tells the coordinator that it begins anew. Pure; times are monotonic.
+The coordinator then starts the next transaction on those partitions implicitly, which saves a round trip. In return,
+the producer either starts it soon or notifies the coordinator of a fresh start. Pure; times are monotonic.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ Place = tuple[str, bytes, int]
 
 
 class Continuity:
-    """See the top of the file."""
+    """Tracks whether the next transaction of a producer can continue the previous one."""
 
     def __init__(self) -> None:
         self._last: TransactionIdentity | None = None

@@ -1,8 +1,7 @@
-"""One life of a transactional id: who it is to the cluster, and how its transactions end.
+"""One session of a transactional id: its producer id and epoch, and the completion of its transactions.
 
-Invariant: an identity serves one transaction. It is given out once, and comes back only when nothing was sent under it;
-otherwise the coordinator says what comes next. Whenever an answer is missing, the instance begins again, which aborts
-what it has left open.
+Invariant: an identity serves one transaction. It is reused only if nothing was sent with it; otherwise the coordinator
+assigns the next one. After a missing response, the instance initializes again, which aborts any open transaction.
 """
 
 from __future__ import annotations
@@ -33,12 +32,12 @@ need not wait: the next transaction aborts the one before it, or its timeout doe
 
 
 class Instance:
-    """See the top of the file.
+    """The state that the successive transactions of one producer share.
 
     Attributes:
-        current: the transaction that is open.
-        doubtful: one that was to be committed, without an answer.
-        prepared: what the id, a token, stands for, once the instance has begun.
+        current: the open transaction.
+        doubtful: a transaction whose commit got no response.
+        prepared: the prepared records, if the id is a token and the instance has started.
 
     Args:
         is_prepared: the id is the token of a prepared transaction.

@@ -1,8 +1,7 @@
-"""What is said of records and offsets that a transaction has lost. Pure.
+"""The errors for records and offsets that a transaction failed to write. Pure.
 
-Nothing of such a transaction is ever committed, whatever was written. So these errors are definite, also where nobody
-knows what a broker has done. `TransactionAborted` is said where the same transaction may succeed when it is run again;
-what would meet the same end keeps its own error.
+Such a transaction is never committed, so these errors are definite even if the outcome of a write is unknown. The error
+is `TransactionAborted` if running the transaction again may succeed; otherwise the original error is kept.
 """
 
 from __future__ import annotations

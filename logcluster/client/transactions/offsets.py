@@ -1,4 +1,4 @@
-"""Which consumers can have a part in a transaction."""
+"""Checks which consumers can take part in a transaction."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Prepared transactions: records that wait at the coordinator until somebody decides whether they exist.
+"""Prepared transactions, whose records wait at the coordinator until a client commits or aborts them.
 
-Committing appends them in one ordinary transaction with the token as transactional id, and its commit ends what was
-prepared. They are fetched once the id is ours: whoever has committed before has left nothing to fetch, and whoever is
-about to commit is fenced.
+A commit appends the records in an ordinary transaction whose transactional id is the token, and that transaction's
+commit completes the prepared one. The records are fetched only after the client has acquired the id. An earlier commit
+therefore leaves nothing to fetch, and a concurrent one is fenced.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Puts the records of a transaction aside: the coordinator keeps them until somebody decides whether they exist."""
+"""Sends the records of a transaction to the coordinator, which stores them until they are committed or aborted."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The producer of a transactional id: it sends through its transactions, one after the other."""
+"""The transactional producer, which sends through one transaction at a time."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from logcluster.wire.gen.logcluster.v1 import data_pb2
 
 
 class TransactionalProducer(Producer):
-    """Made by `Client.producer` with `transactional_id`. What users see of it is described at `Producer`.
+    """The producer that `Client.producer` creates for a `transactional_id`. `Producer` documents its interface.
 
     Args:
-        timeout_ms: a transaction that is open for longer is aborted by the cluster.
-        kind: of the transactions.
+        timeout_ms: how long a transaction may stay open before the cluster aborts it.
+        kind: the class of its transactions.
     """
 
     def __init__(

@@ -1,7 +1,7 @@
-"""One transaction: a producer of its own, that writes under the epoch which the transaction is named by.
+"""One transaction: a separate producer that writes with the epoch which identifies the transaction.
 
-Nothing outlives it. Its batches, its requests and whoever still waits end with it, so no record can ever get into the
-next one. The coordinator is asked to commit only when every record has its acknowledgement.
+Its batches, requests and waiters all end with it, so no record can enter the next transaction. The commit is sent to
+the coordinator only after every record is acknowledged.
 """
 
 from __future__ import annotations
