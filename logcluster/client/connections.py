@@ -54,7 +54,7 @@ Response = TypeVar("Response")
 _ATTEMPT_MS_FIRST = 1_000
 _ATTEMPT_MS_MAX = 4_000
 _REMEMBER_FAILURE_MS = 2_000
-_TELL_AGAIN_MS = 60_000
+_LOG_INTERVAL_MS = 60_000
 
 SILENCE_MS: Final = 2_500
 """A broker that was not heard for so long is asked whether it is there; it shows that every two seconds by itself."""
@@ -183,7 +183,7 @@ class Connections:
         self._diagnose = diagnose
         self._stubs: dict[tuple[Carrier, Endpoint], Stubs] = {}
         self._failed_at_ms: dict[tuple[Carrier, Endpoint], int] = {}
-        self._refusals_told_ms: dict[int, int] = {}
+        self._refusals_logged_ms: dict[int, int] = {}
         self.is_closed = False
 
     def stubs(self, broker_id: int) -> Stubs:
@@ -203,9 +203,9 @@ class Connections:
         """A call to the broker failed for want of a connection: others are asked first for a while."""
         if error is not None and has_no_place(error):
             now_ms = self._clock.monotonic_ms()
-            if now_ms - self._refusals_told_ms.get(broker_id, now_ms - _TELL_AGAIN_MS) >= _TELL_AGAIN_MS:
+            if now_ms - self._refusals_logged_ms.get(broker_id, now_ms - _LOG_INTERVAL_MS) >= _LOG_INTERVAL_MS:
                 # What only this broker can do waits until it has a place, which may take long.
-                self._refusals_told_ms[broker_id] = now_ms
+                self._refusals_logged_ms[broker_id] = now_ms
                 logger.warning("%s; retrying", error.message)
         broker = self._cache.brokers.get(broker_id)
         if broker is not None:

@@ -76,7 +76,7 @@ class Consumer:
         self._deliveries = Deliveries(self._max_records)
         self._source = self._make_source(self._subscription, self._deliveries, self._scope)
         self._fetcher: Fetcher | None = None
-        self._pace = LoopYield(self._clock)
+        self._loop_yield = LoopYield(self._clock)
         self._is_stopping = False
         self._chunk: Chunk | None = None
 
@@ -147,7 +147,7 @@ class Consumer:
     async def _records(self, renew: Renew) -> AsyncGenerator[ConsumerRecord, None]:
         try:
             while True:
-                for record in self._deliveries.loop(self._pace.run, self._pace.looked_ms):
+                for record in self._deliveries.loop(self._loop_yield.run, self._loop_yield.looked_ms):
                     yield record
                 await self._ask_for_more()
                 if not self._deliveries.has_ready and not await self._load():
@@ -213,7 +213,7 @@ class Consumer:
                         return
                     records = take(self._deliveries, max_records)
                 if records:
-                    self._deliveries.arrived(self._pace.looked_ms, records)
+                    self._deliveries.arrived(self._loop_yield.looked_ms, records)
                 if records or deadline_ms is not None:
                     yield records
         except GeneratorExit:
@@ -231,7 +231,7 @@ class Consumer:
         await self._ask_for_more()
         if not self._deliveries.has_ready and not await self._load():
             return None
-        return self._deliveries.loop_elsewhere(max_records, self._pace.looked_ms)
+        return self._deliveries.loop_elsewhere(max_records, self._loop_yield.looked_ms)
 
     def seen(self, count: int) -> None:
         """Record how many records of `take_loop` the other thread saw before it was interrupted.
@@ -249,7 +249,7 @@ class Consumer:
         while not (records := self._deliveries.take(max_records)):
             if not await self._load():
                 return None
-        self._deliveries.arrived(self._pace.looked_ms, records)
+        self._deliveries.arrived(self._loop_yield.looked_ms, records)
         return records
 
     def give_back(self, records: Sequence[ConsumerRecord] | RecordColumns) -> None:
@@ -311,7 +311,7 @@ class Consumer:
             deliveries.undo(len(records))
             raise
         if records:
-            deliveries.arrived(self._pace.looked_ms)
+            deliveries.arrived(self._loop_yield.looked_ms)
         return records
 
     async def _ask_for_more(self) -> None:
@@ -323,13 +323,13 @@ class Consumer:
         if self._source.is_overdue:
             await self._source.leave_overdue()
         self._deliveries.processed()
-        if self._pace.is_turn_due():
+        if self._loop_yield.is_turn_due():
             await self._let_others_run()
 
     async def _let_others_run(self) -> None:
         """Let the event loop do what has become due."""
         await self._clock.sleep_ms(self._source.turn_ms)
-        self._pace.loop_ran()
+        self._loop_yield.loop_ran()
 
     # Making more ready.
 
@@ -374,7 +374,7 @@ class Consumer:
             if self._is_late(deadline_ms):
                 return True
             await self._wait(fetcher, deadline_ms)
-            self._pace.loop_ran()
+            self._loop_yield.loop_ran()
         return True
 
     async def _current_chunk(self, fetcher: Fetcher) -> Chunk | None:
@@ -385,7 +385,7 @@ class Consumer:
                 return None
             # However fast records come, the loop gets its turn, and the next fetch goes out meanwhile.
             await self._clock.sleep_ms(0)
-            self._pace.loop_ran()
+            self._loop_yield.loop_ran()
         return self._chunk
 
     async def _wait(self, fetcher: Fetcher, deadline_ms: int | None) -> None:

@@ -290,7 +290,7 @@ class Metadata:
                 doublings = min(self._failures, _FAILURE_DOUBLINGS_MAX)
                 self._not_before_ms = began_ms + (self._refresh_interval_ms_min << doublings)
                 self._finished = ticket
-                self._tell()
+                self._announce_change()
         finally:
             self._is_running = False
             if self._scope.is_closed:
@@ -334,7 +334,7 @@ class Metadata:
         elif has_news:  # else whoever still fails to reach a leader asks again
             self._awaited = {**awaited, **self._awaited}
 
-    def _tell(self) -> None:
+    def _announce_change(self) -> None:
         self._notify()
         self._wake()
 

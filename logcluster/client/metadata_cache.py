@@ -140,7 +140,7 @@ class Answer:
     missing_topics: tuple[str, ...] = ()
     """Asked for and unknown to the broker."""
     refused_topics: tuple[tuple[str, LogClusterError], ...] = ()
-    """Asked for and not described for another reason, usually a missing right."""
+    """Asked for and not described for another reason, usually a missing permission."""
 
 
 class _Topic:

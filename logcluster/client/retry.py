@@ -112,14 +112,14 @@ async def retry(
     has_stood_still = False
     while True:
         attempt += 1
-        begun_ms = clock.monotonic_ms()
-        left_ms = max(1, deadline_ms - begun_ms)
+        started_ms = clock.monotonic_ms()
+        left_ms = max(1, deadline_ms - started_ms)
         try:
             return await call(left_ms)
         except LogClusterError as error:
             if on_failure is not None:
                 on_failure(error)
-            late_ms = clock.monotonic_ms() - begun_ms - left_ms
+            late_ms = clock.monotonic_ms() - started_ms - left_ms
             if late_ms >= STANDSTILL_MS_MIN:
                 # The attempt had none of its time, as far as anybody knows: once, it gets it again.
                 deadline_ms += late_ms + (0 if has_stood_still else left_ms)
@@ -127,8 +127,8 @@ async def retry(
             delay_ms = max(policy.delay_ms(attempt, generator), retry_after_ms(error))
             if not is_worth_it(error) or clock.monotonic_ms() + delay_ms >= deadline_ms:
                 raise
-        begun_ms = clock.monotonic_ms()
+        started_ms = clock.monotonic_ms()
         await clock.sleep_ms(delay_ms)
-        late_ms = clock.monotonic_ms() - begun_ms - delay_ms
+        late_ms = clock.monotonic_ms() - started_ms - delay_ms
         if late_ms >= STANDSTILL_MS_MIN:
             deadline_ms += late_ms

@@ -12,7 +12,7 @@ from logcluster.runtime.log_rate_limit import LogRateLimit
 
 logger = logging.getLogger("logcluster.client")
 
-TOLD_INTERVAL_MS: Final = 60_000
+LOG_INTERVAL_MS: Final = 60_000
 
 
 class Throttling:
@@ -26,7 +26,7 @@ class Throttling:
         self._clock = clock
         self._doing = doing
         self._until_ms: dict[int, int] = {}
-        self._told = LogRateLimit(clock, TOLD_INTERVAL_MS)
+        self._log_limit = LogRateLimit(clock, LOG_INTERVAL_MS)
         self.error = Overloaded(
             f"the broker is throttling this client, which {doing} more than its quota allows",
             hint="`logcluster quota ls` shows the quotas",
@@ -40,7 +40,7 @@ class Throttling:
         probe("client.throttling.slowed_down")
         until_ms = self._clock.monotonic_ms() + throttle_ms
         self._until_ms[broker_id] = max(until_ms, self._until_ms.get(broker_id, 0))
-        if self._told.is_due():
+        if self._log_limit.is_due():
             logger.warning(
                 "broker %d is throttling this client for %d ms: it %s more than its quota allows",
                 broker_id,

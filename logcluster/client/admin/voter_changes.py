@@ -39,7 +39,7 @@ async def change_voter(
     """
     request = _request(change, node_id, address)
     deadline_ms = clock.monotonic_ms() + timeout_ms
-    is_begun = False
+    has_started = False
     while True:
         try:
             if (await ask(request)).done:
@@ -54,10 +54,10 @@ async def change_voter(
                 return True
             raise repeated.error from repeated
         except NotFound:
-            if change == "remove" and is_begun:
+            if change == "remove" and has_started:
                 return True
             raise
-        is_begun = True
+        has_started = True
         if not wait:
             return False
         if clock.monotonic_ms() >= deadline_ms:

@@ -403,7 +403,7 @@ class SingleDeliveries:
         # By partition, offsets with the partition's `moves` when they were delivered.
         self._unprocessed: dict[PartitionState, dict[int, int]] = {}
         self._released: dict[PartitionState, dict[int, int]] = {}
-        self._begun: dict[PartitionState, int] = {}
+        self._last_started: dict[PartitionState, int] = {}
         self._finishing: set[PartitionState] = set()
 
     def delivered(self, state: PartitionState, offset: int) -> None:
@@ -414,7 +414,7 @@ class SingleDeliveries:
         """A handler is about to have a record; False: it was released."""
         if offset not in self._unprocessed.get(state, ()):
             return False
-        self._begun[state] = max(offset, self._begun.get(state, -1))
+        self._last_started[state] = max(offset, self._last_started.get(state, -1))
         return True
 
     def processed(self, state: PartitionState, offset: int) -> None:
@@ -441,7 +441,7 @@ class SingleDeliveries:
     def finish(self, state: PartitionState) -> None:
         """Process what was begun of a partition, and what lies before it, and no more."""
         self._finishing.add(state)
-        begun = self._begun.get(state, -1)
+        begun = self._last_started.get(state, -1)
         for offset in [offset for offset in self._unprocessed.get(state, ()) if offset > begun]:
             self.released(state, offset)
 
@@ -467,5 +467,5 @@ class SingleDeliveries:
             found = firsts.setdefault(state, {})
             for offset, moves in offsets.items():
                 found[moves] = min(offset, found.get(moves, offset))
-        self._unprocessed, self._released, self._begun, self._finishing = {}, {}, {}, set()
+        self._unprocessed, self._released, self._last_started, self._finishing = {}, {}, {}, set()
         return count, firsts

@@ -89,7 +89,7 @@ class Assignment(PartitionSource):
         self._deliveries = deliveries
         self._on_failed = on_failed
         self._fetcher: Fetcher | None = None
-        self._second_loop: BackgroundLoop | None = None
+        self._background_loop: BackgroundLoop | None = None
         self._has_progress = asyncio.Event()
         """The application has processed something."""
         deliveries.on_processed = self._has_progress.set
@@ -108,15 +108,15 @@ class Assignment(PartitionSource):
             f"`logcluster group reset {shlex.quote(self._options.member.group)} --to beginning`"
         )
         if self._context.standby is not None:
-            self._second_loop = self._context.standby.loop()
-            keeper = BackgroundHeartbeat(
+            self._background_loop = self._context.standby.loop()
+            heartbeat = BackgroundHeartbeat(
                 self.application,
                 clock=self._clock,
                 connect=self._context.standby.connect,
-                where=self._second_loop.first_loop_is_at,
+                where=self._background_loop.first_loop_is_at,
             )
-            self.member.on_membership = keeper.note
-            self._second_loop.start(keeper.run)
+            self.member.on_membership = heartbeat.note
+            self._background_loop.start(heartbeat.run)
         self.member.start()
         if self._options.auto_commit_interval_ms is not None:
             fetcher.spawn(self._commit_now_and_then(self._options.auto_commit_interval_ms), name="commits")
@@ -164,8 +164,8 @@ class Assignment(PartitionSource):
             await _call(self._options.on_revoked, self._names(self.partitions))
             await self.member.leave()
         finally:
-            if self._second_loop is not None:
-                await self._second_loop.close()
+            if self._background_loop is not None:
+                await self._background_loop.close()
 
     # -- what the membership asks for --------------------------------------------------------------------------------
 

@@ -36,7 +36,7 @@ HELD_MS_MIN: Final = LOOK_MS + 50
 STREAM_PAUSE_MS: Final = 200
 
 
-class Said(NamedTuple):
+class LastHeartbeat(NamedTuple):
     """What a member's last heartbeat comes to."""
 
     again: pb.HeartbeatRequest
@@ -48,7 +48,7 @@ class Said(NamedTuple):
 class BackgroundHeartbeat:
     """The background heartbeat of one consumer.
 
-    The main loop replaces `said` as a whole; all other state belongs to the background loop.
+    The main loop replaces `last` as a whole; all other state belongs to the background loop.
 
     Args:
         connect: returns a client for the loop on which `run` runs.
@@ -63,13 +63,13 @@ class BackgroundHeartbeat:
         connect: Connect,
         where: Callable[[], str],
     ) -> None:
-        self.said: Said | None = None
+        self.last: LastHeartbeat | None = None
         """None: there is no membership to keep."""
         self._application = application
         self._clock = clock
         self._connect = connect
         self._where = where
-        self._said_ms = 0
+        self._sent_ms = 0
         self._over = ""
         """A member id of which the coordinator does not want to hear any more."""
         self._held_stream = ""
@@ -78,12 +78,12 @@ class BackgroundHeartbeat:
     def note(self, membership: Membership) -> None:
         """The member has heard an answer, or has ended."""
         if not membership.is_member:
-            self.said = None
+            self.last = None
             return
         again = pb.HeartbeatRequest(
             group=membership.options.group, member_id=membership.member_id, member_epoch=membership.member_epoch
         )
-        self.said = Said(again, membership.leaving(), membership.heartbeat_interval_ms)
+        self.last = LastHeartbeat(again, membership.leaving(), membership.heartbeat_interval_ms)
 
     # -- on the second loop ----------------------------------------------------------------------------------------
 
@@ -93,35 +93,35 @@ class BackgroundHeartbeat:
             calls: CoordinatorCalls | None = None
             scope = TaskScope("client/keeper")
             while True:
-                await self._clock.sleep_ms(1_000 if self.said is None else max(1, self.said.interval_ms // 4))
-                said = self.said
-                if said is None or not self._is_due(said):
+                await self._clock.sleep_ms(1_000 if self.last is None else max(1, self.last.interval_ms // 4))
+                last = self.last
+                if last is None or not self._is_due(last):
                     continue
                 try:
                     if calls is None:
                         calls = CoordinatorCalls(await stack.enter_async_context(self._connect()))
                         await stack.enter_async_context(scope)
-                    await self._say(said, calls, scope)
+                    await self._send(last, calls, scope)
                 except LogClusterError as error:
-                    logger.debug("group %s: background heartbeats failed: %s", said.again.group, error.message)
+                    logger.debug("group %s: background heartbeats failed: %s", last.again.group, error.message)
 
-    def _is_due(self, said: Said) -> bool:
+    def _is_due(self, last: LastHeartbeat) -> bool:
         held_ms = self._application.loop_silent_ms
-        if held_ms < max(HELD_MS_MIN, said.interval_ms // 2):
+        if held_ms < max(HELD_MS_MIN, last.interval_ms // 2):
             self._has_warned = False
             return False
-        return said.again.member_id != self._over and self._clock.monotonic_ms() - self._said_ms >= said.interval_ms
+        return last.again.member_id != self._over and self._clock.monotonic_ms() - self._sent_ms >= last.interval_ms
 
-    async def _say(self, said: Said, calls: CoordinatorCalls, scope: TaskScope) -> None:
+    async def _send(self, last: LastHeartbeat, calls: CoordinatorCalls, scope: TaskScope) -> None:
         """Send a heartbeat, or the last one.
 
         Raises:
             LogClusterError: it was not heard; there will be another.
         """
-        request = said.again
+        request = last.again
         is_over = self._application.is_over_limit
         if is_over:
-            request = said.goodbye
+            request = last.goodbye
         else:
             request.processing_since_ms = self._application.processing_since_ms
             self._warn(request)
@@ -134,7 +134,7 @@ class BackgroundHeartbeat:
         except LogClusterError as error:
             calls.note(request.group, error)
             raise
-        self._said_ms = self._clock.monotonic_ms()
+        self._sent_ms = self._clock.monotonic_ms()
         if is_over:
             self._over = request.member_id
         elif self._held_stream != request.member_id:

@@ -265,7 +265,7 @@ class GroupConsumer(Consumer):
             call = traced(call, group=self._group_options.member.group)
 
         async def handle(record: ConsumerRecord) -> None:
-            if self._pace.is_turn_due():
+            if self._loop_yield.is_turn_due():
                 await self._let_others_run()
             with self._assignment.application.handling():
                 await call(record)

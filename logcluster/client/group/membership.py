@@ -68,7 +68,7 @@ class Membership:
         self.is_settled = False
         self.heartbeat_interval_ms = 1_000
         self._new_id = new_id
-        self._said: frozenset[AssignedPartition] | None = None
+        self._reported: frozenset[AssignedPartition] | None = None
         self._assignment_version = 0
 
     @property
@@ -79,7 +79,7 @@ class Membership:
     @property
     def has_news(self) -> bool:
         """Does the member have something to say that need not wait for the next heartbeat's time?"""
-        return not self.is_member or self._said != self.owned
+        return not self.is_member or self._reported != self.owned
 
     # -- what to say ---------------------------------------------------------------------------------------------
 
@@ -104,7 +104,7 @@ class Membership:
             request.rebalance_timeout_ms = options.rebalance_timeout_ms
             return request
         request.assignment_version = self._assignment_version
-        if self._said != self.owned:
+        if self._reported != self.owned:
             request.owned.CopyFrom(to_assignment(self.owned))
         return request
 
@@ -132,7 +132,7 @@ class Membership:
         self.is_settled = response.is_settled
         self._assignment_version = response.assignment_version
         if request.HasField("owned"):
-            self._said = from_assignment(request.owned)
+            self._reported = from_assignment(request.owned)
         if not response.HasField("assignment"):
             return False
         may_have = from_assignment(response.assignment)
@@ -157,7 +157,7 @@ class Membership:
             self.member_id = self._new_id()
         self.member_epoch = JOIN_EPOCH
         self.may_have = self.owned = frozenset()
-        self._said = None
+        self._reported = None
         self.is_settled = False
         return lost
 

@@ -80,7 +80,7 @@ class Inbox:
     def has_taken(self) -> None:
         """Something was taken from `ready`: is there room for more?"""
         if self._fetchers and self._is_low:
-            self._tell(self._fetchers)
+            self._wake_all(self._fetchers)
             self._fetchers = []
 
     async def wait(self) -> None:
@@ -168,7 +168,7 @@ class Inbox:
                 count -= 1
 
     @staticmethod
-    def _tell(waiters: list[asyncio.Future[None]]) -> None:
+    def _wake_all(waiters: list[asyncio.Future[None]]) -> None:
         for waiter in waiters:
             if not waiter.done():
                 waiter.set_result(None)

@@ -13,7 +13,7 @@ from logcluster.model.ids import TopicPartition
 
 if TYPE_CHECKING:
     from logcluster.client.queue.delivery import Delivery, Outcome, Owner
-    from logcluster.client.queue.settling import Asked
+    from logcluster.client.queue.settling import SettleCall
 
 OLD_MS: Final = 60_000
 """Records that the application has had for so long are reported."""
@@ -96,7 +96,7 @@ class Lease:
         """Of the one that has last done what was said of some of them."""
         self.locked_ms = acquired_ms
         """Since when, at least, the lock is counted; moves when it is renewed."""
-        self.outcomes: dict[int, Asked] = {}
+        self.outcomes: dict[int, SettleCall] = {}
         """By offset, the first settlement of each delivery outside of transactions."""
         self.intended: dict[int, Outcome] = {}
         """By offset, outcomes of `nack` and `reject` calls that have not been awaited yet. Any thread may add one."""

@@ -60,7 +60,7 @@ class Queue:
         self._clock = context.clock
         self._scope = TaskScope("client/queue")
         self._worker: Worker | None = None
-        self._pace = LoopYield(context.clock)
+        self._loop_yield = LoopYield(context.clock)
         self._processing: Processing | None = None
         self._closing = asyncio.Lock()
         self._is_stopping = False
@@ -250,18 +250,18 @@ class Queue:
         """
         worker = self._open()
         inbox = worker.inbox
-        if self._pace.is_turn_due():
-            if (wait_ms := inbox.wait_ms(self._pace.looked_ms)) is not None:
+        if self._loop_yield.is_turn_due():
+            if (wait_ms := inbox.wait_ms(self._loop_yield.looked_ms)) is not None:
                 inbox.waited(wait_ms)
             await self._clock.sleep_ms(0)
-            self._pace.loop_ran()
+            self._loop_yield.loop_ran()
         if not inbox.ready:
-            inbox.came_back(self._pace.looked_ms)
+            inbox.came_back(self._loop_yield.looked_ms)
         deadline_ms = None if timeout_ms is None else self._clock.monotonic_ms() + timeout_ms
         while not self._is_stopping:
             worker.raise_problem()
             if inbox.ready and (deliveries := inbox.take(len(inbox.ready) if max_records is None else max_records)):
-                inbox.taken_ms = self._pace.looked_ms
+                inbox.taken_ms = self._loop_yield.looked_ms
                 if self._options.processing_timeout_ms is not None:
                     worker.leases.taken(deliveries, self._clock.monotonic_ms())
                 return deliveries
@@ -277,7 +277,7 @@ class Queue:
                         await inbox.wait()
                 except TimeoutError:
                     pass
-            self._pace.loop_ran()
+            self._loop_yield.loop_ran()
         return None
 
     def take_from_thread(self) -> Delivery | None:

@@ -136,7 +136,7 @@ class Session:
         messages = aiter(stream)
         try:
             async with asyncio.timeout(OPEN_MS_MAX / 1000):
-                self._heard(await anext(messages))
+                self._on_message(await anext(messages))
         except TimeoutError:
             raise RequestTimedOut(f"broker {self.broker_id} did not open the session in time") from None
         except StopAsyncIteration:
@@ -177,7 +177,7 @@ class Session:
                 held.ranges.add(first_offset=first_offset, last_offset=last_offset, delivery_count=delivery_count)
         return request
 
-    def _heard(self, message: pb.OpenQueueSessionResponse) -> None:
+    def _on_message(self, message: pb.OpenQueueSessionResponse) -> None:
         self.lock_duration_ms = message.lock_duration_ms
         self.is_paused = message.is_paused
         known = {(stall.topic, stall.partition): stall.reason for stall in self.stalls}
@@ -203,7 +203,7 @@ class Session:
 
     async def _follow(self, messages: Any) -> None:
         async for message in messages:
-            self._heard(message)
+            self._on_message(message)
             self._context.metadata.request_refresh()  # perhaps other partitions are led there
         raise RequestTimedOut(f"broker {self.broker_id} closed the session")
 

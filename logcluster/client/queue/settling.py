@@ -37,7 +37,7 @@ CALL_MS_MAX: Final = 30_000
 GRACE_MS: Final = 1_000
 
 
-class Asked:
+class SettleCall:
     """One settle call for any number of records. `future` completes when all of them have a result."""
 
     __slots__ = ("count", "deadline_ms", "error", "future", "left", "outcome", "refused_count")
@@ -77,7 +77,7 @@ class Part:
 
     def __init__(
         self,
-        asked: Asked,
+        asked: SettleCall,
         lease: Lease,
         offsets: Sequence[int],
         outcome: Outcome,
@@ -148,7 +148,7 @@ class Settler:
         if not offsets:
             future.set_result(None)
             return future
-        asked = Asked(future, outcome, deadline_ms=self._clock.monotonic_ms() + self._timeout_ms)
+        asked = SettleCall(future, outcome, deadline_ms=self._clock.monotonic_ms() + self._timeout_ms)
         asked.left = len(offsets)
         for lease, of_lease in offsets.items():
             asked.count += len(of_lease)
@@ -285,11 +285,11 @@ class Settler:
         is_doubtful = isinstance(error, UnknownTopicOrPartition | UnknownTopicId) and not self._context.cache.is_gone(
             place.topic, place.topic_id
         )
-        is_told_again = error.retriable or not error.definite or isinstance(error, QueueSessionNotFound) or is_doubtful
+        is_retried = error.retriable or not error.definite or isinstance(error, QueueSessionNotFound) or is_doubtful
         again = []
         for part in parts:
             part.attempts += 1
-            if not is_told_again:
+            if not is_retried:
                 self._end(part, error)
             elif self._clock.monotonic_ms() >= part.asked.deadline_ms:
                 self._end(part, _timed_out(part, error))

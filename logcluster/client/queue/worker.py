@@ -79,8 +79,8 @@ class Worker:
         self._sessions: dict[int, tuple[Session, asyncio.Task[None]]] = {}
         self._news = asyncio.Event()
         self._renewing: set[Place] = set()
-        self._keeper: BackgroundRenewal | None = None
-        self._second_loop: BackgroundLoop | None = None
+        self._background_renewal: BackgroundRenewal | None = None
+        self._background_loop: BackgroundLoop | None = None
         self.settler = Settler(
             context,
             scope,
@@ -141,29 +141,29 @@ class Worker:
         except TimeoutError:
             errors = [session.error for session, _ in self._sessions.values() if session.error is not None]
             raise errors[0] if errors else RequestTimedOut("no partition of the queue has a leader") from None
-        self._start_keeper()
+        self._start_background_renewal()
         self._scope.spawn(self._keep(), name="keep")  # it is known now how long a lock lasts
 
-    def _start_keeper(self) -> None:
+    def _start_background_renewal(self) -> None:
         """Have somebody there for when the application does not let go of the event loop."""
         standby = self._context.standby
         if standby is not None:
-            self._second_loop = standby.loop()
-            self._keeper = BackgroundRenewal(
+            self._background_loop = standby.loop()
+            self._background_renewal = BackgroundRenewal(
                 self.leases,
                 clock=self._clock,
                 connect=standby.connect,
-                where=self._second_loop.first_loop_is_at,
+                where=self._background_loop.first_loop_is_at,
                 processing_timeout_ms=self._options.processing_timeout_ms,
             )
             self._note_sessions()
-            self._second_loop.start(self._keeper.run)
+            self._background_loop.start(self._background_renewal.run)
 
     def _note_sessions(self) -> None:
-        if self._keeper is not None:
+        if self._background_renewal is not None:
             opened = {broker_id: session for broker_id, (session, _) in self._sessions.items() if session.is_open}
-            self._keeper.sessions = {broker_id: session.opening() for broker_id, session in opened.items()}
-            self._keeper.renewal_ms = self._renewal_ms
+            self._background_renewal.sessions = {broker_id: session.opening() for broker_id, session in opened.items()}
+            self._background_renewal.renewal_ms = self._renewal_ms
 
     async def end(self) -> None:
         """Wait for the outcomes of what was settled, and give everything else back, which is no failure."""
@@ -187,8 +187,8 @@ class Worker:
         ]
         if leaving:
             await asyncio.wait(leaving)
-        if self._second_loop is not None:
-            await self._second_loop.close()
+        if self._background_loop is not None:
+            await self._background_loop.close()
 
     async def _leave(self, session: Session) -> None:
         request = pb.SettleRecordsRequest(group=self._options.group, session_id=self.session_id, end_session=True)
@@ -221,7 +221,7 @@ class Worker:
         self._failure = UnknownServerError(f"the queue failed: {error!r}", hint="this is a bug in the client")
         self._failure.__cause__ = error
         self.settler.end(self._failure)
-        self._tell(self._failure)
+        self._report_problem(self._failure)
 
     # Brokers.
 
@@ -257,7 +257,9 @@ class Worker:
         cache = self._context.cache
         if cache.is_gone(place.topic, place.topic_id):
             if cache.is_missing(place.topic):
-                self._tell(UnknownTopicOrPartition(f"topic {place.topic!r} no longer exists", topic=place.topic))
+                self._report_problem(
+                    UnknownTopicOrPartition(f"topic {place.topic!r} no longer exists", topic=place.topic)
+                )
             self.leases.drop(place)
             self.inbox.drop_lost()
             return
@@ -320,7 +322,7 @@ class Worker:
         else:
             self._drop_prefetched(session.broker_id)
             self.settler.refuse(session.broker_id, error)
-            self._tell(error)
+            self._report_problem(error)
 
     def _drop_prefetched(self, broker_id: int) -> None:
         """Records of a refused session could not be settled, and go to other workers: do not start on them."""
@@ -335,7 +337,7 @@ class Worker:
         if session is not None:
             session.open_anew()
 
-    def _tell(self, problem: LogClusterError) -> None:
+    def _report_problem(self, problem: LogClusterError) -> None:
         self.problem = problem
         self._news.set()
         self.inbox.tell()
@@ -382,8 +384,8 @@ class Worker:
             look_ms = min(renewal_ms, limit_ms or LOOK_MS_MAX, LOOK_MS_MAX) // 2
             await self._clock.sleep_ms(max(look_ms, LOOK_MS_MIN))
             now_ms = self._clock.monotonic_ms()
-            if self._keeper is not None:
-                self._keeper.ran_ms, self._keeper.renewal_ms = now_ms, renewal_ms
+            if self._background_renewal is not None:
+                self._background_renewal.ran_ms, self._background_renewal.renewal_ms = now_ms, renewal_ms
             if limit_ms is not None:
                 self._give_up_overdue(now_ms - limit_ms)
             self._give_back_stuck(now_ms)

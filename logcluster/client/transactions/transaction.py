@@ -48,7 +48,7 @@ logger = logging.getLogger("logcluster.client")
 
 _CLOSE_LAST: Final = "leave the transaction's block before closing the producer or its client"
 _State = Literal["new", "open", "ending", "doubtful", "commit", "abort", "prepared"]
-_ANSWERS: Final[dict[_State, tuple[str, str]]] = {
+_STATE_ERRORS: Final[dict[_State, tuple[str, str]]] = {
     "new": ("the transaction has not started", "use it with `async with producer.transaction() as txn`"),
     "ending": (
         "the transaction is being committed or aborted",
@@ -105,7 +105,7 @@ class Transaction(Producer):
         """Records of queues."""
         self._accepted: dict[Queue, list[Delivery]] = {}
         """Those that their leaders have confirmed."""
-        self._doubt = Doubt("the transaction was committed", hint=_ANSWERS["doubtful"][1])
+        self._doubt = Doubt("the transaction was committed", hint=_STATE_ERRORS["doubtful"][1])
         self._sending_count = 0
         self._all_sent: asyncio.Future[None] | None = None
 
@@ -176,7 +176,7 @@ class Transaction(Producer):
         return offsets
 
     def _refusal(self) -> InvalidTransactionState:
-        message, hint = _ANSWERS.get(self._state, ("the transaction has already started", ""))
+        message, hint = _STATE_ERRORS.get(self._state, ("the transaction has already started", ""))
         error = InvalidTransactionState(message, hint=hint)
         return error if self._state == "doubtful" else misuse(error)
 
@@ -492,13 +492,13 @@ class Transaction(Producer):
         else:
             self._instance.release(self, unused=self._identity)
         self._state = "commit" if failure is None else "abort"
-        await self._tell_consumers()
+        await self._notify_consumers()
         if failure is not None:
             raise failure
 
     @staticmethod
     def _unknown(error: LogClusterError) -> LogClusterError:
-        message, hint = _ANSWERS["doubtful"]
+        message, hint = _STATE_ERRORS["doubtful"]
         return RequestTimedOut(f"{message}: {error.message}", hint=hint)
 
     async def settle(self) -> None:
@@ -546,9 +546,9 @@ class Transaction(Producer):
                 await self._instance.abort(self._identity)
         finally:
             self._instance.release(self, unused=None if has_sent else self._identity)
-            await self._tell_consumers()
+            await self._notify_consumers()
 
-    async def _tell_consumers(self) -> None:
+    async def _notify_consumers(self) -> None:
         outcome = self.outcome
         assert outcome is not None
         for offsets in self._offsets:

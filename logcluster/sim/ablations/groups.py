@@ -210,7 +210,7 @@ ABLATIONS: Final = (
         expected=frozenset({"evicted-within-limits", "handled-again"}),
         dormant="faults of a run evict members, too, and excuse what comes again; a scenario shows it without faults",
         patch=Patch(
-            Edit(BackgroundHeartbeat._is_due, "return said.again.member_id != self._over and", "return False and")
+            Edit(BackgroundHeartbeat._is_due, "return last.again.member_id != self._over and", "return False and")
         ),
     ),
 )
