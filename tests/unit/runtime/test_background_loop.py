@@ -48,7 +48,7 @@ async def test_the_line_that_keeps_the_first_loop_busy_is_named() -> None:
     second.start(work)
     charge_the_customer()
     await second.close()
-    assert "test_second_loop.py:" in places[0] and places[0].endswith("in charge_the_customer")
+    assert "test_background_loop.py:" in places[0] and places[0].endswith("in charge_the_customer")
 
 
 def test_it_ends_with_a_first_loop_that_was_closed_without_a_word() -> None:
