@@ -28,21 +28,21 @@ class _VoterChangeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_VoterChan
     DESCRIPTOR: _descriptor.EnumDescriptor
     VOTER_CHANGE_UNSPECIFIED: _VoterChange.ValueType  # 0
     VOTER_CHANGE_ADD: _VoterChange.ValueType  # 1
-    """A node that is no voter becomes one."""
+    """Adds the node as a voter."""
     VOTER_CHANGE_REMOVE: _VoterChange.ValueType  # 2
-    """A voter is none any more; it may be away."""
+    """Removes a voter. The voter may be offline."""
     VOTER_CHANGE_REPLACE: _VoterChange.ValueType  # 3
-    """A voter lost its disk, and the node votes with the one that it runs on now."""
+    """Restores a voter that lost its disk. The node votes with its current disk from then on."""
 
 class VoterChange(_VoterChange, metaclass=_VoterChangeEnumTypeWrapper): ...
 
 VOTER_CHANGE_UNSPECIFIED: VoterChange.ValueType  # 0
 VOTER_CHANGE_ADD: VoterChange.ValueType  # 1
-"""A node that is no voter becomes one."""
+"""Adds the node as a voter."""
 VOTER_CHANGE_REMOVE: VoterChange.ValueType  # 2
-"""A voter is none any more; it may be away."""
+"""Removes a voter. The voter may be offline."""
 VOTER_CHANGE_REPLACE: VoterChange.ValueType  # 3
-"""A voter lost its disk, and the node votes with the one that it runs on now."""
+"""Restores a voter that lost its disk. The node votes with its current disk from then on."""
 Global___VoterChange: _TypeAlias = VoterChange  # noqa: Y015
 
 @_typing.final
@@ -56,7 +56,9 @@ class ChangeVoterRequest(_message.Message):
     change: Global___VoterChange.ValueType
     node_id: _builtins.int
     host: _builtins.str
-    """Where the other voters reach the node's lane; empty: where it is known to listen."""
+    """The address at which other voters reach the node's lane listener. If empty, the node's known
+    address is used.
+    """
     port: _builtins.int
     def __init__(
         self,
@@ -80,7 +82,7 @@ class ChangeVoterResponse(_message.Message):
 
     DONE_FIELD_NUMBER: _builtins.int
     done: _builtins.bool
-    """False: a new disk is still catching up."""
+    """False while the new voter is still catching up."""
     def __init__(
         self,
         *,
@@ -148,14 +150,14 @@ class NewTopic(_message.Message):
     ASSIGNMENTS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     partitions: _builtins.int
-    """0: the cluster's default."""
+    """0 selects the cluster's default."""
     replication_factor: _builtins.int
-    """0: the cluster's default."""
+    """0 selects the cluster's default."""
     @_builtins.property
     def config(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     @_builtins.property
     def assignments(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicaAssignment]:
-        """Instead of partitions and replication_factor: the replicas of each partition."""
+        """The replicas of each partition. An alternative to `partitions` and `replication_factor`."""
 
     def __init__(
         self,
@@ -278,7 +280,7 @@ class DeleteTopicsRequest(_message.Message):
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def topic_ids(self) -> _containers.ScalarMap[_builtins.str, _builtins.bytes]:
-        """By name: only the topic of this id is meant, not one that was made again under the name."""
+        """Expected topic IDs, by name. A topic that was recreated with a different ID is not deleted."""
 
     def __init__(
         self,
@@ -325,7 +327,7 @@ class CreatePartitionsRequest(_message.Message):
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partitions: _builtins.int
-    """The new total."""
+    """The new total number of partitions."""
     validate_only: _builtins.bool
     @_builtins.property
     def assignments(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicaAssignment]: ...
@@ -399,7 +401,7 @@ class AlterTopicConfigRequest(_message.Message):
     def set(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     @_builtins.property
     def unset(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Back to the default."""
+        """Settings to reset to their defaults."""
 
     def __init__(
         self,
@@ -505,7 +507,7 @@ class AlterGroupConfigRequest(_message.Message):
     def set(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     @_builtins.property
     def unset(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Back to the default."""
+        """Settings to reset to their defaults."""
 
     def __init__(
         self,
@@ -617,7 +619,7 @@ class ElectLeadersRequest(_message.Message):
     unclean: _builtins.bool
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___ElectPartition]:
-        """Empty: every partition whose preferred leader is not the leader."""
+        """If empty, selects every partition that is not led by its preferred leader."""
 
     def __init__(
         self,
@@ -736,7 +738,7 @@ class DeleteRecordsPartition(_message.Message):
     topic: _builtins.str
     partition: _builtins.int
     before_offset: _builtins.int
-    """Records below it are deleted; -1: all committed records."""
+    """Records below this offset are deleted. -1 deletes all committed records."""
     def __init__(
         self,
         *,
@@ -808,7 +810,7 @@ class DescribeReplicasRequest(_message.Message):
     TOPICS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Empty: all."""
+        """If empty, selects all topics."""
 
     def __init__(
         self,
@@ -835,7 +837,9 @@ class DescribeReplicasResponse(_message.Message):
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicaStatus]: ...
     @_builtins.property
     def stray_directories(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Topic ids found on disk that the metadata does not know; never deleted by themselves."""
+        """IDs of topics that are on disk but not in the cluster metadata. They are never deleted
+        automatically.
+        """
 
     def __init__(
         self,
@@ -880,7 +884,7 @@ class ReplicaStatus(_message.Message):
     high_watermark: _builtins.int
     size_bytes: _builtins.int
     state: _builtins.str
-    """"online", "offline" (quarantined: damaged), "failed" (disk)."""
+    """"online", "offline" (the log is damaged) or "failed" (the disk has failed)."""
     producer_count: _builtins.int
     @_builtins.property
     def followers(self) -> _containers.RepeatedCompositeFieldContainer[Global___FollowerStatus]: ...
@@ -946,10 +950,10 @@ class DrainBrokerRequest(_message.Message):
     UNTIL_RESTART_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     drain: _builtins.bool
-    """False takes a drain back."""
+    """False cancels the drain."""
     until_restart: _builtins.bool
-    """The drain ends when the broker registers again. A drain that was asked for without this stays what it is: neither
-    this nor its taking back changes it.
+    """Ends the drain when the broker next registers. A request with this flag does not change or
+    cancel a drain that was started without it.
     """
     def __init__(
         self,
@@ -972,7 +976,7 @@ class DrainBrokerResponse(_message.Message):
 
     LEADERS_REMAINING_FIELD_NUMBER: _builtins.int
     leaders_remaining: _builtins.int
-    """Partitions that the broker still leads."""
+    """The number of partitions that the broker still leads."""
     def __init__(
         self,
         *,
@@ -1049,13 +1053,15 @@ class UpgradeClusterResponse(_message.Message):
     NODES_FIELD_NUMBER: _builtins.int
     HINDRANCE_FIELD_NUMBER: _builtins.int
     feature_level: _builtins.int
-    """Before the request."""
+    """The level before the request."""
     feature_level_next: _builtins.int
-    """After it; when only validating, after it would have been made."""
+    """The level after the request. With `validate_only`, the level that would result."""
     feature_level_max: _builtins.int
-    """The newest that the active controller knows."""
+    """The highest level that the active controller supports."""
     hindrance: _builtins.str
-    """Why the level cannot rise now, in a sentence; empty when it can, or need not."""
+    """A human-readable reason why the level cannot be raised now. Empty if it can be raised or is
+    already current.
+    """
     @_builtins.property
     def nodes(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeFeatureLevel]: ...
     def __init__(
@@ -1087,7 +1093,7 @@ class NodeFeatureLevel(_message.Message):
     is_broker: _builtins.bool
     is_voter: _builtins.bool
     feature_level_max: _builtins.int
-    """The newest that it knows; absent while it is away."""
+    """The highest level that the node supports. Absent while the node is offline."""
     def __init__(
         self,
         *,

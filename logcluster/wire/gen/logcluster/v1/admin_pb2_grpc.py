@@ -8,7 +8,8 @@ from logcluster.wire.gen.logcluster.v1 import admin_pb2 as logcluster_dot_v1_dot
 
 
 class AdminServiceStub:
-    """Changing the cluster. Any broker takes the call and passes it to the active controller.
+    """Administers the cluster. Any broker accepts these calls and forwards changes to the active
+    controller.
     """
 
     def __init__(self, channel):
@@ -90,7 +91,8 @@ class AdminServiceStub:
 
 
 class AdminServiceServicer:
-    """Changing the cluster. Any broker takes the call and passes it to the active controller.
+    """Administers the cluster. Any broker accepts these calls and forwards changes to the active
+    controller.
     """
 
     def CreateTopics(self, request, context):
@@ -106,7 +108,7 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def CreatePartitions(self, request, context):
-        """More partitions for a topic; the count never shrinks.
+        """Adds partitions to a topic. The partition count cannot be reduced.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -125,7 +127,7 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def AlterGroupConfig(self, request, context):
-        """Settings of a group: how its queues deliver, and what becomes of records that fail.
+        """Changes a group's settings, such as how its queues deliver records and handle failures.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -138,51 +140,53 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ElectLeaders(self, request, context):
-        """Give leadership to the first replica of the assignment, or, unclean, to any live one.
+        """Moves leadership to the preferred (first) replica. An unclean election may choose any live
+        replica.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteRecords(self, request, context):
-        """Delete all records below an offset.
+        """Deletes all records below an offset.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DescribeReplicas(self, request, context):
-        """Sizes and offsets of the replicas one broker hosts; answered by the broker asked.
+        """Returns the sizes and offsets of the replicas on the broker that receives the call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DrainBroker(self, request, context):
-        """Move all leaderships away from a broker and keep new ones off it, or take that back.
+        """Moves all leaderships off a broker and prevents new ones, or cancels such a drain.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def UnregisterBroker(self, request, context):
-        """Forget a broker that is gone for good; refused while it hosts replicas or is alive.
+        """Permanently removes a broker from the cluster. Fails if the broker is alive or hosts replicas.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def UpgradeCluster(self, request, context):
-        """Raise the cluster's feature level to the newest that every node knows; there is no way back. Refused while a node
-        knows no newer one or is away.
+        """Raises the cluster's feature level to the highest that all nodes support. This cannot be
+        undone. Fails if a node is offline or does not support a higher level.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ChangeVoter(self, request, context):
-        """Change who votes in the metadata quorum, one voter at a time. Answers soon, when need be before the change is done;
-        the same request again tells how it stands, and goes on with it after a change of the active controller.
+        """Adds, removes or replaces one voter of the metadata quorum. The call may return before the
+        change is complete. Repeat the request to check progress; this also resumes the change after a
+        controller failover.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -270,7 +274,8 @@ def add_AdminServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AdminService:
-    """Changing the cluster. Any broker takes the call and passes it to the active controller.
+    """Administers the cluster. Any broker accepts these calls and forwards changes to the active
+    controller.
     """
 
     @staticmethod

@@ -25,7 +25,9 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 
 
 class AdminServiceStub:
-    """Changing the cluster. Any broker takes the call and passes it to the active controller."""
+    """Administers the cluster. Any broker accepts these calls and forwards changes to the active
+    controller.
+    """
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -34,66 +36,76 @@ class AdminServiceStub:
     CreateTopics: _grpc.UnaryUnaryMultiCallable[_admin_pb2.CreateTopicsRequest, _admin_pb2.CreateTopicsResponse]
     DeleteTopics: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DeleteTopicsRequest, _admin_pb2.DeleteTopicsResponse]
     CreatePartitions: _grpc.UnaryUnaryMultiCallable[_admin_pb2.CreatePartitionsRequest, _admin_pb2.CreatePartitionsResponse]
-    """More partitions for a topic; the count never shrinks."""
+    """Adds partitions to a topic. The partition count cannot be reduced."""
     AlterTopicConfig: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AlterTopicConfigRequest, _admin_pb2.AlterTopicConfigResponse]
     DescribeTopicConfig: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeTopicConfigRequest, _admin_pb2.DescribeTopicConfigResponse]
     AlterGroupConfig: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AlterGroupConfigRequest, _admin_pb2.AlterGroupConfigResponse]
-    """Settings of a group: how its queues deliver, and what becomes of records that fail."""
+    """Changes a group's settings, such as how its queues deliver records and handle failures."""
     DescribeGroupConfig: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeGroupConfigRequest, _admin_pb2.DescribeGroupConfigResponse]
     ElectLeaders: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ElectLeadersRequest, _admin_pb2.ElectLeadersResponse]
-    """Give leadership to the first replica of the assignment, or, unclean, to any live one."""
+    """Moves leadership to the preferred (first) replica. An unclean election may choose any live
+    replica.
+    """
     DeleteRecords: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DeleteRecordsRequest, _admin_pb2.DeleteRecordsResponse]
-    """Delete all records below an offset."""
+    """Deletes all records below an offset."""
     DescribeReplicas: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeReplicasRequest, _admin_pb2.DescribeReplicasResponse]
-    """Sizes and offsets of the replicas one broker hosts; answered by the broker asked."""
+    """Returns the sizes and offsets of the replicas on the broker that receives the call."""
     DrainBroker: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DrainBrokerRequest, _admin_pb2.DrainBrokerResponse]
-    """Move all leaderships away from a broker and keep new ones off it, or take that back."""
+    """Moves all leaderships off a broker and prevents new ones, or cancels such a drain."""
     UnregisterBroker: _grpc.UnaryUnaryMultiCallable[_admin_pb2.UnregisterBrokerRequest, _admin_pb2.UnregisterBrokerResponse]
-    """Forget a broker that is gone for good; refused while it hosts replicas or is alive."""
+    """Permanently removes a broker from the cluster. Fails if the broker is alive or hosts replicas."""
     UpgradeCluster: _grpc.UnaryUnaryMultiCallable[_admin_pb2.UpgradeClusterRequest, _admin_pb2.UpgradeClusterResponse]
-    """Raise the cluster's feature level to the newest that every node knows; there is no way back. Refused while a node
-    knows no newer one or is away.
+    """Raises the cluster's feature level to the highest that all nodes support. This cannot be
+    undone. Fails if a node is offline or does not support a higher level.
     """
     ChangeVoter: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ChangeVoterRequest, _admin_pb2.ChangeVoterResponse]
-    """Change who votes in the metadata quorum, one voter at a time. Answers soon, when need be before the change is done;
-    the same request again tells how it stands, and goes on with it after a change of the active controller.
+    """Adds, removes or replaces one voter of the metadata quorum. The call may return before the
+    change is complete. Repeat the request to check progress; this also resumes the change after a
+    controller failover.
     """
 
 @_typing.type_check_only
 class AdminServiceAsyncStub(AdminServiceStub):
-    """Changing the cluster. Any broker takes the call and passes it to the active controller."""
+    """Administers the cluster. Any broker accepts these calls and forwards changes to the active
+    controller.
+    """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     CreateTopics: _aio.UnaryUnaryMultiCallable[_admin_pb2.CreateTopicsRequest, _admin_pb2.CreateTopicsResponse]  # type: ignore[assignment]
     DeleteTopics: _aio.UnaryUnaryMultiCallable[_admin_pb2.DeleteTopicsRequest, _admin_pb2.DeleteTopicsResponse]  # type: ignore[assignment]
     CreatePartitions: _aio.UnaryUnaryMultiCallable[_admin_pb2.CreatePartitionsRequest, _admin_pb2.CreatePartitionsResponse]  # type: ignore[assignment]
-    """More partitions for a topic; the count never shrinks."""
+    """Adds partitions to a topic. The partition count cannot be reduced."""
     AlterTopicConfig: _aio.UnaryUnaryMultiCallable[_admin_pb2.AlterTopicConfigRequest, _admin_pb2.AlterTopicConfigResponse]  # type: ignore[assignment]
     DescribeTopicConfig: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeTopicConfigRequest, _admin_pb2.DescribeTopicConfigResponse]  # type: ignore[assignment]
     AlterGroupConfig: _aio.UnaryUnaryMultiCallable[_admin_pb2.AlterGroupConfigRequest, _admin_pb2.AlterGroupConfigResponse]  # type: ignore[assignment]
-    """Settings of a group: how its queues deliver, and what becomes of records that fail."""
+    """Changes a group's settings, such as how its queues deliver records and handle failures."""
     DescribeGroupConfig: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeGroupConfigRequest, _admin_pb2.DescribeGroupConfigResponse]  # type: ignore[assignment]
     ElectLeaders: _aio.UnaryUnaryMultiCallable[_admin_pb2.ElectLeadersRequest, _admin_pb2.ElectLeadersResponse]  # type: ignore[assignment]
-    """Give leadership to the first replica of the assignment, or, unclean, to any live one."""
+    """Moves leadership to the preferred (first) replica. An unclean election may choose any live
+    replica.
+    """
     DeleteRecords: _aio.UnaryUnaryMultiCallable[_admin_pb2.DeleteRecordsRequest, _admin_pb2.DeleteRecordsResponse]  # type: ignore[assignment]
-    """Delete all records below an offset."""
+    """Deletes all records below an offset."""
     DescribeReplicas: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeReplicasRequest, _admin_pb2.DescribeReplicasResponse]  # type: ignore[assignment]
-    """Sizes and offsets of the replicas one broker hosts; answered by the broker asked."""
+    """Returns the sizes and offsets of the replicas on the broker that receives the call."""
     DrainBroker: _aio.UnaryUnaryMultiCallable[_admin_pb2.DrainBrokerRequest, _admin_pb2.DrainBrokerResponse]  # type: ignore[assignment]
-    """Move all leaderships away from a broker and keep new ones off it, or take that back."""
+    """Moves all leaderships off a broker and prevents new ones, or cancels such a drain."""
     UnregisterBroker: _aio.UnaryUnaryMultiCallable[_admin_pb2.UnregisterBrokerRequest, _admin_pb2.UnregisterBrokerResponse]  # type: ignore[assignment]
-    """Forget a broker that is gone for good; refused while it hosts replicas or is alive."""
+    """Permanently removes a broker from the cluster. Fails if the broker is alive or hosts replicas."""
     UpgradeCluster: _aio.UnaryUnaryMultiCallable[_admin_pb2.UpgradeClusterRequest, _admin_pb2.UpgradeClusterResponse]  # type: ignore[assignment]
-    """Raise the cluster's feature level to the newest that every node knows; there is no way back. Refused while a node
-    knows no newer one or is away.
+    """Raises the cluster's feature level to the highest that all nodes support. This cannot be
+    undone. Fails if a node is offline or does not support a higher level.
     """
     ChangeVoter: _aio.UnaryUnaryMultiCallable[_admin_pb2.ChangeVoterRequest, _admin_pb2.ChangeVoterResponse]  # type: ignore[assignment]
-    """Change who votes in the metadata quorum, one voter at a time. Answers soon, when need be before the change is done;
-    the same request again tells how it stands, and goes on with it after a change of the active controller.
+    """Adds, removes or replaces one voter of the metadata quorum. The call may return before the
+    change is complete. Repeat the request to check progress; this also resumes the change after a
+    controller failover.
     """
 
 class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Changing the cluster. Any broker takes the call and passes it to the active controller."""
+    """Administers the cluster. Any broker accepts these calls and forwards changes to the active
+    controller.
+    """
 
     @_abc_1.abstractmethod
     def CreateTopics(
@@ -115,7 +127,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.CreatePartitionsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.CreatePartitionsResponse, _abc.Awaitable[_admin_pb2.CreatePartitionsResponse]]:
-        """More partitions for a topic; the count never shrinks."""
+        """Adds partitions to a topic. The partition count cannot be reduced."""
 
     @_abc_1.abstractmethod
     def AlterTopicConfig(
@@ -137,7 +149,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.AlterGroupConfigRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.AlterGroupConfigResponse, _abc.Awaitable[_admin_pb2.AlterGroupConfigResponse]]:
-        """Settings of a group: how its queues deliver, and what becomes of records that fail."""
+        """Changes a group's settings, such as how its queues deliver records and handle failures."""
 
     @_abc_1.abstractmethod
     def DescribeGroupConfig(
@@ -152,7 +164,9 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.ElectLeadersRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.ElectLeadersResponse, _abc.Awaitable[_admin_pb2.ElectLeadersResponse]]:
-        """Give leadership to the first replica of the assignment, or, unclean, to any live one."""
+        """Moves leadership to the preferred (first) replica. An unclean election may choose any live
+        replica.
+        """
 
     @_abc_1.abstractmethod
     def DeleteRecords(
@@ -160,7 +174,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.DeleteRecordsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.DeleteRecordsResponse, _abc.Awaitable[_admin_pb2.DeleteRecordsResponse]]:
-        """Delete all records below an offset."""
+        """Deletes all records below an offset."""
 
     @_abc_1.abstractmethod
     def DescribeReplicas(
@@ -168,7 +182,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.DescribeReplicasRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.DescribeReplicasResponse, _abc.Awaitable[_admin_pb2.DescribeReplicasResponse]]:
-        """Sizes and offsets of the replicas one broker hosts; answered by the broker asked."""
+        """Returns the sizes and offsets of the replicas on the broker that receives the call."""
 
     @_abc_1.abstractmethod
     def DrainBroker(
@@ -176,7 +190,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.DrainBrokerRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.DrainBrokerResponse, _abc.Awaitable[_admin_pb2.DrainBrokerResponse]]:
-        """Move all leaderships away from a broker and keep new ones off it, or take that back."""
+        """Moves all leaderships off a broker and prevents new ones, or cancels such a drain."""
 
     @_abc_1.abstractmethod
     def UnregisterBroker(
@@ -184,7 +198,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.UnregisterBrokerRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.UnregisterBrokerResponse, _abc.Awaitable[_admin_pb2.UnregisterBrokerResponse]]:
-        """Forget a broker that is gone for good; refused while it hosts replicas or is alive."""
+        """Permanently removes a broker from the cluster. Fails if the broker is alive or hosts replicas."""
 
     @_abc_1.abstractmethod
     def UpgradeCluster(
@@ -192,8 +206,8 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.UpgradeClusterRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.UpgradeClusterResponse, _abc.Awaitable[_admin_pb2.UpgradeClusterResponse]]:
-        """Raise the cluster's feature level to the newest that every node knows; there is no way back. Refused while a node
-        knows no newer one or is away.
+        """Raises the cluster's feature level to the highest that all nodes support. This cannot be
+        undone. Fails if a node is offline or does not support a higher level.
         """
 
     @_abc_1.abstractmethod
@@ -202,8 +216,9 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.ChangeVoterRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.ChangeVoterResponse, _abc.Awaitable[_admin_pb2.ChangeVoterResponse]]:
-        """Change who votes in the metadata quorum, one voter at a time. Answers soon, when need be before the change is done;
-        the same request again tells how it stands, and goes on with it after a change of the active controller.
+        """Adds, removes or replaces one voter of the metadata quorum. The call may return before the
+        change is complete. Repeat the request to check progress; this also resumes the change after a
+        controller failover.
         """
 
 def add_AdminServiceServicer_to_server(servicer: AdminServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -25,9 +25,9 @@ class AuthenticateRequest(_message.Message):
     MECHANISM_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
     mechanism: _builtins.str
-    """SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER, or, with TLS only, PLAIN."""
+    """SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or PLAIN. PLAIN requires TLS."""
     message: _builtins.bytes
-    """Of the client, as the mechanism says."""
+    """The client's SASL message."""
     def __init__(
         self,
         *,
@@ -51,13 +51,13 @@ class AuthenticateResponse(_message.Message):
     SESSION_LIFETIME_MS_FIELD_NUMBER: _builtins.int
     SESSION_TOKEN_FIELD_NUMBER: _builtins.int
     message: _builtins.bytes
-    """Of the server, as the mechanism says."""
+    """The server's SASL message."""
     done: _builtins.bool
-    """The last response: the caller is who it says."""
+    """Set in the last response, when authentication has succeeded."""
     session_lifetime_ms: _builtins.int
-    """Authenticate again before so long; 0: never."""
+    """The client must authenticate again within this time. 0 means that the session does not expire."""
     session_token: _builtins.str
-    """Over gRPC: send it as `authorization: Session TOKEN`; good at this broker only."""
+    """gRPC only. Send it as `authorization: Session TOKEN`. It is valid only on this broker."""
     def __init__(
         self,
         *,
@@ -102,11 +102,11 @@ class WhoAmIResponse(_message.Message):
     principal: _builtins.str
     is_super: _builtins.bool
     address: _builtins.str
-    """The address that this broker sees."""
+    """The caller's address as this broker sees it."""
     rights_apply: _builtins.bool
-    """False: the cluster has no users yet, and everybody may do everything."""
+    """False if the cluster has no users, in which case every caller has full access."""
     requires_authentication: _builtins.bool
-    """This node refuses anonymous callers: `security.require_authentication`."""
+    """True if this node rejects anonymous callers (`security.require_authentication`)."""
     @_builtins.property
     def roles(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(

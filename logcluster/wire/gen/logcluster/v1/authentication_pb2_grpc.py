@@ -8,9 +8,11 @@ from logcluster.wire.gen.logcluster.v1 import authentication_pb2 as logcluster_d
 
 
 class AuthenticationServiceStub:
-    """Proves who is calling, by SASL. Over the lane it speaks for the connection from then on; over gRPC the answer has a
-    token for the metadata of the calls that follow. Other clients over gRPC may send a password or a bearer token in the
-    metadata instead: `authorization: Basic ...` (with TLS only) or `authorization: Bearer ...`.
+    """Authenticates the caller with SASL. On the lane, authentication applies to the connection. On
+    gRPC, the response contains a session token to send in the metadata of later calls.
+
+    A gRPC client can instead send credentials directly in the metadata: `authorization: Basic ...`
+    (requires TLS) or `authorization: Bearer ...`.
     """
 
     def __init__(self, channel):
@@ -32,20 +34,23 @@ class AuthenticationServiceStub:
 
 
 class AuthenticationServiceServicer:
-    """Proves who is calling, by SASL. Over the lane it speaks for the connection from then on; over gRPC the answer has a
-    token for the metadata of the calls that follow. Other clients over gRPC may send a password or a bearer token in the
-    metadata instead: `authorization: Basic ...` (with TLS only) or `authorization: Bearer ...`.
+    """Authenticates the caller with SASL. On the lane, authentication applies to the connection. On
+    gRPC, the response contains a session token to send in the metadata of later calls.
+
+    A gRPC client can instead send credentials directly in the metadata: `authorization: Basic ...`
+    (requires TLS) or `authorization: Bearer ...`.
     """
 
     def Authenticate(self, request_iterator, context):
-        """The first request names the mechanism. Each response but the last wants another request.
+        """Runs a SASL exchange. The first request names the mechanism. The client sends another request
+        after each response until `done` is set.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def WhoAmI(self, request, context):
-        """Who the caller is to this broker.
+        """Returns the caller's identity as this broker sees it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -73,9 +78,11 @@ def add_AuthenticationServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AuthenticationService:
-    """Proves who is calling, by SASL. Over the lane it speaks for the connection from then on; over gRPC the answer has a
-    token for the metadata of the calls that follow. Other clients over gRPC may send a password or a bearer token in the
-    metadata instead: `authorization: Basic ...` (with TLS only) or `authorization: Bearer ...`.
+    """Authenticates the caller with SASL. On the lane, authentication applies to the connection. On
+    gRPC, the response contains a session token to send in the metadata of later calls.
+
+    A gRPC client can instead send credentials directly in the metadata: `authorization: Basic ...`
+    (requires TLS) or `authorization: Bearer ...`.
     """
 
     @staticmethod

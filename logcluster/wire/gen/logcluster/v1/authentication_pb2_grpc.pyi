@@ -25,9 +25,11 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 
 
 class AuthenticationServiceStub:
-    """Proves who is calling, by SASL. Over the lane it speaks for the connection from then on; over gRPC the answer has a
-    token for the metadata of the calls that follow. Other clients over gRPC may send a password or a bearer token in the
-    metadata instead: `authorization: Basic ...` (with TLS only) or `authorization: Bearer ...`.
+    """Authenticates the caller with SASL. On the lane, authentication applies to the connection. On
+    gRPC, the response contains a session token to send in the metadata of later calls.
+
+    A gRPC client can instead send credentials directly in the metadata: `authorization: Basic ...`
+    (requires TLS) or `authorization: Bearer ...`.
     """
 
     @_typing.overload
@@ -35,27 +37,35 @@ class AuthenticationServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> AuthenticationServiceAsyncStub: ...
     Authenticate: _grpc.StreamStreamMultiCallable[_authentication_pb2.AuthenticateRequest, _authentication_pb2.AuthenticateResponse]
-    """The first request names the mechanism. Each response but the last wants another request."""
+    """Runs a SASL exchange. The first request names the mechanism. The client sends another request
+    after each response until `done` is set.
+    """
     WhoAmI: _grpc.UnaryUnaryMultiCallable[_authentication_pb2.WhoAmIRequest, _authentication_pb2.WhoAmIResponse]
-    """Who the caller is to this broker."""
+    """Returns the caller's identity as this broker sees it."""
 
 @_typing.type_check_only
 class AuthenticationServiceAsyncStub(AuthenticationServiceStub):
-    """Proves who is calling, by SASL. Over the lane it speaks for the connection from then on; over gRPC the answer has a
-    token for the metadata of the calls that follow. Other clients over gRPC may send a password or a bearer token in the
-    metadata instead: `authorization: Basic ...` (with TLS only) or `authorization: Bearer ...`.
+    """Authenticates the caller with SASL. On the lane, authentication applies to the connection. On
+    gRPC, the response contains a session token to send in the metadata of later calls.
+
+    A gRPC client can instead send credentials directly in the metadata: `authorization: Basic ...`
+    (requires TLS) or `authorization: Bearer ...`.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Authenticate: _aio.StreamStreamMultiCallable[_authentication_pb2.AuthenticateRequest, _authentication_pb2.AuthenticateResponse]  # type: ignore[assignment]
-    """The first request names the mechanism. Each response but the last wants another request."""
+    """Runs a SASL exchange. The first request names the mechanism. The client sends another request
+    after each response until `done` is set.
+    """
     WhoAmI: _aio.UnaryUnaryMultiCallable[_authentication_pb2.WhoAmIRequest, _authentication_pb2.WhoAmIResponse]  # type: ignore[assignment]
-    """Who the caller is to this broker."""
+    """Returns the caller's identity as this broker sees it."""
 
 class AuthenticationServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Proves who is calling, by SASL. Over the lane it speaks for the connection from then on; over gRPC the answer has a
-    token for the metadata of the calls that follow. Other clients over gRPC may send a password or a bearer token in the
-    metadata instead: `authorization: Basic ...` (with TLS only) or `authorization: Bearer ...`.
+    """Authenticates the caller with SASL. On the lane, authentication applies to the connection. On
+    gRPC, the response contains a session token to send in the metadata of later calls.
+
+    A gRPC client can instead send credentials directly in the metadata: `authorization: Basic ...`
+    (requires TLS) or `authorization: Bearer ...`.
     """
 
     @_abc_1.abstractmethod
@@ -64,7 +74,9 @@ class AuthenticationServiceServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _MaybeAsyncIterator[_authentication_pb2.AuthenticateRequest],
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_authentication_pb2.AuthenticateResponse], _abc.AsyncIterator[_authentication_pb2.AuthenticateResponse]]:
-        """The first request names the mechanism. Each response but the last wants another request."""
+        """Runs a SASL exchange. The first request names the mechanism. The client sends another request
+        after each response until `done` is set.
+        """
 
     @_abc_1.abstractmethod
     def WhoAmI(
@@ -72,6 +84,6 @@ class AuthenticationServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _authentication_pb2.WhoAmIRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_authentication_pb2.WhoAmIResponse, _abc.Awaitable[_authentication_pb2.WhoAmIResponse]]:
-        """Who the caller is to this broker."""
+        """Returns the caller's identity as this broker sees it."""
 
 def add_AuthenticationServiceServicer_to_server(servicer: AuthenticationServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -30,22 +30,22 @@ class _AcksEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Acks.ValueType],
     ACKS_UNSPECIFIED: _Acks.ValueType  # 0
     """The same as ACKS_ALL."""
     ACKS_NONE: _Acks.ValueType  # 1
-    """Answer before anything is known; for data that may be lost."""
+    """The broker responds without waiting for the result. Records may be lost."""
     ACKS_LEADER: _Acks.ValueType  # 2
-    """Answer when the leader has appended."""
+    """The broker responds when the leader has appended the records."""
     ACKS_ALL: _Acks.ValueType  # 3
-    """Answer when every in-sync replica has it (on disk, with flush.mode=sync)."""
+    """The broker responds when all in-sync replicas have the records (on disk, with flush.mode=sync)."""
 
 class Acks(_Acks, metaclass=_AcksEnumTypeWrapper): ...
 
 ACKS_UNSPECIFIED: Acks.ValueType  # 0
 """The same as ACKS_ALL."""
 ACKS_NONE: Acks.ValueType  # 1
-"""Answer before anything is known; for data that may be lost."""
+"""The broker responds without waiting for the result. Records may be lost."""
 ACKS_LEADER: Acks.ValueType  # 2
-"""Answer when the leader has appended."""
+"""The broker responds when the leader has appended the records."""
 ACKS_ALL: Acks.ValueType  # 3
-"""Answer when every in-sync replica has it (on disk, with flush.mode=sync)."""
+"""The broker responds when all in-sync replicas have the records (on disk, with flush.mode=sync)."""
 Global___Acks: _TypeAlias = Acks  # noqa: Y015
 
 class _Isolation:
@@ -55,18 +55,18 @@ class _Isolation:
 class _IsolationEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Isolation.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     ISOLATION_UNSPECIFIED: _Isolation.ValueType  # 0
-    """The same as ISOLATION_READ_UNCOMMITTED: up to the high watermark."""
+    """The same as ISOLATION_READ_UNCOMMITTED, which reads up to the high watermark."""
     ISOLATION_READ_UNCOMMITTED: _Isolation.ValueType  # 1
     ISOLATION_READ_COMMITTED: _Isolation.ValueType  # 2
-    """Up to the last stable offset, with the aborted transactions named."""
+    """Reads up to the last stable offset. The response lists the aborted transactions."""
 
 class Isolation(_Isolation, metaclass=_IsolationEnumTypeWrapper): ...
 
 ISOLATION_UNSPECIFIED: Isolation.ValueType  # 0
-"""The same as ISOLATION_READ_UNCOMMITTED: up to the high watermark."""
+"""The same as ISOLATION_READ_UNCOMMITTED, which reads up to the high watermark."""
 ISOLATION_READ_UNCOMMITTED: Isolation.ValueType  # 1
 ISOLATION_READ_COMMITTED: Isolation.ValueType  # 2
-"""Up to the last stable offset, with the aborted transactions named."""
+"""Reads up to the last stable offset. The response lists the aborted transactions."""
 Global___Isolation: _TypeAlias = Isolation  # noqa: Y015
 
 class _FetchFormat:
@@ -79,7 +79,7 @@ class _FetchFormatEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_FetchForm
     """The same as FETCH_FORMAT_BATCHES."""
     FETCH_FORMAT_BATCHES: _FetchFormat.ValueType  # 1
     FETCH_FORMAT_RECORDS: _FetchFormat.ValueType  # 2
-    """The broker unpacks the batches into typed records."""
+    """The broker decodes the batches into Record messages."""
 
 class FetchFormat(_FetchFormat, metaclass=_FetchFormatEnumTypeWrapper): ...
 
@@ -87,7 +87,7 @@ FETCH_FORMAT_UNSPECIFIED: FetchFormat.ValueType  # 0
 """The same as FETCH_FORMAT_BATCHES."""
 FETCH_FORMAT_BATCHES: FetchFormat.ValueType  # 1
 FETCH_FORMAT_RECORDS: FetchFormat.ValueType  # 2
-"""The broker unpacks the batches into typed records."""
+"""The broker decodes the batches into Record messages."""
 Global___FetchFormat: _TypeAlias = FetchFormat  # noqa: Y015
 
 class _OffsetPosition:
@@ -98,21 +98,21 @@ class _OffsetPositionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Offset
     DESCRIPTOR: _descriptor.EnumDescriptor
     OFFSET_POSITION_UNSPECIFIED: _OffsetPosition.ValueType  # 0
     OFFSET_POSITION_EARLIEST: _OffsetPosition.ValueType  # 1
-    """First offset that can be read."""
+    """The first readable offset."""
     OFFSET_POSITION_LATEST: _OffsetPosition.ValueType  # 2
-    """The high watermark: the next offset to be read."""
+    """The high watermark: the offset after the last committed record."""
     OFFSET_POSITION_MAX_TIMESTAMP: _OffsetPosition.ValueType  # 3
-    """Offset of the record with the largest timestamp."""
+    """The offset of the record with the highest timestamp."""
 
 class OffsetPosition(_OffsetPosition, metaclass=_OffsetPositionEnumTypeWrapper): ...
 
 OFFSET_POSITION_UNSPECIFIED: OffsetPosition.ValueType  # 0
 OFFSET_POSITION_EARLIEST: OffsetPosition.ValueType  # 1
-"""First offset that can be read."""
+"""The first readable offset."""
 OFFSET_POSITION_LATEST: OffsetPosition.ValueType  # 2
-"""The high watermark: the next offset to be read."""
+"""The high watermark: the offset after the last committed record."""
 OFFSET_POSITION_MAX_TIMESTAMP: OffsetPosition.ValueType  # 3
-"""Offset of the record with the largest timestamp."""
+"""The offset of the record with the highest timestamp."""
 Global___OffsetPosition: _TypeAlias = OffsetPosition  # noqa: Y015
 
 @_typing.final
@@ -126,12 +126,12 @@ class ProduceRequest(_message.Message):
     SLOWS_DOWN_FIELD_NUMBER: _builtins.int
     acks: Global___Acks.ValueType
     timeout_ms: _builtins.int
-    """How long the broker may wait for the replicas. 0: the default of 30 s."""
+    """How long the broker may wait for the replicas. 0 selects the default of 30 s."""
     transactional_id: _builtins.str
-    """Needed with batches of a transaction: whose it is. The broker makes the partition part of the transaction."""
+    """Required for transactional batches. The broker adds the partitions to this ID's transaction."""
     slows_down: _builtins.bool
-    """The client sends nothing for as long as `throttle_ms` of an answer says. Who does not say so gets an answer over
-    quota that much later.
+    """Set this if the client pauses for the `throttle_ms` of each response. Otherwise, the broker
+    delays the response by that time when the client exceeds its quota.
     """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionProduce]: ...
@@ -165,16 +165,18 @@ class PartitionProduce(_message.Message):
     topic: _builtins.str
     partition: _builtins.int
     leader_epoch: _builtins.int
-    """The epoch the sender believes in; absent: not checked."""
+    """The leader epoch that the client expects. Not checked if absent."""
     batch: _builtins.bytes
-    """One Kafka v2 record batch, with its CRC: at most 1,000,000 records, 1,000 headers a record, and 64 MiB unpacked."""
+    """One Kafka v2 record batch, including its CRC. The limits are 1,000,000 records, 1,000 headers
+    per record, and 64 MiB uncompressed.
+    """
     topic_id: _builtins.bytes
-    """The topic id the sender believes in; a topic created again under its name has another one, and then nothing is
-    done (UnknownTopicId). Absent or empty: not checked.
+    """The topic ID that the client expects. If the topic was recreated with a different ID, the
+    partition fails with UnknownTopicId. Not checked if absent or empty.
     """
     @_builtins.property
     def records(self) -> _record_pb2.RecordList:
-        """Or records, which the broker packs into a batch."""
+        """Individual records, which the broker encodes as a batch."""
 
     def __init__(
         self,
@@ -212,10 +214,10 @@ class ProduceResponse(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     THROTTLE_MS_FIELD_NUMBER: _builtins.int
     throttle_ms: _builtins.int
-    """The client is over its quota: it is to send nothing for so long."""
+    """If nonzero, the client has exceeded its quota and must not produce for this long."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionAck]:
-        """In the order of the request."""
+        """In request order."""
 
     def __init__(
         self,
@@ -245,15 +247,15 @@ class PartitionAck(_message.Message):
     topic: _builtins.str
     partition: _builtins.int
     base_offset: _builtins.int
-    """Offset of the first record of the batch; of the original one for a duplicate."""
+    """The offset of the batch's first record. For a duplicate, the offset of the original batch."""
     log_append_time_ms: _builtins.int
-    """Broker's clock, when the topic stamps at append; otherwise -1."""
+    """The broker's time if the topic uses log append timestamps, otherwise -1."""
     log_start_offset: _builtins.int
     @_builtins.property
     def error(self) -> _errors_pb2.ErrorDetail: ...
     @_builtins.property
     def leader(self) -> Global___LeaderHint:
-        """With a NotLeaderOrFollower or epoch error: who leads now, as far as known."""
+        """The current leader, if known. Set with NotLeaderOrFollower and leader epoch errors."""
 
     def __init__(
         self,
@@ -310,8 +312,10 @@ class FetchRequest(_message.Message):
     max_wait_ms: _builtins.int
     min_bytes: _builtins.int
     max_bytes: _builtins.int
-    """Over all partitions, as the answer is sent: typed records count unpacked. 0: a little less than 4 MiB. Give more
-    only with a client that accepts larger messages. What fits no answer is a MessageTooLarge that names the size.
+    """The size limit of the whole response. Record messages count at their uncompressed size. 0
+    selects slightly less than 4 MiB. Set a higher value only if the client accepts larger
+    messages. Data that cannot fit into any response causes a MessageTooLarge error that states its
+    size.
     """
     isolation: Global___Isolation.ValueType
     format: Global___FetchFormat.ValueType
@@ -353,9 +357,11 @@ class FetchPartition(_message.Message):
     fetch_offset: _builtins.int
     leader_epoch: _builtins.int
     last_fetched_epoch: _builtins.int
-    """Epoch of the last record read, to notice that the log was truncated below it."""
+    """The leader epoch of the last record read. The leader uses it to detect truncation."""
     max_bytes: _builtins.int
-    """0: 1 MiB. The first batch, or typed record, is returned even when it is larger, as long as the answer may be."""
+    """0 selects 1 MiB. The first batch or Record is returned even if it exceeds this limit, provided
+    that it fits into the response.
+    """
     topic_id: _builtins.bytes
     """As in PartitionProduce."""
     def __init__(
@@ -395,11 +401,13 @@ class FetchResponse(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     THROTTLE_MS_FIELD_NUMBER: _builtins.int
     throttle_ms: _builtins.int
-    """The client is over its quota: it is to fetch nothing for so long. Who does so earlier waits, and gets nothing."""
+    """If nonzero, the client has exceeded its quota and must not fetch for this long. An earlier
+    fetch is delayed and returns no records.
+    """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionFetch]:
-        """In the order of the request, only partitions with something to tell. When the answer is full the rest is left out:
-        name those partitions first next time.
+        """The partitions that have something to report, in request order. When the response is full, the
+        remaining partitions are omitted; list them first in the next request.
         """
 
     def __init__(
@@ -439,11 +447,11 @@ class PartitionFetch(_message.Message):
     last_stable_offset: _builtins.int
     log_start_offset: _builtins.int
     batches: _builtins.bytes
-    """Whole record batches; the first may begin before fetch_offset."""
+    """Complete record batches. The first may start before `fetch_offset`."""
     preferred_read_replica: _builtins.int
     next_offset: _builtins.int
-    """The fetch_offset to go on with. It may lie within a batch, or beyond the last record returned when control records
-    were skipped.
+    """The `fetch_offset` for the next request. It may be inside a batch, or beyond the last returned
+    record if control records were skipped.
     """
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[_record_pb2.Record]: ...
@@ -455,7 +463,7 @@ class PartitionFetch(_message.Message):
     def leader(self) -> Global___LeaderHint: ...
     @_builtins.property
     def diverging_epoch(self) -> Global___EpochEndOffset:
-        """Set when the reader's history differs from the leader's from here on."""
+        """Set if the consumer's history diverges from the leader's log, starting at this point."""
 
     def __init__(
         self,
@@ -564,7 +572,7 @@ class ListOffsetsPartition(_message.Message):
     leader_epoch: _builtins.int
     position: Global___OffsetPosition.ValueType
     timestamp_ms: _builtins.int
-    """The first record whose timestamp is at or after this time."""
+    """Selects the first record whose timestamp is at or after this time."""
     topic_id: _builtins.bytes
     """As in PartitionProduce."""
     def __init__(
@@ -630,7 +638,7 @@ class PartitionOffset(_message.Message):
     topic: _builtins.str
     partition: _builtins.int
     offset: _builtins.int
-    """Absent when no record matches."""
+    """Absent if no record matches."""
     timestamp_ms: _builtins.int
     leader_epoch: _builtins.int
     @_builtins.property
@@ -783,7 +791,7 @@ class InitProducerIdRequest(_message.Message):
     TRANSACTIONAL_ID_FIELD_NUMBER: _builtins.int
     TRANSACTION_TIMEOUT_MS_FIELD_NUMBER: _builtins.int
     transactional_id: _builtins.str
-    """Empty for a producer that is only idempotent."""
+    """Empty for an idempotent producer that does not use transactions."""
     transaction_timeout_ms: _builtins.int
     def __init__(
         self,

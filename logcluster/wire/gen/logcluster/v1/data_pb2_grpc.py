@@ -8,7 +8,8 @@ from logcluster.wire.gen.logcluster.v1 import data_pb2 as logcluster_dot_v1_dot_
 
 
 class DataServiceStub:
-    """Writing and reading records. Ask the broker that leads the partition (MetadataService tells which).
+    """Writes and reads records. Send each request to the partition's leader, which MetadataService
+    reports.
     """
 
     def __init__(self, channel):
@@ -45,40 +46,41 @@ class DataServiceStub:
 
 
 class DataServiceServicer:
-    """Writing and reading records. Ask the broker that leads the partition (MetadataService tells which).
+    """Writes and reads records. Send each request to the partition's leader, which MetadataService
+    reports.
     """
 
     def Produce(self, request, context):
-        """Append record batches to partitions led by this broker.
+        """Appends record batches to partitions that this broker leads.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Fetch(self, request, context):
-        """Read committed records; waits up to max_wait_ms until min_bytes are there. An answer stays below 4 MiB, which
-        clients of gRPC accept by default, unless max_bytes asks for more.
+        """Reads committed records, waiting up to `max_wait_ms` for `min_bytes` to be available. The
+        response stays below gRPC's default limit of 4 MiB unless `max_bytes` is larger.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListOffsets(self, request, context):
-        """Offsets of the beginning, the end, or a point in time.
+        """Returns the earliest offset, the latest offset, or the offset for a timestamp.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetEpochEndOffsets(self, request, context):
-        """Where a leader epoch ends on the leader; used to notice truncation (KIP-320).
+        """Returns the end offset of a leader epoch, so that a consumer can detect truncation (KIP-320).
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def InitProducerId(self, request, context):
-        """A new producer id, for idempotent writes. Any broker answers.
+        """Allocates a producer ID for idempotent writes. Any broker can handle this call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -121,7 +123,8 @@ def add_DataServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class DataService:
-    """Writing and reading records. Ask the broker that leads the partition (MetadataService tells which).
+    """Writes and reads records. Send each request to the partition's leader, which MetadataService
+    reports.
     """
 
     @staticmethod

@@ -25,45 +25,51 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 
 
 class DataServiceStub:
-    """Writing and reading records. Ask the broker that leads the partition (MetadataService tells which)."""
+    """Writes and reads records. Send each request to the partition's leader, which MetadataService
+    reports.
+    """
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> DataServiceAsyncStub: ...
     Produce: _grpc.UnaryUnaryMultiCallable[_data_pb2.ProduceRequest, _data_pb2.ProduceResponse]
-    """Append record batches to partitions led by this broker."""
+    """Appends record batches to partitions that this broker leads."""
     Fetch: _grpc.UnaryUnaryMultiCallable[_data_pb2.FetchRequest, _data_pb2.FetchResponse]
-    """Read committed records; waits up to max_wait_ms until min_bytes are there. An answer stays below 4 MiB, which
-    clients of gRPC accept by default, unless max_bytes asks for more.
+    """Reads committed records, waiting up to `max_wait_ms` for `min_bytes` to be available. The
+    response stays below gRPC's default limit of 4 MiB unless `max_bytes` is larger.
     """
     ListOffsets: _grpc.UnaryUnaryMultiCallable[_data_pb2.ListOffsetsRequest, _data_pb2.ListOffsetsResponse]
-    """Offsets of the beginning, the end, or a point in time."""
+    """Returns the earliest offset, the latest offset, or the offset for a timestamp."""
     GetEpochEndOffsets: _grpc.UnaryUnaryMultiCallable[_data_pb2.GetEpochEndOffsetsRequest, _data_pb2.GetEpochEndOffsetsResponse]
-    """Where a leader epoch ends on the leader; used to notice truncation (KIP-320)."""
+    """Returns the end offset of a leader epoch, so that a consumer can detect truncation (KIP-320)."""
     InitProducerId: _grpc.UnaryUnaryMultiCallable[_data_pb2.InitProducerIdRequest, _data_pb2.InitProducerIdResponse]
-    """A new producer id, for idempotent writes. Any broker answers."""
+    """Allocates a producer ID for idempotent writes. Any broker can handle this call."""
 
 @_typing.type_check_only
 class DataServiceAsyncStub(DataServiceStub):
-    """Writing and reading records. Ask the broker that leads the partition (MetadataService tells which)."""
+    """Writes and reads records. Send each request to the partition's leader, which MetadataService
+    reports.
+    """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Produce: _aio.UnaryUnaryMultiCallable[_data_pb2.ProduceRequest, _data_pb2.ProduceResponse]  # type: ignore[assignment]
-    """Append record batches to partitions led by this broker."""
+    """Appends record batches to partitions that this broker leads."""
     Fetch: _aio.UnaryUnaryMultiCallable[_data_pb2.FetchRequest, _data_pb2.FetchResponse]  # type: ignore[assignment]
-    """Read committed records; waits up to max_wait_ms until min_bytes are there. An answer stays below 4 MiB, which
-    clients of gRPC accept by default, unless max_bytes asks for more.
+    """Reads committed records, waiting up to `max_wait_ms` for `min_bytes` to be available. The
+    response stays below gRPC's default limit of 4 MiB unless `max_bytes` is larger.
     """
     ListOffsets: _aio.UnaryUnaryMultiCallable[_data_pb2.ListOffsetsRequest, _data_pb2.ListOffsetsResponse]  # type: ignore[assignment]
-    """Offsets of the beginning, the end, or a point in time."""
+    """Returns the earliest offset, the latest offset, or the offset for a timestamp."""
     GetEpochEndOffsets: _aio.UnaryUnaryMultiCallable[_data_pb2.GetEpochEndOffsetsRequest, _data_pb2.GetEpochEndOffsetsResponse]  # type: ignore[assignment]
-    """Where a leader epoch ends on the leader; used to notice truncation (KIP-320)."""
+    """Returns the end offset of a leader epoch, so that a consumer can detect truncation (KIP-320)."""
     InitProducerId: _aio.UnaryUnaryMultiCallable[_data_pb2.InitProducerIdRequest, _data_pb2.InitProducerIdResponse]  # type: ignore[assignment]
-    """A new producer id, for idempotent writes. Any broker answers."""
+    """Allocates a producer ID for idempotent writes. Any broker can handle this call."""
 
 class DataServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Writing and reading records. Ask the broker that leads the partition (MetadataService tells which)."""
+    """Writes and reads records. Send each request to the partition's leader, which MetadataService
+    reports.
+    """
 
     @_abc_1.abstractmethod
     def Produce(
@@ -71,7 +77,7 @@ class DataServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _data_pb2.ProduceRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_data_pb2.ProduceResponse, _abc.Awaitable[_data_pb2.ProduceResponse]]:
-        """Append record batches to partitions led by this broker."""
+        """Appends record batches to partitions that this broker leads."""
 
     @_abc_1.abstractmethod
     def Fetch(
@@ -79,8 +85,8 @@ class DataServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _data_pb2.FetchRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_data_pb2.FetchResponse, _abc.Awaitable[_data_pb2.FetchResponse]]:
-        """Read committed records; waits up to max_wait_ms until min_bytes are there. An answer stays below 4 MiB, which
-        clients of gRPC accept by default, unless max_bytes asks for more.
+        """Reads committed records, waiting up to `max_wait_ms` for `min_bytes` to be available. The
+        response stays below gRPC's default limit of 4 MiB unless `max_bytes` is larger.
         """
 
     @_abc_1.abstractmethod
@@ -89,7 +95,7 @@ class DataServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _data_pb2.ListOffsetsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_data_pb2.ListOffsetsResponse, _abc.Awaitable[_data_pb2.ListOffsetsResponse]]:
-        """Offsets of the beginning, the end, or a point in time."""
+        """Returns the earliest offset, the latest offset, or the offset for a timestamp."""
 
     @_abc_1.abstractmethod
     def GetEpochEndOffsets(
@@ -97,7 +103,7 @@ class DataServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _data_pb2.GetEpochEndOffsetsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_data_pb2.GetEpochEndOffsetsResponse, _abc.Awaitable[_data_pb2.GetEpochEndOffsetsResponse]]:
-        """Where a leader epoch ends on the leader; used to notice truncation (KIP-320)."""
+        """Returns the end offset of a leader epoch, so that a consumer can detect truncation (KIP-320)."""
 
     @_abc_1.abstractmethod
     def InitProducerId(
@@ -105,6 +111,6 @@ class DataServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _data_pb2.InitProducerIdRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_data_pb2.InitProducerIdResponse, _abc.Awaitable[_data_pb2.InitProducerIdResponse]]:
-        """A new producer id, for idempotent writes. Any broker answers."""
+        """Allocates a producer ID for idempotent writes. Any broker can handle this call."""
 
 def add_DataServiceServicer_to_server(servicer: DataServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -20,9 +20,9 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class ErrorDetail(_message.Message):
-    """What went wrong with one partition or one item of a request that speaks of several.
-    An error of the whole call travels as the call's status, with the same facts in
-    google.rpc.ErrorInfo (domain "logcluster").
+    """The error of one partition or item in a request that covers several. An error that affects the
+    whole call is returned as the gRPC status, with the same details in google.rpc.ErrorInfo (domain
+    "logcluster").
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -56,18 +56,18 @@ class ErrorDetail(_message.Message):
     HINT_FIELD_NUMBER: _builtins.int
     FACTS_FIELD_NUMBER: _builtins.int
     code: _builtins.int
-    """Kafka's number where Kafka has one; logcluster's own start at 1001."""
+    """Kafka's error code if there is one. Codes specific to logcluster start at 1001."""
     name: _builtins.str
-    """Stable name, for example "NotLeaderOrFollower"."""
+    """The stable name of the error, for example "NotLeaderOrFollower"."""
     message: _builtins.str
     retriable: _builtins.bool
-    """The same request may succeed later."""
+    """True if the same request may succeed later."""
     definite: _builtins.bool
-    """Certainly not applied. When false, the outcome is unknown."""
+    """True if the request was certainly not applied. If false, the outcome is unknown."""
     refresh_metadata: _builtins.bool
-    """Look up the leader again before the next try."""
+    """True if the client must look up the leader again before it retries."""
     hint: _builtins.str
-    """What to do next, for people."""
+    """Human-readable advice on what to do next."""
     @_builtins.property
     def facts(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     def __init__(

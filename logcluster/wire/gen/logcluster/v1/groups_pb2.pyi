@@ -79,7 +79,7 @@ class Coordinator(_message.Message):
     grpc_port: _builtins.int
     lane_port: _builtins.int
     topic: _builtins.str
-    """Where the group's records are."""
+    """The internal topic and partition that store the group's state."""
     partition: _builtins.int
     leader_epoch: _builtins.int
     @_builtins.property
@@ -160,7 +160,9 @@ class Subscription(_message.Message):
     TOPICS_FIELD_NUMBER: _builtins.int
     TOPIC_REGEX_FIELD_NUMBER: _builtins.int
     topic_regex: _builtins.str
-    """RE2, matched against whole topic names; internal topics never match. Beside `topics`, not instead."""
+    """An RE2 pattern that must match the whole topic name. Internal topics never match. Matching
+    topics are added to `topics`.
+    """
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -196,34 +198,42 @@ class HeartbeatRequest(_message.Message):
     ASSIGNMENT_VERSION_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     member_id: _builtins.str
-    """Chosen by the member, a new one for every life; a UUID."""
+    """A UUID that the member generates each time it starts."""
     member_epoch: _builtins.int
-    """0: join. -1: leave. -2: leave, but a static member will be back. Otherwise the last one the coordinator gave."""
+    """0 to join, -1 to leave, or -2 for a static member that leaves temporarily. Otherwise, the last
+    epoch received from the coordinator.
+    """
     instance_id: _builtins.str
-    """A static member: it keeps its partitions while it is away, up to the session timeout."""
+    """Identifies a static member, which keeps its partitions while it is offline, up to the session
+    timeout.
+    """
     rack_id: _builtins.str
     client_id: _builtins.str
     assignor: _builtins.str
-    """"uniform", "range"; empty: the group's, uniform at first."""
+    """"uniform" or "range". If empty, the group's current assignor is used, initially "uniform"."""
     session_timeout_ms: _builtins.int
-    """0: the coordinator's default. Silence for so long is the end of the membership."""
+    """The member is removed if it sends no heartbeat for this long. 0 selects the coordinator's
+    default.
+    """
     rebalance_timeout_ms: _builtins.int
-    """0: the coordinator's default. So long a member may take to give partitions up."""
+    """The time allowed for the member to release revoked partitions. 0 selects the coordinator's
+    default.
+    """
     processing_since_ms: _builtins.int
-    """Since when the member's application has not come back for records; reported, never acted on."""
+    """The time since which the application has not polled for records. Informational only."""
     assignment_version: _builtins.int
-    """HeartbeatResponse.assignment_version of the newest answer heard. With another one than the coordinator's, `owned`
-    gives nothing up: it may have been held up on its way while partitions came and were called back. Absent: unknown,
-    `owned` is taken at its word.
+    """The `assignment_version` of the latest HeartbeatResponse received. If it differs from the
+    coordinator's version, `owned` releases no partitions, because the request may have been
+    delayed while partitions were assigned and revoked. If absent, `owned` is always applied.
     """
     @_builtins.property
     def subscription(self) -> Global___Subscription:
-        """Absent: unchanged. Needed to join."""
+        """Required to join. If absent, the subscription is unchanged."""
 
     @_builtins.property
     def owned(self) -> Global___Assignment:
-        """What the member has; a partition it was told to give up counts as its own until this says otherwise. Absent: as
-        last said. Needed to join.
+        """The partitions that the member owns. A revoked partition remains owned until the member omits
+        it here. Required to join. If absent, the previous value applies.
         """
 
     def __init__(
@@ -269,12 +279,12 @@ class HeartbeatResponse(_message.Message):
     session_timeout_ms: _builtins.int
     group_epoch: _builtins.int
     is_settled: _builtins.bool
-    """The member has everything that it is to have."""
+    """True if the member has all partitions of its target assignment."""
     assignment_version: _builtins.int
-    """To be sent back with the next heartbeat."""
+    """The member must send this value with its next heartbeat."""
     @_builtins.property
     def assignment(self) -> Global___Assignment:
-        """What the member may have now; absent: unchanged."""
+        """The partitions that the member may consume now. If absent, the assignment is unchanged."""
 
     def __init__(
         self,
@@ -324,10 +334,10 @@ class WatchMembershipResponse(_message.Message):
     HEARTBEAT_NOW_FIELD_NUMBER: _builtins.int
     ENDED_FIELD_NUMBER: _builtins.int
     heartbeat_now: _builtins.bool
-    """Send a heartbeat now."""
+    """The member must send a heartbeat immediately."""
     @_builtins.property
     def ended(self) -> _errors_pb2.ErrorDetail:
-        """The member is none any more, and why."""
+        """Set if the membership has ended, with the reason."""
 
     def __init__(
         self,
@@ -356,19 +366,21 @@ class CommitOffsetsRequest(_message.Message):
     TRANSACTION_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     member_id: _builtins.str
-    """Empty, with member_epoch -1: a tool, or a consumer outside of the group; only while the group has no members."""
+    """A tool or a consumer outside the group sends an empty ID and `member_epoch` -1. This is allowed
+    only while the group has no members.
+    """
     member_epoch: _builtins.int
     allow_out_of_range: _builtins.bool
-    """Do not check that offsets lie within the logs."""
+    """Skips the check that the offsets are within the logs."""
     sequence: _builtins.int
-    """Of a member: grows with each of its commits, so that one that was held up on its way cannot undo a later one. A
-    repeated request keeps its number. 0: not checked.
+    """A number that a member increases with each commit, so that a delayed commit cannot overwrite a
+    later one. A retry uses the same number. Not checked if 0.
     """
     @_builtins.property
     def offsets(self) -> _containers.RepeatedCompositeFieldContainer[Global___OffsetCommit]: ...
     @_builtins.property
     def transaction(self) -> _transactions_pb2.TransactionIdentity:
-        """Hold the offsets back until this transaction is committed; they are forgotten if it is aborted."""
+        """If set, the offsets take effect when this transaction commits, and are discarded if it aborts."""
 
     def __init__(
         self,
@@ -401,12 +413,12 @@ class OffsetCommit(_message.Message):
     METADATA_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     topic_id: _builtins.bytes
-    """Empty: of whichever topic has the name."""
+    """If empty, the topic is identified by name alone."""
     partition: _builtins.int
     offset: _builtins.int
     """The next offset to read."""
     leader_epoch: _builtins.int
-    """Epoch of the record before it."""
+    """The leader epoch of the record before `offset`."""
     metadata: _builtins.str
     def __init__(
         self,
@@ -435,7 +447,7 @@ class CommitOffsetsResponse(_message.Message):
     RESULTS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___OffsetCommitResult]:
-        """In the order of the request. Without an error the offset is durable."""
+        """In request order. An offset without an error is durable."""
 
     def __init__(
         self,
@@ -487,15 +499,15 @@ class FetchOffsetsRequest(_message.Message):
     REQUIRE_STABLE_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     member_id: _builtins.str
-    """Who asks; checked when there is a member_id, so that a member that was replaced learns it here."""
+    """If set, the membership is verified, so that a replaced member receives an error."""
     member_epoch: _builtins.int
     require_stable: _builtins.bool
-    """Answer partitions with offsets that are held back for a transaction with UnstableOffsetCommit, to be asked again.
-    For whoever goes on reading from the answer.
+    """Returns UnstableOffsetCommit for partitions that have offsets pending in a transaction; the
+    client then retries. Set this if the client will resume consuming from the returned offsets.
     """
     @_builtins.property
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___TopicPartitions]:
-        """Empty: all partitions with a committed offset."""
+        """If empty, selects all partitions that have a committed offset."""
 
     def __init__(
         self,
@@ -550,7 +562,7 @@ class CommittedOffset(_message.Message):
     topic_id: _builtins.bytes
     partition: _builtins.int
     offset: _builtins.int
-    """Absent: none is committed."""
+    """Absent if no offset is committed."""
     leader_epoch: _builtins.int
     metadata: _builtins.str
     commit_time_ms: _builtins.int
@@ -633,7 +645,7 @@ class ListGroupsRequest(_message.Message):
     STATES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def states(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """"empty", "assigning", "reconciling", "stable"; none: any."""
+        """Filters by state: "empty", "assigning", "reconciling" or "stable". If empty, all states match."""
 
     def __init__(
         self,
@@ -658,7 +670,7 @@ class ListGroupsResponse(_message.Message):
     def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupListing]: ...
     @_builtins.property
     def loading_partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """Shards of this broker that cannot answer yet; ask again."""
+        """Shards on this broker that are still loading. Retry to get their groups."""
 
     def __init__(
         self,
@@ -689,9 +701,11 @@ class GroupListing(_message.Message):
     member_count: _builtins.int
     group_epoch: _builtins.int
     kind: _builtins.str
-    """"consumer": the coordinator assigns partitions; "classic": the members do, as Kafka's older clients."""
+    """"consumer" if the coordinator assigns partitions, or "classic" if the members do, as in Kafka's
+    classic protocol.
+    """
     protocol_type: _builtins.str
-    """What its members are: "consumer", or another word of a classic group."""
+    """The type of the members: "consumer", or a custom protocol type of a classic group."""
     def __init__(
         self,
         *,
@@ -776,14 +790,16 @@ class GroupDescription(_message.Message):
     """As in GroupListing."""
     protocol_type: _builtins.str
     hidden_topic_count: _builtins.int
-    """Topics that were left out because the caller may not describe them. If that would be all, `error` is set instead."""
+    """The number of topics omitted because the caller lacks permission to describe them. If all
+    topics would be omitted, `error` is set instead.
+    """
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MemberDescription]: ...
     @_builtins.property
     def error(self) -> _errors_pb2.ErrorDetail: ...
     @_builtins.property
     def offsets(self) -> _containers.RepeatedCompositeFieldContainer[Global___CommittedOffset]:
-        """Committed offsets, all of them."""
+        """All committed offsets of the group."""
 
     def __init__(
         self,
@@ -837,18 +853,20 @@ class MemberDescription(_message.Message):
     rack_id: _builtins.str
     member_epoch: _builtins.int
     state: _builtins.str
-    """"stable", "revoking", "waiting"."""
+    """"stable", "revoking" or "waiting"."""
     joined_ms: _builtins.int
     silent_ms: _builtins.int
-    """Since the last heartbeat."""
+    """The time since the last heartbeat."""
     is_connected: _builtins.bool
     processing_since_ms: _builtins.int
-    """0: its application comes back for records in time."""
+    """0 if the application polls for records on time."""
     protocol_metadata: _builtins.bytes
-    """What members of a classic group said, where it is no subscription or no assignment of a consumer."""
+    """The raw data of a classic group's member, if it is not a consumer subscription or assignment."""
     protocol_assignment: _builtins.bytes
     is_lost: _builtins.bool
-    """Its stream was lost, and nothing has been heard of it since. Kafka's clients hold none."""
+    """True if the member's stream was lost and the member has sent nothing since. Kafka clients have
+    no stream.
+    """
     @_builtins.property
     def subscription(self) -> Global___Subscription: ...
     @_builtins.property
@@ -956,9 +974,9 @@ class ListGroupEventsRequest(_message.Message):
     COUNT_MAX_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     after_sequence: _builtins.int
-    """Only events after this one."""
+    """Returns only events with a higher sequence number."""
     count_max: _builtins.int
-    """The newest so many; 0: all that are kept."""
+    """Returns at most this many of the newest events. 0 returns all retained events."""
     def __init__(
         self,
         *,
@@ -1031,20 +1049,24 @@ class GroupEvent(_message.Message):
     PARTITION_COUNTS_FIELD_NUMBER: _builtins.int
     MOVED_FIELD_NUMBER: _builtins.int
     sequence: _builtins.int
-    """Grows by one per group."""
+    """Increases by one with each event of the group."""
     time_ms: _builtins.int
     kind: _builtins.str
-    """"joined", "left", "evicted", "replaced", "subscribed", "topics-changed", "rebalanced", "settled", "reset", "expired"."""
+    """"joined", "left", "evicted", "replaced", "subscribed", "topics-changed", "rebalanced",
+    "settled", "reset" or "expired".
+    """
     group_epoch: _builtins.int
     reason: _builtins.str
-    """For people: what happened and why."""
+    """A human-readable description of what happened and why."""
     member_id: _builtins.str
     instance_id: _builtins.str
     client_host: _builtins.str
     moved: _builtins.int
     @_builtins.property
     def partition_counts(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
-        """Of a rebalance: how many partitions each member is to have, and how many change hands."""
+        """For a rebalance: the number of partitions assigned to each member. `moved` is the number of
+        partitions that changed owner.
+        """
 
     def __init__(
         self,

@@ -8,8 +8,9 @@ from logcluster.wire.gen.logcluster.v1 import groups_pb2 as logcluster_dot_v1_do
 
 
 class GroupServiceStub:
-    """Consumer groups: membership, and the offsets they commit. A group lives on one broker, its coordinator:
-    FindCoordinators on any broker names it; every other call goes there, and is answered with NotCoordinator elsewhere.
+    """Manages consumer group membership and committed offsets. Each group has one coordinator broker.
+    Call FindCoordinators on any broker to locate it, and send all other calls for the group there.
+    Other brokers respond with NotCoordinator.
     """
 
     def __init__(self, channel):
@@ -71,55 +72,57 @@ class GroupServiceStub:
 
 
 class GroupServiceServicer:
-    """Consumer groups: membership, and the offsets they commit. A group lives on one broker, its coordinator:
-    FindCoordinators on any broker names it; every other call goes there, and is answered with NotCoordinator elsewhere.
+    """Manages consumer group membership and committed offsets. Each group has one coordinator broker.
+    Call FindCoordinators on any broker to locate it, and send all other calls for the group there.
+    Other brokers respond with NotCoordinator.
     """
 
     def FindCoordinators(self, request, context):
-        """Who coordinates these groups. Any broker answers.
+        """Returns the coordinator of each group. Any broker can handle this call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Heartbeat(self, request, context):
-        """Join, stay, report and take partitions, leave: the one call of the membership protocol.
+        """Runs the membership protocol: a member joins, stays alive, reports and receives partitions, and
+        leaves with this call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def WatchMembership(self, request, context):
-        """Stay connected as a member. The coordinator says when a heartbeat is due at once (a rebalance), and takes a lost
-        connection for a hint that the member is gone.
+        """Keeps a stream open for a member. The coordinator uses it to request an immediate heartbeat
+        during a rebalance, and treats a lost connection as a sign that the member may have failed.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CommitOffsets(self, request, context):
-        """Keep offsets. Acknowledged means: replicated and durable.
+        """Commits offsets. An acknowledged offset is replicated and durable.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def FetchOffsets(self, request, context):
-        """Read committed offsets; never older than what was acknowledged before the call.
+        """Returns committed offsets, including every commit that was acknowledged before the call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteOffsets(self, request, context):
-        """Forget offsets of partitions that no member reads.
+        """Deletes the offsets of partitions that no member is consuming.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListGroups(self, request, context):
-        """The groups that the broker asked coordinates.
+        """Lists the groups that this broker coordinates.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -132,14 +135,14 @@ class GroupServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def DeleteGroups(self, request, context):
-        """Forget groups without members, with their offsets.
+        """Deletes groups that have no members, including their offsets.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListGroupEvents(self, request, context):
-        """What happened in a group: members, rebalances and why.
+        """Returns a group's history: membership changes, rebalances and their reasons.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -207,8 +210,9 @@ def add_GroupServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class GroupService:
-    """Consumer groups: membership, and the offsets they commit. A group lives on one broker, its coordinator:
-    FindCoordinators on any broker names it; every other call goes there, and is answered with NotCoordinator elsewhere.
+    """Manages consumer group membership and committed offsets. Each group has one coordinator broker.
+    Call FindCoordinators on any broker to locate it, and send all other calls for the group there.
+    Other brokers respond with NotCoordinator.
     """
 
     @staticmethod

@@ -25,8 +25,9 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 
 
 class GroupServiceStub:
-    """Consumer groups: membership, and the offsets they commit. A group lives on one broker, its coordinator:
-    FindCoordinators on any broker names it; every other call goes there, and is answered with NotCoordinator elsewhere.
+    """Manages consumer group membership and committed offsets. Each group has one coordinator broker.
+    Call FindCoordinators on any broker to locate it, and send all other calls for the group there.
+    Other brokers respond with NotCoordinator.
     """
 
     @_typing.overload
@@ -34,59 +35,65 @@ class GroupServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> GroupServiceAsyncStub: ...
     FindCoordinators: _grpc.UnaryUnaryMultiCallable[_groups_pb2.FindCoordinatorsRequest, _groups_pb2.FindCoordinatorsResponse]
-    """Who coordinates these groups. Any broker answers."""
+    """Returns the coordinator of each group. Any broker can handle this call."""
     Heartbeat: _grpc.UnaryUnaryMultiCallable[_groups_pb2.HeartbeatRequest, _groups_pb2.HeartbeatResponse]
-    """Join, stay, report and take partitions, leave: the one call of the membership protocol."""
+    """Runs the membership protocol: a member joins, stays alive, reports and receives partitions, and
+    leaves with this call.
+    """
     WatchMembership: _grpc.UnaryStreamMultiCallable[_groups_pb2.WatchMembershipRequest, _groups_pb2.WatchMembershipResponse]
-    """Stay connected as a member. The coordinator says when a heartbeat is due at once (a rebalance), and takes a lost
-    connection for a hint that the member is gone.
+    """Keeps a stream open for a member. The coordinator uses it to request an immediate heartbeat
+    during a rebalance, and treats a lost connection as a sign that the member may have failed.
     """
     CommitOffsets: _grpc.UnaryUnaryMultiCallable[_groups_pb2.CommitOffsetsRequest, _groups_pb2.CommitOffsetsResponse]
-    """Keep offsets. Acknowledged means: replicated and durable."""
+    """Commits offsets. An acknowledged offset is replicated and durable."""
     FetchOffsets: _grpc.UnaryUnaryMultiCallable[_groups_pb2.FetchOffsetsRequest, _groups_pb2.FetchOffsetsResponse]
-    """Read committed offsets; never older than what was acknowledged before the call."""
+    """Returns committed offsets, including every commit that was acknowledged before the call."""
     DeleteOffsets: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DeleteOffsetsRequest, _groups_pb2.DeleteOffsetsResponse]
-    """Forget offsets of partitions that no member reads."""
+    """Deletes the offsets of partitions that no member is consuming."""
     ListGroups: _grpc.UnaryUnaryMultiCallable[_groups_pb2.ListGroupsRequest, _groups_pb2.ListGroupsResponse]
-    """The groups that the broker asked coordinates."""
+    """Lists the groups that this broker coordinates."""
     DescribeGroups: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DescribeGroupsRequest, _groups_pb2.DescribeGroupsResponse]
     DeleteGroups: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DeleteGroupsRequest, _groups_pb2.DeleteGroupsResponse]
-    """Forget groups without members, with their offsets."""
+    """Deletes groups that have no members, including their offsets."""
     ListGroupEvents: _grpc.UnaryUnaryMultiCallable[_groups_pb2.ListGroupEventsRequest, _groups_pb2.ListGroupEventsResponse]
-    """What happened in a group: members, rebalances and why."""
+    """Returns a group's history: membership changes, rebalances and their reasons."""
 
 @_typing.type_check_only
 class GroupServiceAsyncStub(GroupServiceStub):
-    """Consumer groups: membership, and the offsets they commit. A group lives on one broker, its coordinator:
-    FindCoordinators on any broker names it; every other call goes there, and is answered with NotCoordinator elsewhere.
+    """Manages consumer group membership and committed offsets. Each group has one coordinator broker.
+    Call FindCoordinators on any broker to locate it, and send all other calls for the group there.
+    Other brokers respond with NotCoordinator.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     FindCoordinators: _aio.UnaryUnaryMultiCallable[_groups_pb2.FindCoordinatorsRequest, _groups_pb2.FindCoordinatorsResponse]  # type: ignore[assignment]
-    """Who coordinates these groups. Any broker answers."""
+    """Returns the coordinator of each group. Any broker can handle this call."""
     Heartbeat: _aio.UnaryUnaryMultiCallable[_groups_pb2.HeartbeatRequest, _groups_pb2.HeartbeatResponse]  # type: ignore[assignment]
-    """Join, stay, report and take partitions, leave: the one call of the membership protocol."""
+    """Runs the membership protocol: a member joins, stays alive, reports and receives partitions, and
+    leaves with this call.
+    """
     WatchMembership: _aio.UnaryStreamMultiCallable[_groups_pb2.WatchMembershipRequest, _groups_pb2.WatchMembershipResponse]  # type: ignore[assignment]
-    """Stay connected as a member. The coordinator says when a heartbeat is due at once (a rebalance), and takes a lost
-    connection for a hint that the member is gone.
+    """Keeps a stream open for a member. The coordinator uses it to request an immediate heartbeat
+    during a rebalance, and treats a lost connection as a sign that the member may have failed.
     """
     CommitOffsets: _aio.UnaryUnaryMultiCallable[_groups_pb2.CommitOffsetsRequest, _groups_pb2.CommitOffsetsResponse]  # type: ignore[assignment]
-    """Keep offsets. Acknowledged means: replicated and durable."""
+    """Commits offsets. An acknowledged offset is replicated and durable."""
     FetchOffsets: _aio.UnaryUnaryMultiCallable[_groups_pb2.FetchOffsetsRequest, _groups_pb2.FetchOffsetsResponse]  # type: ignore[assignment]
-    """Read committed offsets; never older than what was acknowledged before the call."""
+    """Returns committed offsets, including every commit that was acknowledged before the call."""
     DeleteOffsets: _aio.UnaryUnaryMultiCallable[_groups_pb2.DeleteOffsetsRequest, _groups_pb2.DeleteOffsetsResponse]  # type: ignore[assignment]
-    """Forget offsets of partitions that no member reads."""
+    """Deletes the offsets of partitions that no member is consuming."""
     ListGroups: _aio.UnaryUnaryMultiCallable[_groups_pb2.ListGroupsRequest, _groups_pb2.ListGroupsResponse]  # type: ignore[assignment]
-    """The groups that the broker asked coordinates."""
+    """Lists the groups that this broker coordinates."""
     DescribeGroups: _aio.UnaryUnaryMultiCallable[_groups_pb2.DescribeGroupsRequest, _groups_pb2.DescribeGroupsResponse]  # type: ignore[assignment]
     DeleteGroups: _aio.UnaryUnaryMultiCallable[_groups_pb2.DeleteGroupsRequest, _groups_pb2.DeleteGroupsResponse]  # type: ignore[assignment]
-    """Forget groups without members, with their offsets."""
+    """Deletes groups that have no members, including their offsets."""
     ListGroupEvents: _aio.UnaryUnaryMultiCallable[_groups_pb2.ListGroupEventsRequest, _groups_pb2.ListGroupEventsResponse]  # type: ignore[assignment]
-    """What happened in a group: members, rebalances and why."""
+    """Returns a group's history: membership changes, rebalances and their reasons."""
 
 class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Consumer groups: membership, and the offsets they commit. A group lives on one broker, its coordinator:
-    FindCoordinators on any broker names it; every other call goes there, and is answered with NotCoordinator elsewhere.
+    """Manages consumer group membership and committed offsets. Each group has one coordinator broker.
+    Call FindCoordinators on any broker to locate it, and send all other calls for the group there.
+    Other brokers respond with NotCoordinator.
     """
 
     @_abc_1.abstractmethod
@@ -95,7 +102,7 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.FindCoordinatorsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.FindCoordinatorsResponse, _abc.Awaitable[_groups_pb2.FindCoordinatorsResponse]]:
-        """Who coordinates these groups. Any broker answers."""
+        """Returns the coordinator of each group. Any broker can handle this call."""
 
     @_abc_1.abstractmethod
     def Heartbeat(
@@ -103,7 +110,9 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.HeartbeatRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.HeartbeatResponse, _abc.Awaitable[_groups_pb2.HeartbeatResponse]]:
-        """Join, stay, report and take partitions, leave: the one call of the membership protocol."""
+        """Runs the membership protocol: a member joins, stays alive, reports and receives partitions, and
+        leaves with this call.
+        """
 
     @_abc_1.abstractmethod
     def WatchMembership(
@@ -111,8 +120,8 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.WatchMembershipRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_groups_pb2.WatchMembershipResponse], _abc.AsyncIterator[_groups_pb2.WatchMembershipResponse]]:
-        """Stay connected as a member. The coordinator says when a heartbeat is due at once (a rebalance), and takes a lost
-        connection for a hint that the member is gone.
+        """Keeps a stream open for a member. The coordinator uses it to request an immediate heartbeat
+        during a rebalance, and treats a lost connection as a sign that the member may have failed.
         """
 
     @_abc_1.abstractmethod
@@ -121,7 +130,7 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.CommitOffsetsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.CommitOffsetsResponse, _abc.Awaitable[_groups_pb2.CommitOffsetsResponse]]:
-        """Keep offsets. Acknowledged means: replicated and durable."""
+        """Commits offsets. An acknowledged offset is replicated and durable."""
 
     @_abc_1.abstractmethod
     def FetchOffsets(
@@ -129,7 +138,7 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.FetchOffsetsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.FetchOffsetsResponse, _abc.Awaitable[_groups_pb2.FetchOffsetsResponse]]:
-        """Read committed offsets; never older than what was acknowledged before the call."""
+        """Returns committed offsets, including every commit that was acknowledged before the call."""
 
     @_abc_1.abstractmethod
     def DeleteOffsets(
@@ -137,7 +146,7 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.DeleteOffsetsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.DeleteOffsetsResponse, _abc.Awaitable[_groups_pb2.DeleteOffsetsResponse]]:
-        """Forget offsets of partitions that no member reads."""
+        """Deletes the offsets of partitions that no member is consuming."""
 
     @_abc_1.abstractmethod
     def ListGroups(
@@ -145,7 +154,7 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.ListGroupsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.ListGroupsResponse, _abc.Awaitable[_groups_pb2.ListGroupsResponse]]:
-        """The groups that the broker asked coordinates."""
+        """Lists the groups that this broker coordinates."""
 
     @_abc_1.abstractmethod
     def DescribeGroups(
@@ -160,7 +169,7 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.DeleteGroupsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.DeleteGroupsResponse, _abc.Awaitable[_groups_pb2.DeleteGroupsResponse]]:
-        """Forget groups without members, with their offsets."""
+        """Deletes groups that have no members, including their offsets."""
 
     @_abc_1.abstractmethod
     def ListGroupEvents(
@@ -168,6 +177,6 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.ListGroupEventsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.ListGroupEventsResponse, _abc.Awaitable[_groups_pb2.ListGroupEventsResponse]]:
-        """What happened in a group: members, rebalances and why."""
+        """Returns a group's history: membership changes, rebalances and their reasons."""
 
 def add_GroupServiceServicer_to_server(servicer: GroupServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -28,7 +28,7 @@ class _BrokerStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_BrokerSta
     DESCRIPTOR: _descriptor.EnumDescriptor
     BROKER_STATE_UNSPECIFIED: _BrokerState.ValueType  # 0
     BROKER_STATE_FENCED: _BrokerState.ValueType  # 1
-    """Registered but not (any more) trusted with partitions."""
+    """The broker is registered, but may not lead partitions or be in sync."""
     BROKER_STATE_ACTIVE: _BrokerState.ValueType  # 2
     BROKER_STATE_SHUTTING_DOWN: _BrokerState.ValueType  # 3
 
@@ -36,7 +36,7 @@ class BrokerState(_BrokerState, metaclass=_BrokerStateEnumTypeWrapper): ...
 
 BROKER_STATE_UNSPECIFIED: BrokerState.ValueType  # 0
 BROKER_STATE_FENCED: BrokerState.ValueType  # 1
-"""Registered but not (any more) trusted with partitions."""
+"""The broker is registered, but may not lead partitions or be in sync."""
 BROKER_STATE_ACTIVE: BrokerState.ValueType  # 2
 BROKER_STATE_SHUTTING_DOWN: BrokerState.ValueType  # 3
 Global___BrokerState: _TypeAlias = BrokerState  # noqa: Y015
@@ -53,12 +53,14 @@ class GetMetadataRequest(_message.Message):
     include_internal: _builtins.bool
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Empty with all_topics: every topic. Empty without: brokers only."""
+        """If empty, the response contains all topics when `all_topics` is set, and only brokers
+        otherwise.
+        """
 
     @_builtins.property
     def lost_leaders(self) -> _containers.RepeatedCompositeFieldContainer[Global___TopicLeaders]:
-        """Partitions without a leader that can be reached, 1,000 at most. The answer waits, for 0.2 s at most, until all of them
-        have newer leaders, which stand in `leaders`.
+        """Up to 1,000 partitions for which the client has no reachable leader. The broker waits up to 0.2
+        s for all of them to have newer leaders, and returns those in `leaders`.
         """
 
     def __init__(
@@ -88,16 +90,18 @@ class TopicLeaders(_message.Message):
     LEADER_IDS_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     topic_id: _builtins.bytes
-    """Only in answers."""
+    """Set only in responses."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def leader_epochs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """Of each partition, in the same order: in a question as the client knows it."""
+        """The leader epoch of each partition, in the same order. In a request, the epoch that the client
+        knows.
+        """
 
     @_builtins.property
     def leader_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """Only in answers."""
+        """Set only in responses."""
 
     def __init__(
         self,
@@ -130,14 +134,16 @@ class GetMetadataResponse(_message.Message):
     controller_id: _builtins.int
     """Absent while there is no active controller."""
     metadata_offset: _builtins.int
-    """Version of the answer: a later answer with a smaller offset is older."""
+    """The version of this metadata. A response with a lower offset is older, even if it arrives
+    later.
+    """
     @_builtins.property
     def brokers(self) -> _containers.RepeatedCompositeFieldContainer[Global___Broker]: ...
     @_builtins.property
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___Topic]: ...
     @_builtins.property
     def leaders(self) -> _containers.RepeatedCompositeFieldContainer[Global___TopicLeaders]:
-        """Of `lost_leaders`, those that have newer leaders by now."""
+        """The partitions of `lost_leaders` that now have newer leaders."""
 
     def __init__(
         self,
@@ -183,11 +189,13 @@ class Broker(_message.Message):
     broker_epoch: _builtins.int
     state: Global___BrokerState.ValueType
     disk_full: _builtins.bool
-    """Its disk is full: it takes no records of producers before there is room again."""
+    """True if the broker rejects records from producers because its disk is full."""
     kafka_port: _builtins.int
-    """For clients of Apache Kafka; 0: it does not listen for them."""
+    """The port for Kafka clients, or 0 if the Kafka listener is disabled."""
     machine: _builtins.str
-    """Brokers of one machine fail together: replicas of a partition are placed on different ones where possible."""
+    """The machine that runs the broker. Brokers on one machine fail together, so the replicas of a
+    partition are placed on different machines where possible.
+    """
     def __init__(
         self,
         *,
@@ -322,7 +330,7 @@ class DescribeQuorumResponse(_message.Message):
     def voters(self) -> _containers.RepeatedCompositeFieldContainer[Global___QuorumVoter]: ...
     @_builtins.property
     def joining(self) -> Global___QuorumVoter:
-        """Catches up to become a voter, or to take the place of its node's lost disk."""
+        """A node that is catching up to become a voter, or to replace its lost disk."""
 
     def __init__(
         self,
@@ -360,9 +368,11 @@ class QuorumVoter(_message.Message):
     port: _builtins.int
     match_index: _builtins.int
     last_contact_ms: _builtins.int
-    """Milliseconds since the leader heard from it; absent for the leader itself."""
+    """The time since the leader last heard from this voter. Absent for the leader itself."""
     disk_lost: _builtins.bool
-    """The node came back with another disk, with which it is no voter before it is replaced."""
+    """True if the node restarted with a different disk. It cannot vote until it is replaced with
+    ChangeVoter.
+    """
     def __init__(
         self,
         *,
@@ -421,7 +431,7 @@ class GetNodeStatusResponse(_message.Message):
     node_id: _builtins.int
     cluster_id: _builtins.str
     state: _builtins.str
-    """"starting", "fenced", "active", "shutting-down", "failed"."""
+    """"starting", "fenced", "active", "shutting-down" or "failed"."""
     ready: _builtins.bool
     version: _builtins.str
     uptime_ms: _builtins.int
@@ -432,9 +442,9 @@ class GetNodeStatusResponse(_message.Message):
     metadata_offset: _builtins.int
     pid: _builtins.int
     cpu_time_ms: _builtins.int
-    """Processor time used by this process."""
+    """The CPU time used by this process."""
     interpreter: _builtins.str
-    """"CPython 3.13.2, optimised"."""
+    """The Python interpreter, for example "CPython 3.13.2, optimised"."""
     @_builtins.property
     def reasons(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(

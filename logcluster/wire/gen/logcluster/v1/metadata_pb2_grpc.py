@@ -8,7 +8,7 @@ from logcluster.wire.gen.logcluster.v1 import metadata_pb2 as logcluster_dot_v1_
 
 
 class MetadataServiceStub:
-    """Who is in the cluster and who leads what. Any broker answers.
+    """Describes the cluster's brokers, topics and partition leaders. Any broker can handle these calls.
     """
 
     def __init__(self, channel):
@@ -35,7 +35,7 @@ class MetadataServiceStub:
 
 
 class MetadataServiceServicer:
-    """Who is in the cluster and who leads what. Any broker answers.
+    """Describes the cluster's brokers, topics and partition leaders. Any broker can handle these calls.
     """
 
     def GetMetadata(self, request, context):
@@ -45,14 +45,14 @@ class MetadataServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def DescribeQuorum(self, request, context):
-        """The metadata quorum as the active controller sees it.
+        """Returns the state of the metadata quorum as the active controller sees it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetNodeStatus(self, request, context):
-        """Is this node ready, and if not, why.
+        """Returns whether this node is ready and, if not, the reasons.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -85,7 +85,7 @@ def add_MetadataServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class MetadataService:
-    """Who is in the cluster and who leads what. Any broker answers.
+    """Describes the cluster's brokers, topics and partition leaders. Any broker can handle these calls.
     """
 
     @staticmethod

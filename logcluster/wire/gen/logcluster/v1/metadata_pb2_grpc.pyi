@@ -25,7 +25,7 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 
 
 class MetadataServiceStub:
-    """Who is in the cluster and who leads what. Any broker answers."""
+    """Describes the cluster's brokers, topics and partition leaders. Any broker can handle these calls."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -33,23 +33,23 @@ class MetadataServiceStub:
     def __new__(cls, channel: _aio.Channel) -> MetadataServiceAsyncStub: ...
     GetMetadata: _grpc.UnaryUnaryMultiCallable[_metadata_pb2.GetMetadataRequest, _metadata_pb2.GetMetadataResponse]
     DescribeQuorum: _grpc.UnaryUnaryMultiCallable[_metadata_pb2.DescribeQuorumRequest, _metadata_pb2.DescribeQuorumResponse]
-    """The metadata quorum as the active controller sees it."""
+    """Returns the state of the metadata quorum as the active controller sees it."""
     GetNodeStatus: _grpc.UnaryUnaryMultiCallable[_metadata_pb2.GetNodeStatusRequest, _metadata_pb2.GetNodeStatusResponse]
-    """Is this node ready, and if not, why."""
+    """Returns whether this node is ready and, if not, the reasons."""
 
 @_typing.type_check_only
 class MetadataServiceAsyncStub(MetadataServiceStub):
-    """Who is in the cluster and who leads what. Any broker answers."""
+    """Describes the cluster's brokers, topics and partition leaders. Any broker can handle these calls."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     GetMetadata: _aio.UnaryUnaryMultiCallable[_metadata_pb2.GetMetadataRequest, _metadata_pb2.GetMetadataResponse]  # type: ignore[assignment]
     DescribeQuorum: _aio.UnaryUnaryMultiCallable[_metadata_pb2.DescribeQuorumRequest, _metadata_pb2.DescribeQuorumResponse]  # type: ignore[assignment]
-    """The metadata quorum as the active controller sees it."""
+    """Returns the state of the metadata quorum as the active controller sees it."""
     GetNodeStatus: _aio.UnaryUnaryMultiCallable[_metadata_pb2.GetNodeStatusRequest, _metadata_pb2.GetNodeStatusResponse]  # type: ignore[assignment]
-    """Is this node ready, and if not, why."""
+    """Returns whether this node is ready and, if not, the reasons."""
 
 class MetadataServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Who is in the cluster and who leads what. Any broker answers."""
+    """Describes the cluster's brokers, topics and partition leaders. Any broker can handle these calls."""
 
     @_abc_1.abstractmethod
     def GetMetadata(
@@ -64,7 +64,7 @@ class MetadataServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _metadata_pb2.DescribeQuorumRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_metadata_pb2.DescribeQuorumResponse, _abc.Awaitable[_metadata_pb2.DescribeQuorumResponse]]:
-        """The metadata quorum as the active controller sees it."""
+        """Returns the state of the metadata quorum as the active controller sees it."""
 
     @_abc_1.abstractmethod
     def GetNodeStatus(
@@ -72,6 +72,6 @@ class MetadataServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _metadata_pb2.GetNodeStatusRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_metadata_pb2.GetNodeStatusResponse, _abc.Awaitable[_metadata_pb2.GetNodeStatusResponse]]:
-        """Is this node ready, and if not, why."""
+        """Returns whether this node is ready and, if not, the reasons."""
 
 def add_MetadataServiceServicer_to_server(servicer: MetadataServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -31,17 +31,17 @@ class _QueueOrderEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_QueueOrder
     DESCRIPTOR: _descriptor.EnumDescriptor
     QUEUE_ORDER_UNSPECIFIED: _QueueOrder.ValueType  # 0
     QUEUE_ORDER_NONE: _QueueOrder.ValueType  # 1
-    """Records are handed out as they come."""
+    """Records are delivered as they become available."""
     QUEUE_ORDER_KEY: _QueueOrder.ValueType  # 2
-    """A record is handed out when all earlier ones with its key are finished."""
+    """A record is delivered only when all earlier records with the same key are finished."""
 
 class QueueOrder(_QueueOrder, metaclass=_QueueOrderEnumTypeWrapper): ...
 
 QUEUE_ORDER_UNSPECIFIED: QueueOrder.ValueType  # 0
 QUEUE_ORDER_NONE: QueueOrder.ValueType  # 1
-"""Records are handed out as they come."""
+"""Records are delivered as they become available."""
 QUEUE_ORDER_KEY: QueueOrder.ValueType  # 2
-"""A record is handed out when all earlier ones with its key are finished."""
+"""A record is delivered only when all earlier records with the same key are finished."""
 Global___QueueOrder: _TypeAlias = QueueOrder  # noqa: Y015
 
 class _SettlementKind:
@@ -52,25 +52,25 @@ class _SettlementKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Settle
     DESCRIPTOR: _descriptor.EnumDescriptor
     SETTLEMENT_KIND_UNSPECIFIED: _SettlementKind.ValueType  # 0
     SETTLEMENT_KIND_ACCEPT: _SettlementKind.ValueType  # 1
-    """Done; never delivered again."""
+    """The record was processed and is never delivered again."""
     SETTLEMENT_KIND_RELEASE: _SettlementKind.ValueType  # 2
-    """Deliver it again."""
+    """The record returns to the queue for redelivery."""
     SETTLEMENT_KIND_REJECT: _SettlementKind.ValueType  # 3
-    """Nobody can process it: it ends as the queue's policy says."""
+    """The record cannot be processed. The queue's policy determines what happens to it."""
     SETTLEMENT_KIND_RENEW: _SettlementKind.ValueType  # 4
-    """Still at work: the lock begins anew."""
+    """The record is still being processed. Its lock is renewed."""
 
 class SettlementKind(_SettlementKind, metaclass=_SettlementKindEnumTypeWrapper): ...
 
 SETTLEMENT_KIND_UNSPECIFIED: SettlementKind.ValueType  # 0
 SETTLEMENT_KIND_ACCEPT: SettlementKind.ValueType  # 1
-"""Done; never delivered again."""
+"""The record was processed and is never delivered again."""
 SETTLEMENT_KIND_RELEASE: SettlementKind.ValueType  # 2
-"""Deliver it again."""
+"""The record returns to the queue for redelivery."""
 SETTLEMENT_KIND_REJECT: SettlementKind.ValueType  # 3
-"""Nobody can process it: it ends as the queue's policy says."""
+"""The record cannot be processed. The queue's policy determines what happens to it."""
 SETTLEMENT_KIND_RENEW: SettlementKind.ValueType  # 4
-"""Still at work: the lock begins anew."""
+"""The record is still being processed. Its lock is renewed."""
 Global___SettlementKind: _TypeAlias = SettlementKind  # noqa: Y015
 
 class _QueueDecision:
@@ -81,23 +81,27 @@ class _QueueDecisionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_QueueDe
     DESCRIPTOR: _descriptor.EnumDescriptor
     QUEUE_DECISION_UNSPECIFIED: _QueueDecision.ValueType  # 0
     QUEUE_DECISION_RETRY: _QueueDecision.ValueType  # 1
-    """Deliver it at once. When that fails, too, it ends as before."""
+    """Delivers the record immediately. If that delivery also fails, the same end action applies
+    again.
+    """
     QUEUE_DECISION_DEAD_LETTER: _QueueDecision.ValueType  # 2
     QUEUE_DECISION_DROP: _QueueDecision.ValueType  # 3
-    """Finished, without having been processed."""
+    """Finishes the record without processing it."""
     QUEUE_DECISION_REQUEUE: _QueueDecision.ValueType  # 4
-    """Deliver a finished record again, as if it were new. Requires `checksums`."""
+    """Delivers a finished record again, as if it were new. Requires `checksums`."""
 
 class QueueDecision(_QueueDecision, metaclass=_QueueDecisionEnumTypeWrapper): ...
 
 QUEUE_DECISION_UNSPECIFIED: QueueDecision.ValueType  # 0
 QUEUE_DECISION_RETRY: QueueDecision.ValueType  # 1
-"""Deliver it at once. When that fails, too, it ends as before."""
+"""Delivers the record immediately. If that delivery also fails, the same end action applies
+again.
+"""
 QUEUE_DECISION_DEAD_LETTER: QueueDecision.ValueType  # 2
 QUEUE_DECISION_DROP: QueueDecision.ValueType  # 3
-"""Finished, without having been processed."""
+"""Finishes the record without processing it."""
 QUEUE_DECISION_REQUEUE: QueueDecision.ValueType  # 4
-"""Deliver a finished record again, as if it were new. Requires `checksums`."""
+"""Delivers a finished record again, as if it were new. Requires `checksums`."""
 Global___QueueDecision: _TypeAlias = QueueDecision  # noqa: Y015
 
 @_typing.final
@@ -111,15 +115,16 @@ class OpenQueueSessionRequest(_message.Message):
     HELD_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     session_id: _builtins.str
-    """A UUID that the worker chose; the same with all brokers."""
+    """A UUID that the worker generates and uses with all brokers."""
     order: Global___QueueOrder.ValueType
-    """All workers of a queue want the same."""
+    """All workers of a queue must request the same order."""
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def held(self) -> _containers.RepeatedCompositeFieldContainer[Global___HeldRecords]:
-        """What the session holds of partitions that another broker has led until now, or after an answer was lost. Of the
-        partitions named it holds this and nothing else: the rest goes back, not as a failure. Others stay as they are.
+        """The records that the session already holds. Send this after a leader change or a lost response.
+        In each listed partition, the session keeps only these records; the rest return to the queue
+        without counting as failures. Other partitions are not affected.
         """
 
     def __init__(
@@ -152,7 +157,7 @@ class HeldRecords(_message.Message):
     topic_id: _builtins.bytes
     @_builtins.property
     def ranges(self) -> _containers.RepeatedCompositeFieldContainer[Global___HeldRange]:
-        """None: nothing."""
+        """If empty, the session holds no records of this partition."""
 
     def __init__(
         self,
@@ -197,7 +202,9 @@ Global___HeldRange: _TypeAlias = HeldRange  # noqa: Y015
 
 @_typing.final
 class OpenQueueSessionResponse(_message.Message):
-    """Sent when the session has begun, and again when something in it changes, or which of the partitions this broker leads."""
+    """Sent when the session starts, and again when a field changes or this broker gains or loses the
+    leadership of one of the partitions.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -205,11 +212,11 @@ class OpenQueueSessionResponse(_message.Message):
     IS_PAUSED_FIELD_NUMBER: _builtins.int
     STALLS_FIELD_NUMBER: _builtins.int
     lock_duration_ms: _builtins.int
-    """A record that is not renewed for so long goes back to the queue."""
+    """A record returns to the queue if its lock is not renewed within this time."""
     is_paused: _builtins.bool
     @_builtins.property
     def stalls(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueStall]:
-        """Stalls in the session's topics on this broker that have lasted for some seconds; at most 100."""
+        """Up to 100 stalls in the session's topics on this broker that have lasted for several seconds."""
 
     def __init__(
         self,
@@ -228,7 +235,9 @@ Global___OpenQueueSessionResponse: _TypeAlias = OpenQueueSessionResponse  # noqa
 
 @_typing.final
 class QueueStall(_message.Message):
-    """Why a queue makes no progress in one partition. It recovers by itself when the cause is gone."""
+    """The reason why a queue makes no progress in one partition. The queue recovers automatically when
+    the cause is resolved.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -242,10 +251,12 @@ class QueueStall(_message.Message):
     topic: _builtins.str
     partition: _builtins.int
     reason: _builtins.str
-    """"state-unavailable", "read-failed", "dead-letters", "retry-limit", "blocked" or "in-flight-limit"; more may be added."""
+    """"state-unavailable", "read-failed", "dead-letters", "retry-limit", "blocked" or
+    "in-flight-limit". More values may be added.
+    """
     message: _builtins.str
     hint: _builtins.str
-    """What an operator can do."""
+    """Human-readable advice for an operator."""
     def __init__(
         self,
         *,
@@ -334,18 +345,18 @@ class AcquiredRecords(_message.Message):
     topic_id: _builtins.bytes
     partition: _builtins.int
     batches: _builtins.bytes
-    """Record batches that hold what was acquired and nothing else."""
+    """Record batches that contain exactly the acquired records."""
     leader_epoch: _builtins.int
-    """Under which leadership of the partition they were handed out. Of a leader that was replaced and does not know it,
-    a worker takes nothing when it has heard from a later one.
+    """The leader epoch in which the records were delivered. A worker that has seen a later epoch must
+    ignore the records, because they come from a stale leader.
     """
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[_record_pb2.Record]:
-        """Instead of them, with FETCH_FORMAT_RECORDS."""
+        """Set instead of `batches` with FETCH_FORMAT_RECORDS."""
 
     @_builtins.property
     def deliveries(self) -> _containers.RepeatedCompositeFieldContainer[Global___DeliveryRange]:
-        """In the order of offsets; together all records above."""
+        """Delivery details for all of the records, in offset order."""
 
     def __init__(
         self,
@@ -368,7 +379,7 @@ Global___AcquiredRecords: _TypeAlias = AcquiredRecords  # noqa: Y015
 
 @_typing.final
 class DeliveryRange(_message.Message):
-    """Records that are delivered alike: those of the batches above that lie between the two offsets."""
+    """Delivery details shared by the acquired records from `first_offset` to `last_offset`."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -380,11 +391,11 @@ class DeliveryRange(_message.Message):
     first_offset: _builtins.int
     last_offset: _builtins.int
     delivery_count: _builtins.int
-    """This one included."""
+    """The number of deliveries, including this one."""
     failure_count: _builtins.int
-    """How many of those before ended with a failure, or with a worker that was lost."""
+    """The number of earlier deliveries that failed or whose worker was lost."""
     last_reason: _builtins.str
-    """Why the last one failed."""
+    """The reason for the last failure."""
     def __init__(
         self,
         *,
@@ -414,12 +425,16 @@ class SettleRecordsRequest(_message.Message):
     group: _builtins.str
     session_id: _builtins.str
     end_session: _builtins.bool
-    """The worker leaves: when this is settled, whatever else it holds here goes back, not as a failure."""
+    """Closes the session after these settlements. Any other records that it holds on this broker
+    return to the queue without counting as failures.
+    """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionSettlements]: ...
     @_builtins.property
     def transaction(self) -> _transactions_pb2.TransactionIdentity:
-        """Accept in a transaction: the records are finished when it is committed, and delivered again when it is aborted."""
+        """Accepts the records in a transaction. They are finished if it commits, and redelivered if it
+        aborts.
+        """
 
     def __init__(
         self,
@@ -481,21 +496,29 @@ class Settlement(_message.Message):
     REASON_FIELD_NUMBER: _builtins.int
     OFFSETS_FIELD_NUMBER: _builtins.int
     first_offset: _builtins.int
-    """Every record of the range is meant, whoever has it."""
+    """The settlement applies to every record in the range, including records that this session does
+    not hold.
+    """
     last_offset: _builtins.int
     delivery_count: _builtins.int
-    """As it was delivered."""
+    """The delivery count with which the records were delivered."""
     kind: Global___SettlementKind.ValueType
     returned: _builtins.bool
-    """With RELEASE: nothing went wrong, the worker just does not want it. Counts as no failure, and waits for nothing."""
+    """With RELEASE: the worker returns the record although nothing went wrong. This does not count as
+    a failure and causes no retry delay.
+    """
     delay_ms: _builtins.int
-    """With RELEASE: when to deliver it again. Absent: as the policy says."""
+    """With RELEASE: the delay before redelivery. If absent, the queue's policy applies."""
     error: _builtins.str
-    """What went wrong: a short name, such as that of an exception, by which the policy may decide; and for people."""
+    """`error` is a short name for the failure, such as an exception type, that the queue's policy can
+    match. `reason` is a human-readable description.
+    """
     reason: _builtins.str
     @_builtins.property
     def offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """Exactly these, instead of the range; for records that are scattered, as with an order by key."""
+        """Individual offsets to settle instead of the range. Use this for scattered records, as with
+        ordering by key.
+        """
 
     def __init__(
         self,
@@ -527,7 +550,7 @@ class SettleRecordsResponse(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionSettlementResult]:
-        """In the order of the request."""
+        """In request order."""
 
     def __init__(
         self,
@@ -550,14 +573,14 @@ class PartitionSettlementResult(_message.Message):
     REFUSED_FIELD_NUMBER: _builtins.int
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     leader_epoch: _builtins.int
-    """Under which leadership; absent with an error."""
+    """The leader epoch in which the records were settled. Not set if there is an error."""
     @_builtins.property
     def error(self) -> _errors_pb2.ErrorDetail:
-        """Of the whole partition."""
+        """An error that affects the whole partition."""
 
     @_builtins.property
     def refused(self) -> _containers.RepeatedCompositeFieldContainer[Global___RefusedSettlement]:
-        """Those that could not be settled so; the others are."""
+        """The records that could not be settled as requested. All others were settled."""
 
     def __init__(
         self,
@@ -609,7 +632,7 @@ class DescribeQueueRequest(_message.Message):
     group: _builtins.str
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """None: every one that the group has worked on."""
+        """If empty, selects every topic that the group has consumed."""
 
     def __init__(
         self,
@@ -669,27 +692,29 @@ class QueuePartitionDescription(_message.Message):
     topic: _builtins.str
     partition: _builtins.int
     start_offset: _builtins.int
-    """Everything below is finished, but for what waits to be delivered again."""
+    """All records below this offset are finished, except those waiting for redelivery."""
     end_offset: _builtins.int
-    """Where the readable log ends."""
+    """The end of the readable log."""
     depth: _builtins.int
-    """Unfinished records: all of them, ..."""
+    """The total number of unfinished records."""
     in_flight_count: _builtins.int
-    """... those with a worker, ..."""
+    """The number of records held by workers."""
     delayed_count: _builtins.int
-    """... those that wait for their time, ..."""
+    """The number of records waiting for a delayed redelivery."""
     archiving_count: _builtins.int
-    """... and those on their way to the dead letters."""
+    """The number of records waiting to be written to the dead-letter topic."""
     oldest_timestamp_ms: _builtins.int
-    """Timestamp of the oldest of them; 0: there is none."""
+    """The timestamp of the oldest unfinished record, or 0 if there is none."""
     leader_id: _builtins.int
     blocked_offset: _builtins.int
-    """Stopped at a record that failed too often, as the policy says; absent: it is not."""
+    """The offset of the record that blocks the partition because it failed too often. Absent if the
+    partition is not blocked.
+    """
     @_builtins.property
     def error(self) -> _errors_pb2.ErrorDetail: ...
     @_builtins.property
     def stall(self) -> Global___QueueStall:
-        """Absent: nothing holds the queue up."""
+        """Absent if the queue is not stalled."""
 
     def __init__(
         self,
@@ -787,7 +812,7 @@ class PeekQueueResponse(_message.Message):
     RECORDS_FIELD_NUMBER: _builtins.int
     NEXT_OFFSET_FIELD_NUMBER: _builtins.int
     next_offset: _builtins.int
-    """To go on from; the end of the log when there are no more."""
+    """The `from_offset` for the next request. The end of the log if there are no more records."""
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueuedRecord]: ...
     def __init__(
@@ -816,12 +841,12 @@ class QueuedRecord(_message.Message):
     NOT_BEFORE_MS_FIELD_NUMBER: _builtins.int
     SESSION_ID_FIELD_NUMBER: _builtins.int
     state: _builtins.str
-    """"available", "in_flight", "delayed", "archiving", "blocked"."""
+    """"available", "in_flight", "delayed", "archiving" or "blocked"."""
     delivery_count: _builtins.int
     failure_count: _builtins.int
     last_reason: _builtins.str
     not_before_ms: _builtins.int
-    """Wall clock; 0: now."""
+    """The earliest time of the next delivery, in Unix milliseconds. 0 means immediately."""
     session_id: _builtins.str
     @_builtins.property
     def record(self) -> _record_pb2.Record: ...
@@ -862,7 +887,7 @@ class DecideRecordsRequest(_message.Message):
     def offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def checksums(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """For REQUEUE, one per offset: the CRC-32 of the key followed by the value that the record must have."""
+        """For REQUEUE: the expected CRC-32 of each record's key followed by its value, one per offset."""
 
     def __init__(
         self,
@@ -889,7 +914,9 @@ class DecideRecordsResponse(_message.Message):
     REFUSED_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def refused(self) -> _containers.RepeatedCompositeFieldContainer[Global___RefusedSettlement]:
-        """Those that are finished, in somebody's hands, or on their way to the dead letters; the others are decided."""
+        """The records that are finished, held by a worker, or being dead-lettered. The decision was
+        applied to all others.
+        """
 
     def __init__(
         self,
@@ -912,12 +939,16 @@ class ListQueuesRequest(_message.Message):
     TOPICS_FIELD_NUMBER: _builtins.int
     STALLS_ONLY_FIELD_NUMBER: _builtins.int
     group: _builtins.str
-    """Only this group's queues; the call fails if the caller may not describe the group. Empty: those of all groups."""
+    """Lists only this group's queues. The call fails if the caller lacks permission to describe the
+    group. If empty, selects all groups.
+    """
     stalls_only: _builtins.bool
-    """Return the stalls of all groups that the caller may describe, and nothing else."""
+    """Returns only stalls, for all groups that the caller may describe."""
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """With `group`: only the queues on these topics; the call fails if the caller may not describe one. Empty: on all."""
+        """With `group`: lists only the queues on these topics. The call fails if the caller lacks
+        permission to describe one of them. If empty, selects all topics.
+        """
 
     def __init__(
         self,
@@ -944,20 +975,24 @@ class ListQueuesResponse(_message.Message):
     HIDDEN_PARTITION_COUNT_FIELD_NUMBER: _builtins.int
     STALLS_FIELD_NUMBER: _builtins.int
     hidden_partition_count: _builtins.int
-    """With `group`: its partitions that were left out because the caller may not describe their topics."""
+    """With `group`: the number of partitions omitted because the caller lacks permission to describe
+    their topics.
+    """
     @_builtins.property
     def queues(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueListing]: ...
     @_builtins.property
     def loading_partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """Shards of this broker that cannot answer yet; ask again."""
+        """Shards on this broker that are still loading. Retry to get their queues."""
 
     @_builtins.property
     def groups_with_workers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Groups that have workers at this broker, whoever keeps the state of their queues."""
+        """Groups that have workers on this broker, regardless of which broker stores their queue state."""
 
     @_builtins.property
     def stalls(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueStall]:
-        """With `stalls_only`: those that have lasted for some seconds, in the partitions that this broker leads."""
+        """With `stalls_only`: the stalls that have lasted for several seconds in the partitions that this
+        broker leads.
+        """
 
     def __init__(
         self,
@@ -1017,7 +1052,9 @@ class ResetQueueRequest(_message.Message):
     topic: _builtins.str
     partition: _builtins.int
     start_offset: _builtins.int
-    """Records below it count as finished, all others as new. An offset outside the log is moved to its start or end."""
+    """Records below this offset count as finished, and all others as new. An offset outside the log
+    is clamped to the log's start or end.
+    """
     def __init__(
         self,
         *,
@@ -1058,7 +1095,7 @@ class DeleteQueueRequest(_message.Message):
     group: _builtins.str
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """None: all."""
+        """If empty, selects all topics."""
 
     def __init__(
         self,
@@ -1080,7 +1117,9 @@ class DeleteQueueResponse(_message.Message):
 
     PARTITION_COUNT_FIELD_NUMBER: _builtins.int
     partition_count: _builtins.int
-    """In how many partitions there was something to forget; 0 from every broker: there is no such queue."""
+    """The number of partitions whose state was deleted. If every broker returns 0, the queue did not
+    exist.
+    """
     def __init__(
         self,
         *,

@@ -8,10 +8,11 @@ from logcluster.wire.gen.logcluster.v1 import queues_pb2 as logcluster_dot_v1_do
 
 
 class QueueServiceStub:
-    """Queues: many workers share the partitions of a topic, and settle each record on its own. A queue is a group on a topic.
+    """Delivers the records of a topic to many workers, which share its partitions and settle each
+    record individually. A queue is identified by a group and a topic.
 
-    A worker opens a session with every broker that leads partitions of the topic, and then asks each of them for records.
-    Who leads what, MetadataService says.
+    A worker opens a session with every broker that leads a partition of the topic, and then acquires
+    records from each of them. MetadataService reports the leaders.
     """
 
     def __init__(self, channel):
@@ -68,71 +69,77 @@ class QueueServiceStub:
 
 
 class QueueServiceServicer:
-    """Queues: many workers share the partitions of a topic, and settle each record on its own. A queue is a group on a topic.
+    """Delivers the records of a topic to many workers, which share its partitions and settle each
+    record individually. A queue is identified by a group and a topic.
 
-    A worker opens a session with every broker that leads partitions of the topic, and then asks each of them for records.
-    Who leads what, MetadataService says.
+    A worker opens a session with every broker that leads a partition of the topic, and then acquires
+    records from each of them. MetadataService reports the leaders.
     """
 
     def OpenQueueSession(self, request, context):
-        """Take part. Everything that the session holds goes back to the queue soon after the stream has ended. A stream of
-        the same session that is opened later takes its place, and the session goes on.
+        """Opens a worker's session. Shortly after the stream closes, all records that the session holds
+        return to the queue. A new stream with the same session ID replaces the old one and continues
+        the session.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AcquireRecords(self, request, context):
-        """Take records of all partitions that this broker leads, or wait for some.
+        """Acquires records from all partitions that this broker leads, waiting if none are available.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SettleRecords(self, request, context):
-        """Say how records ended, or go on with them. Answered when it is durable. May be repeated.
+        """Accepts, releases or rejects records, or renews their locks. Returns when the result is
+        durable. Safe to retry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DescribeQueue(self, request, context):
-        """What a queue looks like in the partitions that this broker leads.
+        """Describes a queue in the partitions that this broker leads.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PeekQueue(self, request, context):
-        """Show unfinished records without taking them.
+        """Returns unfinished records without acquiring them.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DecideRecords(self, request, context):
-        """Say what becomes of unfinished records that no worker has. Answered when it is durable.
+        """Applies an operator's decision to unfinished records that no worker holds. Returns when the
+        result is durable.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListQueues(self, request, context):
-        """The queues whose state this broker keeps; a queue has some of it with several brokers.
+        """Lists the queues whose state this broker stores. The state of one queue is spread over several
+        brokers.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteQueue(self, request, context):
-        """Forget what this broker keeps of a queue that has no workers.
+        """Deletes the state that this broker stores for a queue. The queue must have no workers.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ResetQueue(self, request, context):
-        """Restart a queue that has no workers at an offset, in a partition that this broker leads. Returns when it is durable.
+        """Restarts a queue at an offset, in a partition that this broker leads. The queue must have no
+        workers. Returns when the result is durable.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -195,10 +202,11 @@ def add_QueueServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class QueueService:
-    """Queues: many workers share the partitions of a topic, and settle each record on its own. A queue is a group on a topic.
+    """Delivers the records of a topic to many workers, which share its partitions and settle each
+    record individually. A queue is identified by a group and a topic.
 
-    A worker opens a session with every broker that leads partitions of the topic, and then asks each of them for records.
-    Who leads what, MetadataService says.
+    A worker opens a session with every broker that leads a partition of the topic, and then acquires
+    records from each of them. MetadataService reports the leaders.
     """
 
     @staticmethod

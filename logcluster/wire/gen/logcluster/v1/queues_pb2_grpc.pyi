@@ -25,10 +25,11 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 
 
 class QueueServiceStub:
-    """Queues: many workers share the partitions of a topic, and settle each record on its own. A queue is a group on a topic.
+    """Delivers the records of a topic to many workers, which share its partitions and settle each
+    record individually. A queue is identified by a group and a topic.
 
-    A worker opens a session with every broker that leads partitions of the topic, and then asks each of them for records.
-    Who leads what, MetadataService says.
+    A worker opens a session with every broker that leads a partition of the topic, and then acquires
+    records from each of them. MetadataService reports the leaders.
     """
 
     @_typing.overload
@@ -36,61 +37,81 @@ class QueueServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> QueueServiceAsyncStub: ...
     OpenQueueSession: _grpc.UnaryStreamMultiCallable[_queues_pb2.OpenQueueSessionRequest, _queues_pb2.OpenQueueSessionResponse]
-    """Take part. Everything that the session holds goes back to the queue soon after the stream has ended. A stream of
-    the same session that is opened later takes its place, and the session goes on.
+    """Opens a worker's session. Shortly after the stream closes, all records that the session holds
+    return to the queue. A new stream with the same session ID replaces the old one and continues
+    the session.
     """
     AcquireRecords: _grpc.UnaryUnaryMultiCallable[_queues_pb2.AcquireRecordsRequest, _queues_pb2.AcquireRecordsResponse]
-    """Take records of all partitions that this broker leads, or wait for some."""
+    """Acquires records from all partitions that this broker leads, waiting if none are available."""
     SettleRecords: _grpc.UnaryUnaryMultiCallable[_queues_pb2.SettleRecordsRequest, _queues_pb2.SettleRecordsResponse]
-    """Say how records ended, or go on with them. Answered when it is durable. May be repeated."""
+    """Accepts, releases or rejects records, or renews their locks. Returns when the result is
+    durable. Safe to retry.
+    """
     DescribeQueue: _grpc.UnaryUnaryMultiCallable[_queues_pb2.DescribeQueueRequest, _queues_pb2.DescribeQueueResponse]
-    """What a queue looks like in the partitions that this broker leads."""
+    """Describes a queue in the partitions that this broker leads."""
     PeekQueue: _grpc.UnaryUnaryMultiCallable[_queues_pb2.PeekQueueRequest, _queues_pb2.PeekQueueResponse]
-    """Show unfinished records without taking them."""
+    """Returns unfinished records without acquiring them."""
     DecideRecords: _grpc.UnaryUnaryMultiCallable[_queues_pb2.DecideRecordsRequest, _queues_pb2.DecideRecordsResponse]
-    """Say what becomes of unfinished records that no worker has. Answered when it is durable."""
+    """Applies an operator's decision to unfinished records that no worker holds. Returns when the
+    result is durable.
+    """
     ListQueues: _grpc.UnaryUnaryMultiCallable[_queues_pb2.ListQueuesRequest, _queues_pb2.ListQueuesResponse]
-    """The queues whose state this broker keeps; a queue has some of it with several brokers."""
+    """Lists the queues whose state this broker stores. The state of one queue is spread over several
+    brokers.
+    """
     DeleteQueue: _grpc.UnaryUnaryMultiCallable[_queues_pb2.DeleteQueueRequest, _queues_pb2.DeleteQueueResponse]
-    """Forget what this broker keeps of a queue that has no workers."""
+    """Deletes the state that this broker stores for a queue. The queue must have no workers."""
     ResetQueue: _grpc.UnaryUnaryMultiCallable[_queues_pb2.ResetQueueRequest, _queues_pb2.ResetQueueResponse]
-    """Restart a queue that has no workers at an offset, in a partition that this broker leads. Returns when it is durable."""
+    """Restarts a queue at an offset, in a partition that this broker leads. The queue must have no
+    workers. Returns when the result is durable.
+    """
 
 @_typing.type_check_only
 class QueueServiceAsyncStub(QueueServiceStub):
-    """Queues: many workers share the partitions of a topic, and settle each record on its own. A queue is a group on a topic.
+    """Delivers the records of a topic to many workers, which share its partitions and settle each
+    record individually. A queue is identified by a group and a topic.
 
-    A worker opens a session with every broker that leads partitions of the topic, and then asks each of them for records.
-    Who leads what, MetadataService says.
+    A worker opens a session with every broker that leads a partition of the topic, and then acquires
+    records from each of them. MetadataService reports the leaders.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     OpenQueueSession: _aio.UnaryStreamMultiCallable[_queues_pb2.OpenQueueSessionRequest, _queues_pb2.OpenQueueSessionResponse]  # type: ignore[assignment]
-    """Take part. Everything that the session holds goes back to the queue soon after the stream has ended. A stream of
-    the same session that is opened later takes its place, and the session goes on.
+    """Opens a worker's session. Shortly after the stream closes, all records that the session holds
+    return to the queue. A new stream with the same session ID replaces the old one and continues
+    the session.
     """
     AcquireRecords: _aio.UnaryUnaryMultiCallable[_queues_pb2.AcquireRecordsRequest, _queues_pb2.AcquireRecordsResponse]  # type: ignore[assignment]
-    """Take records of all partitions that this broker leads, or wait for some."""
+    """Acquires records from all partitions that this broker leads, waiting if none are available."""
     SettleRecords: _aio.UnaryUnaryMultiCallable[_queues_pb2.SettleRecordsRequest, _queues_pb2.SettleRecordsResponse]  # type: ignore[assignment]
-    """Say how records ended, or go on with them. Answered when it is durable. May be repeated."""
+    """Accepts, releases or rejects records, or renews their locks. Returns when the result is
+    durable. Safe to retry.
+    """
     DescribeQueue: _aio.UnaryUnaryMultiCallable[_queues_pb2.DescribeQueueRequest, _queues_pb2.DescribeQueueResponse]  # type: ignore[assignment]
-    """What a queue looks like in the partitions that this broker leads."""
+    """Describes a queue in the partitions that this broker leads."""
     PeekQueue: _aio.UnaryUnaryMultiCallable[_queues_pb2.PeekQueueRequest, _queues_pb2.PeekQueueResponse]  # type: ignore[assignment]
-    """Show unfinished records without taking them."""
+    """Returns unfinished records without acquiring them."""
     DecideRecords: _aio.UnaryUnaryMultiCallable[_queues_pb2.DecideRecordsRequest, _queues_pb2.DecideRecordsResponse]  # type: ignore[assignment]
-    """Say what becomes of unfinished records that no worker has. Answered when it is durable."""
+    """Applies an operator's decision to unfinished records that no worker holds. Returns when the
+    result is durable.
+    """
     ListQueues: _aio.UnaryUnaryMultiCallable[_queues_pb2.ListQueuesRequest, _queues_pb2.ListQueuesResponse]  # type: ignore[assignment]
-    """The queues whose state this broker keeps; a queue has some of it with several brokers."""
+    """Lists the queues whose state this broker stores. The state of one queue is spread over several
+    brokers.
+    """
     DeleteQueue: _aio.UnaryUnaryMultiCallable[_queues_pb2.DeleteQueueRequest, _queues_pb2.DeleteQueueResponse]  # type: ignore[assignment]
-    """Forget what this broker keeps of a queue that has no workers."""
+    """Deletes the state that this broker stores for a queue. The queue must have no workers."""
     ResetQueue: _aio.UnaryUnaryMultiCallable[_queues_pb2.ResetQueueRequest, _queues_pb2.ResetQueueResponse]  # type: ignore[assignment]
-    """Restart a queue that has no workers at an offset, in a partition that this broker leads. Returns when it is durable."""
+    """Restarts a queue at an offset, in a partition that this broker leads. The queue must have no
+    workers. Returns when the result is durable.
+    """
 
 class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Queues: many workers share the partitions of a topic, and settle each record on its own. A queue is a group on a topic.
+    """Delivers the records of a topic to many workers, which share its partitions and settle each
+    record individually. A queue is identified by a group and a topic.
 
-    A worker opens a session with every broker that leads partitions of the topic, and then asks each of them for records.
-    Who leads what, MetadataService says.
+    A worker opens a session with every broker that leads a partition of the topic, and then acquires
+    records from each of them. MetadataService reports the leaders.
     """
 
     @_abc_1.abstractmethod
@@ -99,8 +120,9 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queues_pb2.OpenQueueSessionRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_queues_pb2.OpenQueueSessionResponse], _abc.AsyncIterator[_queues_pb2.OpenQueueSessionResponse]]:
-        """Take part. Everything that the session holds goes back to the queue soon after the stream has ended. A stream of
-        the same session that is opened later takes its place, and the session goes on.
+        """Opens a worker's session. Shortly after the stream closes, all records that the session holds
+        return to the queue. A new stream with the same session ID replaces the old one and continues
+        the session.
         """
 
     @_abc_1.abstractmethod
@@ -109,7 +131,7 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queues_pb2.AcquireRecordsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queues_pb2.AcquireRecordsResponse, _abc.Awaitable[_queues_pb2.AcquireRecordsResponse]]:
-        """Take records of all partitions that this broker leads, or wait for some."""
+        """Acquires records from all partitions that this broker leads, waiting if none are available."""
 
     @_abc_1.abstractmethod
     def SettleRecords(
@@ -117,7 +139,9 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queues_pb2.SettleRecordsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queues_pb2.SettleRecordsResponse, _abc.Awaitable[_queues_pb2.SettleRecordsResponse]]:
-        """Say how records ended, or go on with them. Answered when it is durable. May be repeated."""
+        """Accepts, releases or rejects records, or renews their locks. Returns when the result is
+        durable. Safe to retry.
+        """
 
     @_abc_1.abstractmethod
     def DescribeQueue(
@@ -125,7 +149,7 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queues_pb2.DescribeQueueRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queues_pb2.DescribeQueueResponse, _abc.Awaitable[_queues_pb2.DescribeQueueResponse]]:
-        """What a queue looks like in the partitions that this broker leads."""
+        """Describes a queue in the partitions that this broker leads."""
 
     @_abc_1.abstractmethod
     def PeekQueue(
@@ -133,7 +157,7 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queues_pb2.PeekQueueRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queues_pb2.PeekQueueResponse, _abc.Awaitable[_queues_pb2.PeekQueueResponse]]:
-        """Show unfinished records without taking them."""
+        """Returns unfinished records without acquiring them."""
 
     @_abc_1.abstractmethod
     def DecideRecords(
@@ -141,7 +165,9 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queues_pb2.DecideRecordsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queues_pb2.DecideRecordsResponse, _abc.Awaitable[_queues_pb2.DecideRecordsResponse]]:
-        """Say what becomes of unfinished records that no worker has. Answered when it is durable."""
+        """Applies an operator's decision to unfinished records that no worker holds. Returns when the
+        result is durable.
+        """
 
     @_abc_1.abstractmethod
     def ListQueues(
@@ -149,7 +175,9 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queues_pb2.ListQueuesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queues_pb2.ListQueuesResponse, _abc.Awaitable[_queues_pb2.ListQueuesResponse]]:
-        """The queues whose state this broker keeps; a queue has some of it with several brokers."""
+        """Lists the queues whose state this broker stores. The state of one queue is spread over several
+        brokers.
+        """
 
     @_abc_1.abstractmethod
     def DeleteQueue(
@@ -157,7 +185,7 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queues_pb2.DeleteQueueRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queues_pb2.DeleteQueueResponse, _abc.Awaitable[_queues_pb2.DeleteQueueResponse]]:
-        """Forget what this broker keeps of a queue that has no workers."""
+        """Deletes the state that this broker stores for a queue. The queue must have no workers."""
 
     @_abc_1.abstractmethod
     def ResetQueue(
@@ -165,6 +193,8 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queues_pb2.ResetQueueRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queues_pb2.ResetQueueResponse, _abc.Awaitable[_queues_pb2.ResetQueueResponse]]:
-        """Restart a queue that has no workers at an offset, in a partition that this broker leads. Returns when it is durable."""
+        """Restarts a queue at an offset, in a partition that this broker leads. The queue must have no
+        workers. Returns when the result is durable.
+        """
 
 def add_QueueServiceServicer_to_server(servicer: QueueServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

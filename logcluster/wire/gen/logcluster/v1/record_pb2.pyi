@@ -20,7 +20,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class Record(_message.Message):
-    """One record, for clients without a codec for record batches."""
+    """One record, for clients that do not implement the record batch format."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -30,12 +30,14 @@ class Record(_message.Message):
     TIMESTAMP_MS_FIELD_NUMBER: _builtins.int
     OFFSET_FIELD_NUMBER: _builtins.int
     key: _builtins.bytes
-    """Absent and empty differ: a record without a value is a tombstone in a compacted topic."""
+    """An absent key or value is different from an empty one. In a compacted topic, a record without a
+    value is a tombstone.
+    """
     value: _builtins.bytes
     timestamp_ms: _builtins.int
-    """Milliseconds since 1970. Absent in a produce request: the broker's clock is used."""
+    """Unix time in milliseconds. If absent in a produce request, the broker's time is used."""
     offset: _builtins.int
-    """Set by the broker; ignored in a produce request."""
+    """Set by the broker. Ignored in a produce request."""
     @_builtins.property
     def headers(self) -> _containers.RepeatedCompositeFieldContainer[Global___Header]: ...
     def __init__(

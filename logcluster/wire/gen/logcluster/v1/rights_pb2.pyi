@@ -28,18 +28,18 @@ class _AclResourceTypeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_AclRe
     DESCRIPTOR: _descriptor.EnumDescriptor
     ACL_RESOURCE_TYPE_UNSPECIFIED: _AclResourceType.ValueType  # 0
     ACL_RESOURCE_TYPE_ANY: _AclResourceType.ValueType  # 1
-    """Only in a filter."""
+    """Valid only in a filter."""
     ACL_RESOURCE_TYPE_TOPIC: _AclResourceType.ValueType  # 2
     ACL_RESOURCE_TYPE_GROUP: _AclResourceType.ValueType  # 3
     ACL_RESOURCE_TYPE_CLUSTER: _AclResourceType.ValueType  # 4
     ACL_RESOURCE_TYPE_TRANSACTIONAL_ID: _AclResourceType.ValueType  # 5
 
 class AclResourceType(_AclResourceType, metaclass=_AclResourceTypeEnumTypeWrapper):
-    """The numbers are Kafka's."""
+    """The numeric values are the same as in Kafka."""
 
 ACL_RESOURCE_TYPE_UNSPECIFIED: AclResourceType.ValueType  # 0
 ACL_RESOURCE_TYPE_ANY: AclResourceType.ValueType  # 1
-"""Only in a filter."""
+"""Valid only in a filter."""
 ACL_RESOURCE_TYPE_TOPIC: AclResourceType.ValueType  # 2
 ACL_RESOURCE_TYPE_GROUP: AclResourceType.ValueType  # 3
 ACL_RESOURCE_TYPE_CLUSTER: AclResourceType.ValueType  # 4
@@ -54,9 +54,9 @@ class _AclPatternTypeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_AclPat
     DESCRIPTOR: _descriptor.EnumDescriptor
     ACL_PATTERN_TYPE_UNSPECIFIED: _AclPatternType.ValueType  # 0
     ACL_PATTERN_TYPE_ANY: _AclPatternType.ValueType  # 1
-    """Only in a filter."""
+    """Valid only in a filter."""
     ACL_PATTERN_TYPE_MATCH: _AclPatternType.ValueType  # 2
-    """Only in a filter: every rule that holds for a thing of this name."""
+    """Valid only in a filter. Matches every ACL that applies to the named resource."""
     ACL_PATTERN_TYPE_LITERAL: _AclPatternType.ValueType  # 3
     ACL_PATTERN_TYPE_PREFIXED: _AclPatternType.ValueType  # 4
 
@@ -64,9 +64,9 @@ class AclPatternType(_AclPatternType, metaclass=_AclPatternTypeEnumTypeWrapper):
 
 ACL_PATTERN_TYPE_UNSPECIFIED: AclPatternType.ValueType  # 0
 ACL_PATTERN_TYPE_ANY: AclPatternType.ValueType  # 1
-"""Only in a filter."""
+"""Valid only in a filter."""
 ACL_PATTERN_TYPE_MATCH: AclPatternType.ValueType  # 2
-"""Only in a filter: every rule that holds for a thing of this name."""
+"""Valid only in a filter. Matches every ACL that applies to the named resource."""
 ACL_PATTERN_TYPE_LITERAL: AclPatternType.ValueType  # 3
 ACL_PATTERN_TYPE_PREFIXED: AclPatternType.ValueType  # 4
 Global___AclPatternType: _TypeAlias = AclPatternType  # noqa: Y015
@@ -79,7 +79,7 @@ class _AclOperationEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_AclOpera
     DESCRIPTOR: _descriptor.EnumDescriptor
     ACL_OPERATION_UNSPECIFIED: _AclOperation.ValueType  # 0
     ACL_OPERATION_ANY: _AclOperation.ValueType  # 1
-    """Only in a filter."""
+    """Valid only in a filter."""
     ACL_OPERATION_ALL: _AclOperation.ValueType  # 2
     ACL_OPERATION_READ: _AclOperation.ValueType  # 3
     ACL_OPERATION_WRITE: _AclOperation.ValueType  # 4
@@ -96,7 +96,7 @@ class AclOperation(_AclOperation, metaclass=_AclOperationEnumTypeWrapper): ...
 
 ACL_OPERATION_UNSPECIFIED: AclOperation.ValueType  # 0
 ACL_OPERATION_ANY: AclOperation.ValueType  # 1
-"""Only in a filter."""
+"""Valid only in a filter."""
 ACL_OPERATION_ALL: AclOperation.ValueType  # 2
 ACL_OPERATION_READ: AclOperation.ValueType  # 3
 ACL_OPERATION_WRITE: AclOperation.ValueType  # 4
@@ -118,7 +118,7 @@ class _AclPermissionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_AclPerm
     DESCRIPTOR: _descriptor.EnumDescriptor
     ACL_PERMISSION_UNSPECIFIED: _AclPermission.ValueType  # 0
     ACL_PERMISSION_ANY: _AclPermission.ValueType  # 1
-    """Only in a filter."""
+    """Valid only in a filter."""
     ACL_PERMISSION_DENY: _AclPermission.ValueType  # 2
     ACL_PERMISSION_ALLOW: _AclPermission.ValueType  # 3
 
@@ -126,14 +126,16 @@ class AclPermission(_AclPermission, metaclass=_AclPermissionEnumTypeWrapper): ..
 
 ACL_PERMISSION_UNSPECIFIED: AclPermission.ValueType  # 0
 ACL_PERMISSION_ANY: AclPermission.ValueType  # 1
-"""Only in a filter."""
+"""Valid only in a filter."""
 ACL_PERMISSION_DENY: AclPermission.ValueType  # 2
 ACL_PERMISSION_ALLOW: AclPermission.ValueType  # 3
 Global___AclPermission: _TypeAlias = AclPermission  # noqa: Y015
 
 @_typing.final
 class ScramVerifier(_message.Message):
-    """What a password is verified with (RFC 5802). The client makes it: no password travels."""
+    """The data that verifies a password (RFC 5802). The client computes it, so the password is never
+    sent.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -151,8 +153,8 @@ class ScramVerifier(_message.Message):
     stored_key: _builtins.bytes
     server_key: _builtins.bytes
     verbatim_stored_key: _builtins.bytes
-    """The keys of the password without SASLprep, as Kafka's clients hash it; empty if they are the same.
-    Stored from feature level 3 on.
+    """The keys for the password without SASLprep, as Kafka clients hash it. Empty if they equal the
+    keys above. Stored at feature level 3 and later.
     """
     verbatim_server_key: _builtins.bytes
     def __init__(
@@ -210,7 +212,7 @@ class CreateUserResponse(_message.Message):
 
     IS_SUPER_FIELD_NUMBER: _builtins.int
     is_super: _builtins.bool
-    """True for the first user of a cluster, too."""
+    """Always true for the first user of a cluster."""
     def __init__(
         self,
         *,
@@ -238,11 +240,11 @@ class AlterUserRequest(_message.Message):
     is_super: _builtins.bool
     @_builtins.property
     def verifiers(self) -> _containers.RepeatedCompositeFieldContainer[Global___ScramVerifier]:
-        """Replace those of the same mechanism; empty: the password stays."""
+        """These replace the verifiers of the same mechanisms. If empty, the password is unchanged."""
 
     @_builtins.property
     def remove_mechanisms(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Mechanisms whose verifiers go."""
+        """The mechanisms whose verifiers are deleted."""
 
     @_builtins.property
     def add_roles(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
@@ -291,7 +293,9 @@ class DeleteUserRequest(_message.Message):
     OPENS_CLUSTER_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     opens_cluster: _builtins.bool
-    """The last super user goes only with this, and only as the last user: then everybody may do everything again."""
+    """Required to delete the last super user, which must also be the last user. Afterwards, every
+    caller has full access to the cluster.
+    """
     def __init__(
         self,
         *,
@@ -328,7 +332,7 @@ class DescribeUsersRequest(_message.Message):
     NAMES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Empty: all."""
+        """If empty, selects all users."""
 
     def __init__(
         self,
@@ -427,15 +431,15 @@ class Acl(_message.Message):
     PATTERN_TYPE_FIELD_NUMBER: _builtins.int
     RESOURCE_NAME_FIELD_NUMBER: _builtins.int
     principal: _builtins.str
-    """`User:alice`, `Role:billing`, or `User:*`."""
+    """For example `User:alice`, `Role:billing` or `User:*`."""
     host: _builtins.str
-    """The address of the caller; `*`: any."""
+    """The caller's address, or `*` for any address."""
     permission: Global___AclPermission.ValueType
     operation: Global___AclOperation.ValueType
     resource_type: Global___AclResourceType.ValueType
     pattern_type: Global___AclPatternType.ValueType
     resource_name: _builtins.str
-    """As a literal `*` stands for every name."""
+    """With the literal pattern type, `*` matches every name."""
     def __init__(
         self,
         *,
@@ -457,7 +461,7 @@ Global___Acl: _TypeAlias = Acl  # noqa: Y015
 
 @_typing.final
 class AclFilter(_message.Message):
-    """What is absent or ANY does not matter."""
+    """Selects ACLs. A field that is absent or ANY matches every value."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -532,7 +536,7 @@ class CreateAclsResponse(_message.Message):
     RESULTS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___AclResult]:
-        """In the order of the request."""
+        """In request order."""
 
     def __init__(
         self,
@@ -594,7 +598,7 @@ class DeleteAclsResponse(_message.Message):
     RESULTS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___DeletedAcls]:
-        """In the order of the request."""
+        """In request order."""
 
     def __init__(
         self,
@@ -683,9 +687,9 @@ class CheckAclRequest(_message.Message):
     RESOURCE_TYPE_FIELD_NUMBER: _builtins.int
     RESOURCE_NAME_FIELD_NUMBER: _builtins.int
     principal: _builtins.str
-    """`User:alice`; empty: the caller."""
+    """For example `User:alice`. If empty, the caller's permissions are checked."""
     host: _builtins.str
-    """Empty: any address."""
+    """If empty, matches any address."""
     operation: Global___AclOperation.ValueType
     resource_type: Global___AclResourceType.ValueType
     resource_name: _builtins.str
@@ -715,10 +719,10 @@ class CheckAclResponse(_message.Message):
     REASON_FIELD_NUMBER: _builtins.int
     allowed: _builtins.bool
     reason: _builtins.str
-    """Why, in a sentence."""
+    """A human-readable explanation of the result."""
     @_builtins.property
     def rule(self) -> Global___Acl:
-        """The rule that decides; absent where none is about it, or none is asked."""
+        """The ACL that determines the result. Absent if no ACL matches or ACLs were not consulted."""
 
     def __init__(
         self,
@@ -737,7 +741,9 @@ Global___CheckAclResponse: _TypeAlias = CheckAclResponse  # noqa: Y015
 
 @_typing.final
 class QuotaEntity(_message.Message):
-    """Whom a quota is for. Absent: that does not matter; empty: each one that has no quota of its own."""
+    """The entity to which a quota applies. An absent field is ignored. An empty field selects the
+    default, which applies to each entity that has no quota of its own.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -789,10 +795,10 @@ class QuotaChange(_message.Message):
     VALUE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """`producer_byte_rate`, `consumer_byte_rate`, `request_percentage`, `controller_mutation_rate`,
-    `connection_creation_rate`, `storage_bytes`.
+    `connection_creation_rate` or `storage_bytes`.
     """
     value: _builtins.float
-    """Absent: no quota any more."""
+    """If absent, the quota is removed."""
     @_builtins.property
     def entity(self) -> Global___QuotaEntity: ...
     def __init__(
@@ -892,7 +898,7 @@ class BlockCertificatesRequest(_message.Message):
     CERTIFICATES_FIELD_NUMBER: _builtins.int
     UNBLOCK_FIELD_NUMBER: _builtins.int
     unblock: _builtins.bool
-    """Let them in again."""
+    """Unblocks the certificates instead."""
     @_builtins.property
     def certificates(self) -> _containers.RepeatedCompositeFieldContainer[Global___BlockedCertificate]: ...
     def __init__(
@@ -916,9 +922,9 @@ class BlockedCertificate(_message.Message):
     FINGERPRINT_FIELD_NUMBER: _builtins.int
     EXPIRES_MS_FIELD_NUMBER: _builtins.int
     fingerprint: _builtins.str
-    """SHA-256 of the certificate in DER form, in lower-case hexadecimal digits."""
+    """The SHA-256 digest of the DER-encoded certificate, in lowercase hexadecimal."""
     expires_ms: _builtins.int
-    """When the certificate ends, and with it the need to remember it; 0: unknown."""
+    """The certificate's expiry time, after which the entry is no longer needed. 0 if unknown."""
     def __init__(
         self,
         *,

@@ -8,8 +8,8 @@ from logcluster.wire.gen.logcluster.v1 import rights_pb2 as logcluster_dot_v1_do
 
 
 class RightsServiceStub:
-    """Users, access lists and quotas. Any broker takes the call and passes changes on to the active controller.
-    Rights apply as soon as there is a user; the first one is a super user.
+    """Manages users, ACLs and quotas. Any broker accepts these calls and forwards changes to the active
+    controller. Permissions are enforced as soon as a user exists. The first user is a super user.
     """
 
     def __init__(self, channel):
@@ -81,8 +81,8 @@ class RightsServiceStub:
 
 
 class RightsServiceServicer:
-    """Users, access lists and quotas. Any broker takes the call and passes changes on to the active controller.
-    Rights apply as soon as there is a user; the first one is a super user.
+    """Manages users, ACLs and quotas. Any broker accepts these calls and forwards changes to the active
+    controller. Permissions are enforced as soon as a user exists. The first user is a super user.
     """
 
     def CreateUser(self, request, context):
@@ -116,7 +116,7 @@ class RightsServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def DeleteAcls(self, request, context):
-        """Removes every rule that a filter matches.
+        """Deletes every ACL that matches one of the filters.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -129,7 +129,7 @@ class RightsServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def CheckAcl(self, request, context):
-        """Says whether somebody may do something, and which rule decides.
+        """Returns whether a principal may perform an operation, and the ACL that determines the result.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -148,7 +148,7 @@ class RightsServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def BlockCertificates(self, request, context):
-        """Shuts out certificates by their fingerprints, or lets them in again.
+        """Blocks or unblocks certificates by fingerprint.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -232,8 +232,8 @@ def add_RightsServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class RightsService:
-    """Users, access lists and quotas. Any broker takes the call and passes changes on to the active controller.
-    Rights apply as soon as there is a user; the first one is a super user.
+    """Manages users, ACLs and quotas. Any broker accepts these calls and forwards changes to the active
+    controller. Permissions are enforced as soon as a user exists. The first user is a super user.
     """
 
     @staticmethod

@@ -25,8 +25,8 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 
 
 class RightsServiceStub:
-    """Users, access lists and quotas. Any broker takes the call and passes changes on to the active controller.
-    Rights apply as soon as there is a user; the first one is a super user.
+    """Manages users, ACLs and quotas. Any broker accepts these calls and forwards changes to the active
+    controller. Permissions are enforced as soon as a user exists. The first user is a super user.
     """
 
     @_typing.overload
@@ -39,20 +39,20 @@ class RightsServiceStub:
     DescribeUsers: _grpc.UnaryUnaryMultiCallable[_rights_pb2.DescribeUsersRequest, _rights_pb2.DescribeUsersResponse]
     CreateAcls: _grpc.UnaryUnaryMultiCallable[_rights_pb2.CreateAclsRequest, _rights_pb2.CreateAclsResponse]
     DeleteAcls: _grpc.UnaryUnaryMultiCallable[_rights_pb2.DeleteAclsRequest, _rights_pb2.DeleteAclsResponse]
-    """Removes every rule that a filter matches."""
+    """Deletes every ACL that matches one of the filters."""
     DescribeAcls: _grpc.UnaryUnaryMultiCallable[_rights_pb2.DescribeAclsRequest, _rights_pb2.DescribeAclsResponse]
     CheckAcl: _grpc.UnaryUnaryMultiCallable[_rights_pb2.CheckAclRequest, _rights_pb2.CheckAclResponse]
-    """Says whether somebody may do something, and which rule decides."""
+    """Returns whether a principal may perform an operation, and the ACL that determines the result."""
     AlterQuotas: _grpc.UnaryUnaryMultiCallable[_rights_pb2.AlterQuotasRequest, _rights_pb2.AlterQuotasResponse]
     DescribeQuotas: _grpc.UnaryUnaryMultiCallable[_rights_pb2.DescribeQuotasRequest, _rights_pb2.DescribeQuotasResponse]
     BlockCertificates: _grpc.UnaryUnaryMultiCallable[_rights_pb2.BlockCertificatesRequest, _rights_pb2.BlockCertificatesResponse]
-    """Shuts out certificates by their fingerprints, or lets them in again."""
+    """Blocks or unblocks certificates by fingerprint."""
     ListBlockedCertificates: _grpc.UnaryUnaryMultiCallable[_rights_pb2.ListBlockedCertificatesRequest, _rights_pb2.ListBlockedCertificatesResponse]
 
 @_typing.type_check_only
 class RightsServiceAsyncStub(RightsServiceStub):
-    """Users, access lists and quotas. Any broker takes the call and passes changes on to the active controller.
-    Rights apply as soon as there is a user; the first one is a super user.
+    """Manages users, ACLs and quotas. Any broker accepts these calls and forwards changes to the active
+    controller. Permissions are enforced as soon as a user exists. The first user is a super user.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -62,19 +62,19 @@ class RightsServiceAsyncStub(RightsServiceStub):
     DescribeUsers: _aio.UnaryUnaryMultiCallable[_rights_pb2.DescribeUsersRequest, _rights_pb2.DescribeUsersResponse]  # type: ignore[assignment]
     CreateAcls: _aio.UnaryUnaryMultiCallable[_rights_pb2.CreateAclsRequest, _rights_pb2.CreateAclsResponse]  # type: ignore[assignment]
     DeleteAcls: _aio.UnaryUnaryMultiCallable[_rights_pb2.DeleteAclsRequest, _rights_pb2.DeleteAclsResponse]  # type: ignore[assignment]
-    """Removes every rule that a filter matches."""
+    """Deletes every ACL that matches one of the filters."""
     DescribeAcls: _aio.UnaryUnaryMultiCallable[_rights_pb2.DescribeAclsRequest, _rights_pb2.DescribeAclsResponse]  # type: ignore[assignment]
     CheckAcl: _aio.UnaryUnaryMultiCallable[_rights_pb2.CheckAclRequest, _rights_pb2.CheckAclResponse]  # type: ignore[assignment]
-    """Says whether somebody may do something, and which rule decides."""
+    """Returns whether a principal may perform an operation, and the ACL that determines the result."""
     AlterQuotas: _aio.UnaryUnaryMultiCallable[_rights_pb2.AlterQuotasRequest, _rights_pb2.AlterQuotasResponse]  # type: ignore[assignment]
     DescribeQuotas: _aio.UnaryUnaryMultiCallable[_rights_pb2.DescribeQuotasRequest, _rights_pb2.DescribeQuotasResponse]  # type: ignore[assignment]
     BlockCertificates: _aio.UnaryUnaryMultiCallable[_rights_pb2.BlockCertificatesRequest, _rights_pb2.BlockCertificatesResponse]  # type: ignore[assignment]
-    """Shuts out certificates by their fingerprints, or lets them in again."""
+    """Blocks or unblocks certificates by fingerprint."""
     ListBlockedCertificates: _aio.UnaryUnaryMultiCallable[_rights_pb2.ListBlockedCertificatesRequest, _rights_pb2.ListBlockedCertificatesResponse]  # type: ignore[assignment]
 
 class RightsServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Users, access lists and quotas. Any broker takes the call and passes changes on to the active controller.
-    Rights apply as soon as there is a user; the first one is a super user.
+    """Manages users, ACLs and quotas. Any broker accepts these calls and forwards changes to the active
+    controller. Permissions are enforced as soon as a user exists. The first user is a super user.
     """
 
     @_abc_1.abstractmethod
@@ -118,7 +118,7 @@ class RightsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _rights_pb2.DeleteAclsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_rights_pb2.DeleteAclsResponse, _abc.Awaitable[_rights_pb2.DeleteAclsResponse]]:
-        """Removes every rule that a filter matches."""
+        """Deletes every ACL that matches one of the filters."""
 
     @_abc_1.abstractmethod
     def DescribeAcls(
@@ -133,7 +133,7 @@ class RightsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _rights_pb2.CheckAclRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_rights_pb2.CheckAclResponse, _abc.Awaitable[_rights_pb2.CheckAclResponse]]:
-        """Says whether somebody may do something, and which rule decides."""
+        """Returns whether a principal may perform an operation, and the ACL that determines the result."""
 
     @_abc_1.abstractmethod
     def AlterQuotas(
@@ -155,7 +155,7 @@ class RightsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _rights_pb2.BlockCertificatesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_rights_pb2.BlockCertificatesResponse, _abc.Awaitable[_rights_pb2.BlockCertificatesResponse]]:
-        """Shuts out certificates by their fingerprints, or lets them in again."""
+        """Blocks or unblocks certificates by fingerprint."""
 
     @_abc_1.abstractmethod
     def ListBlockedCertificates(

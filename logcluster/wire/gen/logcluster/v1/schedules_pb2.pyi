@@ -72,7 +72,7 @@ class FindScheduleCoordinatorsResponse(_message.Message):
     COORDINATORS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def coordinators(self) -> _containers.RepeatedCompositeFieldContainer[Global___ScheduleCoordinator]:
-        """In the order of the request."""
+        """In request order."""
 
     def __init__(
         self,
@@ -151,9 +151,9 @@ class ScheduledRecord(_message.Message):
     DELIVER_AT_MS_FIELD_NUMBER: _builtins.int
     RECORD_FIELD_NUMBER: _builtins.int
     id: _builtins.bytes
-    """A UUID that the producer chose, in 16 bytes."""
+    """A 16-byte UUID that the producer generates."""
     deliver_at_ms: _builtins.int
-    """Wall clock. In the past: at once."""
+    """Unix time in milliseconds. A time in the past causes immediate delivery."""
     @_builtins.property
     def record(self) -> _record_pb2.Record: ...
     def __init__(
@@ -239,7 +239,7 @@ class CancelSchedulesResponse(_message.Message):
     ERRORS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def errors(self) -> _containers.RepeatedCompositeFieldContainer[_errors_pb2.ErrorDetail]:
-        """In the order of the request; code 0: it will not come."""
+        """In request order. Code 0 means that the record is cancelled."""
 
     def __init__(
         self,
@@ -268,7 +268,7 @@ class ListSchedulesRequest(_message.Message):
     def partition(self) -> Global___SchedulePartition: ...
     @_builtins.property
     def after(self) -> Global___ScheduleKey:
-        """Behind this one."""
+        """Lists only the records after this one."""
 
     def __init__(
         self,
@@ -295,7 +295,7 @@ class ListSchedulesResponse(_message.Message):
     count: _builtins.int
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___ScheduledRecord]:
-        """In the order of their times."""
+        """In order of delivery time."""
 
     def __init__(
         self,

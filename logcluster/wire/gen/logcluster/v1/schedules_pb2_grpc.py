@@ -8,8 +8,9 @@ from logcluster.wire.gen.logcluster.v1 import schedules_pb2 as logcluster_dot_v1
 
 
 class ScheduleServiceStub:
-    """Records that come into their partition at a time. Until then they are no part of any topic: durable, replicated, and
-    on disk. What belongs to one partition has one keeper, which every call goes to; others answer NotCoordinator.
+    """Schedules records for delivery to a partition at a later time. Until then, the records are stored
+    durably and replicated, but are not part of their topic. Each partition has one schedule
+    coordinator, which handles all calls for it. Other brokers respond with NotCoordinator.
     """
 
     def __init__(self, channel):
@@ -41,26 +42,28 @@ class ScheduleServiceStub:
 
 
 class ScheduleServiceServicer:
-    """Records that come into their partition at a time. Until then they are no part of any topic: durable, replicated, and
-    on disk. What belongs to one partition has one keeper, which every call goes to; others answer NotCoordinator.
+    """Schedules records for delivery to a partition at a later time. Until then, the records are stored
+    durably and replicated, but are not part of their topic. Each partition has one schedule
+    coordinator, which handles all calls for it. Other brokers respond with NotCoordinator.
     """
 
     def FindScheduleCoordinators(self, request, context):
-        """Who keeps what is scheduled for these partitions. Any broker answers.
+        """Returns the schedule coordinator of each partition. Any broker can handle this call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ScheduleRecords(self, request, context):
-        """Answered when the records are kept durably. May be repeated: the same ids are the same records.
+        """Schedules records, and returns when they are durable. Safe to retry with the same record IDs.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CancelSchedules(self, request, context):
-        """Refused (ScheduleNotFound) for a record that is in its partition, or on its way there.
+        """Cancels scheduled records. Fails with ScheduleNotFound for a record that has been delivered or
+        is being delivered.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -104,8 +107,9 @@ def add_ScheduleServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class ScheduleService:
-    """Records that come into their partition at a time. Until then they are no part of any topic: durable, replicated, and
-    on disk. What belongs to one partition has one keeper, which every call goes to; others answer NotCoordinator.
+    """Schedules records for delivery to a partition at a later time. Until then, the records are stored
+    durably and replicated, but are not part of their topic. Each partition has one schedule
+    coordinator, which handles all calls for it. Other brokers respond with NotCoordinator.
     """
 
     @staticmethod

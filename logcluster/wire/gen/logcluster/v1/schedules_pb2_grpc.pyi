@@ -25,8 +25,9 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 
 
 class ScheduleServiceStub:
-    """Records that come into their partition at a time. Until then they are no part of any topic: durable, replicated, and
-    on disk. What belongs to one partition has one keeper, which every call goes to; others answer NotCoordinator.
+    """Schedules records for delivery to a partition at a later time. Until then, the records are stored
+    durably and replicated, but are not part of their topic. Each partition has one schedule
+    coordinator, which handles all calls for it. Other brokers respond with NotCoordinator.
     """
 
     @_typing.overload
@@ -34,31 +35,37 @@ class ScheduleServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> ScheduleServiceAsyncStub: ...
     FindScheduleCoordinators: _grpc.UnaryUnaryMultiCallable[_schedules_pb2.FindScheduleCoordinatorsRequest, _schedules_pb2.FindScheduleCoordinatorsResponse]
-    """Who keeps what is scheduled for these partitions. Any broker answers."""
+    """Returns the schedule coordinator of each partition. Any broker can handle this call."""
     ScheduleRecords: _grpc.UnaryUnaryMultiCallable[_schedules_pb2.ScheduleRecordsRequest, _schedules_pb2.ScheduleRecordsResponse]
-    """Answered when the records are kept durably. May be repeated: the same ids are the same records."""
+    """Schedules records, and returns when they are durable. Safe to retry with the same record IDs."""
     CancelSchedules: _grpc.UnaryUnaryMultiCallable[_schedules_pb2.CancelSchedulesRequest, _schedules_pb2.CancelSchedulesResponse]
-    """Refused (ScheduleNotFound) for a record that is in its partition, or on its way there."""
+    """Cancels scheduled records. Fails with ScheduleNotFound for a record that has been delivered or
+    is being delivered.
+    """
     ListSchedules: _grpc.UnaryUnaryMultiCallable[_schedules_pb2.ListSchedulesRequest, _schedules_pb2.ListSchedulesResponse]
 
 @_typing.type_check_only
 class ScheduleServiceAsyncStub(ScheduleServiceStub):
-    """Records that come into their partition at a time. Until then they are no part of any topic: durable, replicated, and
-    on disk. What belongs to one partition has one keeper, which every call goes to; others answer NotCoordinator.
+    """Schedules records for delivery to a partition at a later time. Until then, the records are stored
+    durably and replicated, but are not part of their topic. Each partition has one schedule
+    coordinator, which handles all calls for it. Other brokers respond with NotCoordinator.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     FindScheduleCoordinators: _aio.UnaryUnaryMultiCallable[_schedules_pb2.FindScheduleCoordinatorsRequest, _schedules_pb2.FindScheduleCoordinatorsResponse]  # type: ignore[assignment]
-    """Who keeps what is scheduled for these partitions. Any broker answers."""
+    """Returns the schedule coordinator of each partition. Any broker can handle this call."""
     ScheduleRecords: _aio.UnaryUnaryMultiCallable[_schedules_pb2.ScheduleRecordsRequest, _schedules_pb2.ScheduleRecordsResponse]  # type: ignore[assignment]
-    """Answered when the records are kept durably. May be repeated: the same ids are the same records."""
+    """Schedules records, and returns when they are durable. Safe to retry with the same record IDs."""
     CancelSchedules: _aio.UnaryUnaryMultiCallable[_schedules_pb2.CancelSchedulesRequest, _schedules_pb2.CancelSchedulesResponse]  # type: ignore[assignment]
-    """Refused (ScheduleNotFound) for a record that is in its partition, or on its way there."""
+    """Cancels scheduled records. Fails with ScheduleNotFound for a record that has been delivered or
+    is being delivered.
+    """
     ListSchedules: _aio.UnaryUnaryMultiCallable[_schedules_pb2.ListSchedulesRequest, _schedules_pb2.ListSchedulesResponse]  # type: ignore[assignment]
 
 class ScheduleServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Records that come into their partition at a time. Until then they are no part of any topic: durable, replicated, and
-    on disk. What belongs to one partition has one keeper, which every call goes to; others answer NotCoordinator.
+    """Schedules records for delivery to a partition at a later time. Until then, the records are stored
+    durably and replicated, but are not part of their topic. Each partition has one schedule
+    coordinator, which handles all calls for it. Other brokers respond with NotCoordinator.
     """
 
     @_abc_1.abstractmethod
@@ -67,7 +74,7 @@ class ScheduleServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _schedules_pb2.FindScheduleCoordinatorsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_schedules_pb2.FindScheduleCoordinatorsResponse, _abc.Awaitable[_schedules_pb2.FindScheduleCoordinatorsResponse]]:
-        """Who keeps what is scheduled for these partitions. Any broker answers."""
+        """Returns the schedule coordinator of each partition. Any broker can handle this call."""
 
     @_abc_1.abstractmethod
     def ScheduleRecords(
@@ -75,7 +82,7 @@ class ScheduleServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _schedules_pb2.ScheduleRecordsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_schedules_pb2.ScheduleRecordsResponse, _abc.Awaitable[_schedules_pb2.ScheduleRecordsResponse]]:
-        """Answered when the records are kept durably. May be repeated: the same ids are the same records."""
+        """Schedules records, and returns when they are durable. Safe to retry with the same record IDs."""
 
     @_abc_1.abstractmethod
     def CancelSchedules(
@@ -83,7 +90,9 @@ class ScheduleServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _schedules_pb2.CancelSchedulesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_schedules_pb2.CancelSchedulesResponse, _abc.Awaitable[_schedules_pb2.CancelSchedulesResponse]]:
-        """Refused (ScheduleNotFound) for a record that is in its partition, or on its way there."""
+        """Cancels scheduled records. Fails with ScheduleNotFound for a record that has been delivered or
+        is being delivered.
+        """
 
     @_abc_1.abstractmethod
     def ListSchedules(

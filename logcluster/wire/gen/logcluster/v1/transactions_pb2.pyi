@@ -39,7 +39,7 @@ Global___TransactionOutcome: _TypeAlias = TransactionOutcome  # noqa: Y015
 
 @_typing.final
 class TransactionIdentity(_message.Message):
-    """One transaction: a producer epoch serves no other."""
+    """Identifies one transaction. Each transaction has its own producer epoch."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -123,7 +123,7 @@ class TransactionCoordinator(_message.Message):
     grpc_port: _builtins.int
     lane_port: _builtins.int
     topic: _builtins.str
-    """Where the state of the id is."""
+    """The internal topic and partition that store the ID's state."""
     partition: _builtins.int
     leader_epoch: _builtins.int
     @_builtins.property
@@ -162,21 +162,21 @@ class InitTransactionsRequest(_message.Message):
     PREPARED_FIELD_NUMBER: _builtins.int
     transactional_id: _builtins.str
     timeout_ms: _builtins.int
-    """A transaction that is open for longer is aborted. 0: the default of 60 s."""
+    """A transaction that is open for longer than this is aborted. 0 selects the default of 60 s."""
     instance_id: _builtins.str
-    """Chosen by the producer, a new one for every life; a UUID."""
+    """A UUID that the producer generates each time it starts."""
     resumes: _builtins.bool
-    """This instance has begun before and goes on, after an error. Refused (ProducerFenced) if another one has begun
-    since.
+    """Set when an instance that has already initialized continues after an error. The call fails with
+    ProducerFenced if another instance has initialized since.
     """
     producer_id: _builtins.int
-    """With `resumes`: the newest that the instance was given. So a request that comes twice, or late, does not abort the
-    transaction that the instance has begun meanwhile.
+    """With `resumes`: the latest values that this instance received. They prevent a duplicate or
+    delayed request from aborting a transaction that the instance has started since.
     """
     producer_epoch: _builtins.int
     prepared: _builtins.bool
-    """The id is the token of a prepared transaction, which is to be committed. Refused if there is none, or if it is
-    decided already.
+    """Set if the ID is the token of a prepared transaction to commit. The call fails if that
+    transaction does not exist or is already decided.
     """
     def __init__(
         self,
@@ -213,10 +213,10 @@ class InitTransactionsResponse(_message.Message):
     RECORDS_FIELD_NUMBER: _builtins.int
     producer_id: _builtins.int
     producer_epoch: _builtins.int
-    """Of the first transaction."""
+    """The epoch of the first transaction."""
     @_builtins.property
     def records(self) -> Global___PreparedRecords:
-        """With `prepared`: what is to be written."""
+        """With `prepared`: the records to write."""
 
     def __init__(
         self,
@@ -242,8 +242,9 @@ class EndTransactionRequest(_message.Message):
     CONTINUES_FIELD_NUMBER: _builtins.int
     outcome: Global___TransactionOutcome.ValueType
     continues: _builtins.bool
-    """The next transaction will most likely write to the same partitions, and begins within five seconds after this
-    request was sent, or not at all: after a longer pause the producer calls `InitTransactions` with `resumes`.
+    """Set if the next transaction will probably write to the same partitions. That transaction must
+    start within five seconds after this request is sent. After a longer pause, the producer must
+    first call InitTransactions with `resumes`.
     """
     @_builtins.property
     def transaction(self) -> Global___TransactionIdentity: ...
@@ -269,7 +270,7 @@ class EndTransactionResponse(_message.Message):
     PRODUCER_ID_FIELD_NUMBER: _builtins.int
     PRODUCER_EPOCH_FIELD_NUMBER: _builtins.int
     producer_id: _builtins.int
-    """Of the next transaction."""
+    """The producer ID and epoch of the next transaction."""
     producer_epoch: _builtins.int
     def __init__(
         self,
@@ -292,7 +293,7 @@ class ListTransactionsRequest(_message.Message):
     STATES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def states(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """"empty", "ongoing", "committing", "aborting"; none: any."""
+        """Filters by state: "empty", "ongoing", "committing" or "aborting". If empty, all states match."""
 
     def __init__(
         self,
@@ -317,7 +318,7 @@ class ListTransactionsResponse(_message.Message):
     def transactions(self) -> _containers.RepeatedCompositeFieldContainer[Global___TransactionListing]: ...
     @_builtins.property
     def loading_partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """Shards of this broker that cannot answer yet; ask again."""
+        """Shards on this broker that are still loading. Retry to get their transactions."""
 
     def __init__(
         self,
@@ -345,13 +346,13 @@ class TransactionListing(_message.Message):
     OPEN_MS_FIELD_NUMBER: _builtins.int
     transactional_id: _builtins.str
     state: _builtins.str
-    """"empty": no transaction is open."""
+    """"empty" means that no transaction is open."""
     producer_id: _builtins.int
     producer_epoch: _builtins.int
     started_ms: _builtins.int
-    """Wall clock; 0 when none is open."""
+    """The start time in Unix milliseconds, or 0 if no transaction is open."""
     open_ms: _builtins.int
-    """How long ago that was, by the coordinator's clock."""
+    """How long the transaction has been open, by the coordinator's clock."""
     def __init__(
         self,
         *,
@@ -436,18 +437,20 @@ class TransactionDescription(_message.Message):
     started_ms: _builtins.int
     timeout_ms: _builtins.int
     last_outcome: _builtins.str
-    """How the last transaction ended: "commit", "abort"; empty: there was none."""
+    """The outcome of the last transaction: "commit", "abort", or empty if there was none."""
     last_reason: _builtins.str
-    """For people: why it was aborted, when the producer did not ask for it."""
+    """A human-readable reason for an abort that the producer did not request."""
     coordinator_id: _builtins.int
     open_ms: _builtins.int
     hidden_count: _builtins.int
-    """Partitions, groups and queues that were left out because the caller may not describe them. If that would be all,
-    `error` is set instead.
+    """The number of partitions, groups and queues omitted because the caller lacks permission to
+    describe them. If all would be omitted, `error` is set instead.
     """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___TransactionPartition]:
-        """What the open transaction has written to; while it is being committed or aborted, what has not been told yet."""
+        """The participants of the open transaction. During a commit or abort, only those that have not
+        been notified yet.
+        """
 
     @_builtins.property
     def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
@@ -455,7 +458,7 @@ class TransactionDescription(_message.Message):
     def error(self) -> _errors_pb2.ErrorDetail: ...
     @_builtins.property
     def queues(self) -> _containers.RepeatedCompositeFieldContainer[Global___TransactionQueue]:
-        """Partitions in which records of a queue were accepted with it."""
+        """The queue partitions in which the transaction accepted records."""
 
     def __init__(
         self,
@@ -545,7 +548,9 @@ class AbortTransactionRequest(_message.Message):
     PRODUCER_EPOCH_FIELD_NUMBER: _builtins.int
     transactional_id: _builtins.str
     producer_epoch: _builtins.int
-    """Only the transaction with this producer epoch, as a listing shows it; absent: whichever is open."""
+    """Aborts only the transaction with this producer epoch, as shown by ListTransactions. If absent,
+    aborts whichever transaction is open.
+    """
     def __init__(
         self,
         *,
@@ -607,7 +612,7 @@ class PreparedRecords(_message.Message):
     BATCHES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def batches(self) -> _containers.RepeatedCompositeFieldContainer[Global___PreparedBatch]:
-        """In the order in which they are to be appended."""
+        """In the order in which they must be appended."""
 
     def __init__(
         self,
@@ -632,7 +637,7 @@ class PreparedBatch(_message.Message):
     topic: _builtins.str
     partition: _builtins.int
     batch: _builtins.bytes
-    """One Kafka v2 record batch; offsets, producer and sequence in it mean nothing."""
+    """One Kafka v2 record batch. Its offsets, producer ID and sequence are ignored."""
     def __init__(
         self,
         *,
@@ -695,7 +700,7 @@ class DescribePreparedTransactionResponse(_message.Message):
     def transaction(self) -> Global___PreparedTransaction: ...
     @_builtins.property
     def records(self) -> Global___PreparedRecords:
-        """Only of an undecided one."""
+        """Set only for an undecided transaction."""
 
     def __init__(
         self,
@@ -724,15 +729,15 @@ class PreparedTransaction(_message.Message):
     NEXT_QUESTION_MS_FIELD_NUMBER: _builtins.int
     token: _builtins.str
     outcome: Global___TransactionOutcome.ValueType
-    """Unspecified: undecided."""
+    """Unspecified while the transaction is undecided."""
     prepared_ms: _builtins.int
-    """Wall clock."""
+    """Unix time in milliseconds."""
     record_count: _builtins.int
     size_bytes: _builtins.int
     asked_count: _builtins.int
-    """How often a client was asked."""
+    """The number of check-backs so far."""
     next_question_ms: _builtins.int
-    """Wall clock, when a client is asked next; 0: never again."""
+    """The time of the next check-back in Unix milliseconds, or 0 if there will be no more."""
     def __init__(
         self,
         *,
@@ -814,7 +819,7 @@ class ListPreparedTransactionsResponse(_message.Message):
     def transactions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PreparedTransaction]: ...
     @_builtins.property
     def loading_partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """Shards of this broker that cannot answer yet; ask again."""
+        """Shards on this broker that are still loading. Retry to get their transactions."""
 
     def __init__(
         self,
@@ -855,7 +860,7 @@ class WatchPreparedTransactionsResponse(_message.Message):
 
     TOKEN_FIELD_NUMBER: _builtins.int
     token: _builtins.str
-    """Of an undecided transaction."""
+    """The token of an undecided transaction."""
     def __init__(
         self,
         *,

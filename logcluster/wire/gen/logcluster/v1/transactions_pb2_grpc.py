@@ -8,12 +8,14 @@ from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as logcluster_dot
 
 
 class TransactionServiceStub:
-    """Transactions: records in several partitions, offsets of groups, and records accepted from queues, that count together
-    or not at all. A transactional id lives on one broker, its coordinator: FindTransactionCoordinators on any broker names
-    it; every other call goes there, and is answered with NotCoordinator elsewhere.
+    """Manages transactions. A transaction atomically writes records to several partitions, commits
+    group offsets, and accepts queue records. Each transactional ID has one coordinator broker. Call
+    FindTransactionCoordinators on any broker to locate it, and send all other calls for the ID
+    there. Other brokers respond with NotCoordinator.
 
-    Records are sent with DataService.Produce, offsets with GroupService.CommitOffsets, records of queues accepted with
-    QueueService.SettleRecords; all name the transaction, which begins with the first of them.
+    Write records with DataService.Produce, commit offsets with GroupService.CommitOffsets, and
+    accept queue records with QueueService.SettleRecords. Each of these calls identifies the
+    transaction, and the first one starts it.
     """
 
     def __init__(self, channel):
@@ -80,37 +82,40 @@ class TransactionServiceStub:
 
 
 class TransactionServiceServicer:
-    """Transactions: records in several partitions, offsets of groups, and records accepted from queues, that count together
-    or not at all. A transactional id lives on one broker, its coordinator: FindTransactionCoordinators on any broker names
-    it; every other call goes there, and is answered with NotCoordinator elsewhere.
+    """Manages transactions. A transaction atomically writes records to several partitions, commits
+    group offsets, and accepts queue records. Each transactional ID has one coordinator broker. Call
+    FindTransactionCoordinators on any broker to locate it, and send all other calls for the ID
+    there. Other brokers respond with NotCoordinator.
 
-    Records are sent with DataService.Produce, offsets with GroupService.CommitOffsets, records of queues accepted with
-    QueueService.SettleRecords; all name the transaction, which begins with the first of them.
+    Write records with DataService.Produce, commit offsets with GroupService.CommitOffsets, and
+    accept queue records with QueueService.SettleRecords. Each of these calls identifies the
+    transaction, and the first one starts it.
     """
 
     def FindTransactionCoordinators(self, request, context):
-        """Who coordinates these transactional ids. Any broker answers.
+        """Returns the coordinator of each transactional ID. Any broker can handle this call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def InitTransactions(self, request, context):
-        """Begin to use a transactional id. Whoever used it before is fenced, and what it left open is aborted.
+        """Takes over a transactional ID. The previous producer is fenced, and its open transaction is
+        aborted.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def EndTransaction(self, request, context):
-        """Commit or abort. May be repeated: the same answer comes again.
+        """Commits or aborts a transaction. Safe to retry: a retry receives the same response.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListTransactions(self, request, context):
-        """The transactional ids that the broker asked coordinates.
+        """Lists the transactional IDs that this broker coordinates.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -123,20 +128,22 @@ class TransactionServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def AbortTransaction(self, request, context):
-        """Abort an open transaction from outside, as its timeout would.
+        """Aborts another producer's open transaction, with the same effect as a timeout.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PrepareTransaction(self, request, context):
-        """Records that wait, outside of every topic, until somebody decides whether they exist. Each such transaction has a
-        token, `NAME#UUID`; what belongs to one name has one coordinator, which is found under `NAME#`.
+        """A prepared transaction stores records outside any topic until a client commits or aborts it. It
+        is identified by a token of the form `NAME#UUID`. All tokens with the same name have one
+        coordinator; look it up with the ID `NAME#`.
 
-        Whoever commits one takes its token as transactional id: InitTransactions with `prepared` gives the records, which
-        are then written in one transaction. Its EndTransaction also ends what was prepared.
+        To commit, call InitTransactions with `prepared` set and the token as the transactional ID.
+        Write the returned records in one transaction. Its EndTransaction call also completes the
+        prepared transaction.
 
-        Put records aside, durably. May be repeated.
+        Durably stores the records of a prepared transaction. Safe to retry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -149,21 +156,22 @@ class TransactionServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def EndPreparedTransaction(self, request, context):
-        """Decide without appending anything: abort, or commit one that has no records. May be repeated.
+        """Aborts a prepared transaction, or commits one that has no records. Safe to retry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListPreparedTransactions(self, request, context):
-        """Those that the broker asked coordinates, and that are undecided.
+        """Lists the undecided prepared transactions that this broker coordinates.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def WatchPreparedTransactions(self, request, context):
-        """Be asked, as long as the stream is open, how transactions prepared under a name have ended.
+        """Subscribes to check-backs. While the stream is open, the coordinator sends the tokens of
+        undecided transactions with this name, so that the client can decide them.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -236,12 +244,14 @@ def add_TransactionServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class TransactionService:
-    """Transactions: records in several partitions, offsets of groups, and records accepted from queues, that count together
-    or not at all. A transactional id lives on one broker, its coordinator: FindTransactionCoordinators on any broker names
-    it; every other call goes there, and is answered with NotCoordinator elsewhere.
+    """Manages transactions. A transaction atomically writes records to several partitions, commits
+    group offsets, and accepts queue records. Each transactional ID has one coordinator broker. Call
+    FindTransactionCoordinators on any broker to locate it, and send all other calls for the ID
+    there. Other brokers respond with NotCoordinator.
 
-    Records are sent with DataService.Produce, offsets with GroupService.CommitOffsets, records of queues accepted with
-    QueueService.SettleRecords; all name the transaction, which begins with the first of them.
+    Write records with DataService.Produce, commit offsets with GroupService.CommitOffsets, and
+    accept queue records with QueueService.SettleRecords. Each of these calls identifies the
+    transaction, and the first one starts it.
     """
 
     @staticmethod

@@ -25,12 +25,14 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 
 
 class TransactionServiceStub:
-    """Transactions: records in several partitions, offsets of groups, and records accepted from queues, that count together
-    or not at all. A transactional id lives on one broker, its coordinator: FindTransactionCoordinators on any broker names
-    it; every other call goes there, and is answered with NotCoordinator elsewhere.
+    """Manages transactions. A transaction atomically writes records to several partitions, commits
+    group offsets, and accepts queue records. Each transactional ID has one coordinator broker. Call
+    FindTransactionCoordinators on any broker to locate it, and send all other calls for the ID
+    there. Other brokers respond with NotCoordinator.
 
-    Records are sent with DataService.Produce, offsets with GroupService.CommitOffsets, records of queues accepted with
-    QueueService.SettleRecords; all name the transaction, which begins with the first of them.
+    Write records with DataService.Produce, commit offsets with GroupService.CommitOffsets, and
+    accept queue records with QueueService.SettleRecords. Each of these calls identifies the
+    transaction, and the first one starts it.
     """
 
     @_typing.overload
@@ -38,79 +40,95 @@ class TransactionServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> TransactionServiceAsyncStub: ...
     FindTransactionCoordinators: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.FindTransactionCoordinatorsRequest, _transactions_pb2.FindTransactionCoordinatorsResponse]
-    """Who coordinates these transactional ids. Any broker answers."""
+    """Returns the coordinator of each transactional ID. Any broker can handle this call."""
     InitTransactions: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.InitTransactionsRequest, _transactions_pb2.InitTransactionsResponse]
-    """Begin to use a transactional id. Whoever used it before is fenced, and what it left open is aborted."""
+    """Takes over a transactional ID. The previous producer is fenced, and its open transaction is
+    aborted.
+    """
     EndTransaction: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.EndTransactionRequest, _transactions_pb2.EndTransactionResponse]
-    """Commit or abort. May be repeated: the same answer comes again."""
+    """Commits or aborts a transaction. Safe to retry: a retry receives the same response."""
     ListTransactions: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.ListTransactionsRequest, _transactions_pb2.ListTransactionsResponse]
-    """The transactional ids that the broker asked coordinates."""
+    """Lists the transactional IDs that this broker coordinates."""
     DescribeTransactions: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.DescribeTransactionsRequest, _transactions_pb2.DescribeTransactionsResponse]
     AbortTransaction: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.AbortTransactionRequest, _transactions_pb2.AbortTransactionResponse]
-    """Abort an open transaction from outside, as its timeout would."""
+    """Aborts another producer's open transaction, with the same effect as a timeout."""
     PrepareTransaction: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.PrepareTransactionRequest, _transactions_pb2.PrepareTransactionResponse]
-    """Records that wait, outside of every topic, until somebody decides whether they exist. Each such transaction has a
-    token, `NAME#UUID`; what belongs to one name has one coordinator, which is found under `NAME#`.
+    """A prepared transaction stores records outside any topic until a client commits or aborts it. It
+    is identified by a token of the form `NAME#UUID`. All tokens with the same name have one
+    coordinator; look it up with the ID `NAME#`.
 
-    Whoever commits one takes its token as transactional id: InitTransactions with `prepared` gives the records, which
-    are then written in one transaction. Its EndTransaction also ends what was prepared.
+    To commit, call InitTransactions with `prepared` set and the token as the transactional ID.
+    Write the returned records in one transaction. Its EndTransaction call also completes the
+    prepared transaction.
 
-    Put records aside, durably. May be repeated.
+    Durably stores the records of a prepared transaction. Safe to retry.
     """
     DescribePreparedTransaction: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.DescribePreparedTransactionRequest, _transactions_pb2.DescribePreparedTransactionResponse]
     EndPreparedTransaction: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.EndPreparedTransactionRequest, _transactions_pb2.EndPreparedTransactionResponse]
-    """Decide without appending anything: abort, or commit one that has no records. May be repeated."""
+    """Aborts a prepared transaction, or commits one that has no records. Safe to retry."""
     ListPreparedTransactions: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.ListPreparedTransactionsRequest, _transactions_pb2.ListPreparedTransactionsResponse]
-    """Those that the broker asked coordinates, and that are undecided."""
+    """Lists the undecided prepared transactions that this broker coordinates."""
     WatchPreparedTransactions: _grpc.UnaryStreamMultiCallable[_transactions_pb2.WatchPreparedTransactionsRequest, _transactions_pb2.WatchPreparedTransactionsResponse]
-    """Be asked, as long as the stream is open, how transactions prepared under a name have ended."""
+    """Subscribes to check-backs. While the stream is open, the coordinator sends the tokens of
+    undecided transactions with this name, so that the client can decide them.
+    """
 
 @_typing.type_check_only
 class TransactionServiceAsyncStub(TransactionServiceStub):
-    """Transactions: records in several partitions, offsets of groups, and records accepted from queues, that count together
-    or not at all. A transactional id lives on one broker, its coordinator: FindTransactionCoordinators on any broker names
-    it; every other call goes there, and is answered with NotCoordinator elsewhere.
+    """Manages transactions. A transaction atomically writes records to several partitions, commits
+    group offsets, and accepts queue records. Each transactional ID has one coordinator broker. Call
+    FindTransactionCoordinators on any broker to locate it, and send all other calls for the ID
+    there. Other brokers respond with NotCoordinator.
 
-    Records are sent with DataService.Produce, offsets with GroupService.CommitOffsets, records of queues accepted with
-    QueueService.SettleRecords; all name the transaction, which begins with the first of them.
+    Write records with DataService.Produce, commit offsets with GroupService.CommitOffsets, and
+    accept queue records with QueueService.SettleRecords. Each of these calls identifies the
+    transaction, and the first one starts it.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     FindTransactionCoordinators: _aio.UnaryUnaryMultiCallable[_transactions_pb2.FindTransactionCoordinatorsRequest, _transactions_pb2.FindTransactionCoordinatorsResponse]  # type: ignore[assignment]
-    """Who coordinates these transactional ids. Any broker answers."""
+    """Returns the coordinator of each transactional ID. Any broker can handle this call."""
     InitTransactions: _aio.UnaryUnaryMultiCallable[_transactions_pb2.InitTransactionsRequest, _transactions_pb2.InitTransactionsResponse]  # type: ignore[assignment]
-    """Begin to use a transactional id. Whoever used it before is fenced, and what it left open is aborted."""
+    """Takes over a transactional ID. The previous producer is fenced, and its open transaction is
+    aborted.
+    """
     EndTransaction: _aio.UnaryUnaryMultiCallable[_transactions_pb2.EndTransactionRequest, _transactions_pb2.EndTransactionResponse]  # type: ignore[assignment]
-    """Commit or abort. May be repeated: the same answer comes again."""
+    """Commits or aborts a transaction. Safe to retry: a retry receives the same response."""
     ListTransactions: _aio.UnaryUnaryMultiCallable[_transactions_pb2.ListTransactionsRequest, _transactions_pb2.ListTransactionsResponse]  # type: ignore[assignment]
-    """The transactional ids that the broker asked coordinates."""
+    """Lists the transactional IDs that this broker coordinates."""
     DescribeTransactions: _aio.UnaryUnaryMultiCallable[_transactions_pb2.DescribeTransactionsRequest, _transactions_pb2.DescribeTransactionsResponse]  # type: ignore[assignment]
     AbortTransaction: _aio.UnaryUnaryMultiCallable[_transactions_pb2.AbortTransactionRequest, _transactions_pb2.AbortTransactionResponse]  # type: ignore[assignment]
-    """Abort an open transaction from outside, as its timeout would."""
+    """Aborts another producer's open transaction, with the same effect as a timeout."""
     PrepareTransaction: _aio.UnaryUnaryMultiCallable[_transactions_pb2.PrepareTransactionRequest, _transactions_pb2.PrepareTransactionResponse]  # type: ignore[assignment]
-    """Records that wait, outside of every topic, until somebody decides whether they exist. Each such transaction has a
-    token, `NAME#UUID`; what belongs to one name has one coordinator, which is found under `NAME#`.
+    """A prepared transaction stores records outside any topic until a client commits or aborts it. It
+    is identified by a token of the form `NAME#UUID`. All tokens with the same name have one
+    coordinator; look it up with the ID `NAME#`.
 
-    Whoever commits one takes its token as transactional id: InitTransactions with `prepared` gives the records, which
-    are then written in one transaction. Its EndTransaction also ends what was prepared.
+    To commit, call InitTransactions with `prepared` set and the token as the transactional ID.
+    Write the returned records in one transaction. Its EndTransaction call also completes the
+    prepared transaction.
 
-    Put records aside, durably. May be repeated.
+    Durably stores the records of a prepared transaction. Safe to retry.
     """
     DescribePreparedTransaction: _aio.UnaryUnaryMultiCallable[_transactions_pb2.DescribePreparedTransactionRequest, _transactions_pb2.DescribePreparedTransactionResponse]  # type: ignore[assignment]
     EndPreparedTransaction: _aio.UnaryUnaryMultiCallable[_transactions_pb2.EndPreparedTransactionRequest, _transactions_pb2.EndPreparedTransactionResponse]  # type: ignore[assignment]
-    """Decide without appending anything: abort, or commit one that has no records. May be repeated."""
+    """Aborts a prepared transaction, or commits one that has no records. Safe to retry."""
     ListPreparedTransactions: _aio.UnaryUnaryMultiCallable[_transactions_pb2.ListPreparedTransactionsRequest, _transactions_pb2.ListPreparedTransactionsResponse]  # type: ignore[assignment]
-    """Those that the broker asked coordinates, and that are undecided."""
+    """Lists the undecided prepared transactions that this broker coordinates."""
     WatchPreparedTransactions: _aio.UnaryStreamMultiCallable[_transactions_pb2.WatchPreparedTransactionsRequest, _transactions_pb2.WatchPreparedTransactionsResponse]  # type: ignore[assignment]
-    """Be asked, as long as the stream is open, how transactions prepared under a name have ended."""
+    """Subscribes to check-backs. While the stream is open, the coordinator sends the tokens of
+    undecided transactions with this name, so that the client can decide them.
+    """
 
 class TransactionServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Transactions: records in several partitions, offsets of groups, and records accepted from queues, that count together
-    or not at all. A transactional id lives on one broker, its coordinator: FindTransactionCoordinators on any broker names
-    it; every other call goes there, and is answered with NotCoordinator elsewhere.
+    """Manages transactions. A transaction atomically writes records to several partitions, commits
+    group offsets, and accepts queue records. Each transactional ID has one coordinator broker. Call
+    FindTransactionCoordinators on any broker to locate it, and send all other calls for the ID
+    there. Other brokers respond with NotCoordinator.
 
-    Records are sent with DataService.Produce, offsets with GroupService.CommitOffsets, records of queues accepted with
-    QueueService.SettleRecords; all name the transaction, which begins with the first of them.
+    Write records with DataService.Produce, commit offsets with GroupService.CommitOffsets, and
+    accept queue records with QueueService.SettleRecords. Each of these calls identifies the
+    transaction, and the first one starts it.
     """
 
     @_abc_1.abstractmethod
@@ -119,7 +137,7 @@ class TransactionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _transactions_pb2.FindTransactionCoordinatorsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_transactions_pb2.FindTransactionCoordinatorsResponse, _abc.Awaitable[_transactions_pb2.FindTransactionCoordinatorsResponse]]:
-        """Who coordinates these transactional ids. Any broker answers."""
+        """Returns the coordinator of each transactional ID. Any broker can handle this call."""
 
     @_abc_1.abstractmethod
     def InitTransactions(
@@ -127,7 +145,9 @@ class TransactionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _transactions_pb2.InitTransactionsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_transactions_pb2.InitTransactionsResponse, _abc.Awaitable[_transactions_pb2.InitTransactionsResponse]]:
-        """Begin to use a transactional id. Whoever used it before is fenced, and what it left open is aborted."""
+        """Takes over a transactional ID. The previous producer is fenced, and its open transaction is
+        aborted.
+        """
 
     @_abc_1.abstractmethod
     def EndTransaction(
@@ -135,7 +155,7 @@ class TransactionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _transactions_pb2.EndTransactionRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_transactions_pb2.EndTransactionResponse, _abc.Awaitable[_transactions_pb2.EndTransactionResponse]]:
-        """Commit or abort. May be repeated: the same answer comes again."""
+        """Commits or aborts a transaction. Safe to retry: a retry receives the same response."""
 
     @_abc_1.abstractmethod
     def ListTransactions(
@@ -143,7 +163,7 @@ class TransactionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _transactions_pb2.ListTransactionsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_transactions_pb2.ListTransactionsResponse, _abc.Awaitable[_transactions_pb2.ListTransactionsResponse]]:
-        """The transactional ids that the broker asked coordinates."""
+        """Lists the transactional IDs that this broker coordinates."""
 
     @_abc_1.abstractmethod
     def DescribeTransactions(
@@ -158,7 +178,7 @@ class TransactionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _transactions_pb2.AbortTransactionRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_transactions_pb2.AbortTransactionResponse, _abc.Awaitable[_transactions_pb2.AbortTransactionResponse]]:
-        """Abort an open transaction from outside, as its timeout would."""
+        """Aborts another producer's open transaction, with the same effect as a timeout."""
 
     @_abc_1.abstractmethod
     def PrepareTransaction(
@@ -166,13 +186,15 @@ class TransactionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _transactions_pb2.PrepareTransactionRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_transactions_pb2.PrepareTransactionResponse, _abc.Awaitable[_transactions_pb2.PrepareTransactionResponse]]:
-        """Records that wait, outside of every topic, until somebody decides whether they exist. Each such transaction has a
-        token, `NAME#UUID`; what belongs to one name has one coordinator, which is found under `NAME#`.
+        """A prepared transaction stores records outside any topic until a client commits or aborts it. It
+        is identified by a token of the form `NAME#UUID`. All tokens with the same name have one
+        coordinator; look it up with the ID `NAME#`.
 
-        Whoever commits one takes its token as transactional id: InitTransactions with `prepared` gives the records, which
-        are then written in one transaction. Its EndTransaction also ends what was prepared.
+        To commit, call InitTransactions with `prepared` set and the token as the transactional ID.
+        Write the returned records in one transaction. Its EndTransaction call also completes the
+        prepared transaction.
 
-        Put records aside, durably. May be repeated.
+        Durably stores the records of a prepared transaction. Safe to retry.
         """
 
     @_abc_1.abstractmethod
@@ -188,7 +210,7 @@ class TransactionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _transactions_pb2.EndPreparedTransactionRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_transactions_pb2.EndPreparedTransactionResponse, _abc.Awaitable[_transactions_pb2.EndPreparedTransactionResponse]]:
-        """Decide without appending anything: abort, or commit one that has no records. May be repeated."""
+        """Aborts a prepared transaction, or commits one that has no records. Safe to retry."""
 
     @_abc_1.abstractmethod
     def ListPreparedTransactions(
@@ -196,7 +218,7 @@ class TransactionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _transactions_pb2.ListPreparedTransactionsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_transactions_pb2.ListPreparedTransactionsResponse, _abc.Awaitable[_transactions_pb2.ListPreparedTransactionsResponse]]:
-        """Those that the broker asked coordinates, and that are undecided."""
+        """Lists the undecided prepared transactions that this broker coordinates."""
 
     @_abc_1.abstractmethod
     def WatchPreparedTransactions(
@@ -204,6 +226,8 @@ class TransactionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _transactions_pb2.WatchPreparedTransactionsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_transactions_pb2.WatchPreparedTransactionsResponse], _abc.AsyncIterator[_transactions_pb2.WatchPreparedTransactionsResponse]]:
-        """Be asked, as long as the stream is open, how transactions prepared under a name have ended."""
+        """Subscribes to check-backs. While the stream is open, the coordinator sends the tokens of
+        undecided transactions with this name, so that the client can decide them.
+        """
 
 def add_TransactionServiceServicer_to_server(servicer: TransactionServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

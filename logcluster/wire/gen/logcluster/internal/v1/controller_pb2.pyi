@@ -59,10 +59,10 @@ class ProbeResponse(_message.Message):
     controller_id: _builtins.int
     term: _builtins.int
     is_controller: _builtins.bool
-    """Has it the role controller?"""
+    """True if the node has the controller role."""
     @_builtins.property
     def voters(self) -> _raft_pb2.VoterSet:
-        """Who votes, and where, as a node with the role controller knows; others say nothing."""
+        """The voters and their addresses. Set only by nodes with the controller role."""
 
     def __init__(
         self,
@@ -113,13 +113,13 @@ class RegisterBrokerRequest(_message.Message):
     http_port: _builtins.int
     rack: _builtins.str
     previous_broker_epoch: _builtins.int
-    """From the clean-shutdown marker; absent after an unclean stop."""
+    """From the clean-shutdown marker. Absent after an unclean shutdown."""
     feature_level_max: _builtins.int
-    """The newest feature level that the broker's program knows; 0, of a program that says nothing: 1."""
+    """The highest feature level that the broker supports. 0, sent by older releases, means 1."""
     kafka_port: _builtins.int
-    """0: it does not listen for clients of Apache Kafka."""
+    """0 if the Kafka listener is disabled."""
     demands_proof_of_nodes: _builtins.bool
-    """It lets only nodes do what is for nodes."""
+    """True if the broker restricts internal calls to authenticated nodes."""
     def __init__(
         self,
         *,
@@ -252,34 +252,42 @@ class BrokerSessionRequest(_message.Message):
     broker_id: _builtins.int
     broker_epoch: _builtins.int
     metadata_offset: _builtins.int
-    """Up to where the broker has applied the metadata log."""
+    """The offset up to which the broker has applied the metadata log."""
     want_shutdown: _builtins.bool
     metadata_term: _builtins.int
-    """The first message of a session: the term of the last metadata entry applied."""
+    """In the first message of a session: the term of the last applied metadata entry."""
     log_directory_failed: _builtins.bool
-    """The broker's log directory failed: it leads and follows nothing any more."""
+    """True if the broker's log directory has failed, so that it neither leads nor follows any
+    partition.
+    """
     sequence: _builtins.int
     feature_level_max: _builtins.int
     """As in the registration."""
     disk_full: _builtins.bool
-    """The broker's disk has no room for more records of producers: others are to lead users' topics, where they can."""
+    """True if the broker's disk has no space for records from producers. Other brokers should lead
+    user topics where possible.
+    """
     takes_snapshot_parts: _builtins.bool
-    """It can take the snapshot that stands for entries in parts."""
+    """True if the broker accepts a snapshot in several parts."""
     demands_proof_of_nodes: _builtins.bool
     """As in the registration."""
     machine: _builtins.str
-    """What it calls the machine that it runs on; empty: brokers with its address are on its machine."""
+    """The name of the broker's machine. If empty, brokers with the same address count as one machine."""
     @_builtins.property
     def failed_replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___FailedReplica]:
-        """Replicas whose own log is damaged and that stepped aside: they lead and hold nothing any more."""
+        """Replicas that went offline because their log is damaged. They neither lead nor count as holding
+        records.
+        """
 
     @_builtins.property
     def storage_use(self) -> _containers.RepeatedCompositeFieldContainer[Global___StorageUse]:
-        """For each topic prefix with a storage quota: what the partitions that this broker leads take."""
+        """For each topic prefix with a storage quota: the size of the partitions that this broker leads."""
 
     @_builtins.property
     def waiting_use(self) -> _containers.RepeatedCompositeFieldContainer[Global___StorageUse]:
-        """The same for the scheduled and prepared records that it coordinates."""
+        """For each such prefix: the size of the scheduled and prepared records that this broker
+        coordinates.
+        """
 
     def __init__(
         self,
@@ -340,7 +348,7 @@ class FailedReplica(_message.Message):
     topic_id: _builtins.bytes
     partition: _builtins.int
     leader_epoch: _builtins.int
-    """Of the leadership or following in which the damage was found; a later one starts afresh."""
+    """The leader epoch in which the damage was found. The report does not apply to later epochs."""
     def __init__(
         self,
         *,
@@ -372,30 +380,32 @@ class BrokerSessionResponse(_message.Message):
     RESERVED_PREFIXES_FIELD_NUMBER: _builtins.int
     is_fenced: _builtins.bool
     may_shut_down: _builtins.bool
-    """The controlled shutdown is complete: leave."""
+    """True when the controlled shutdown is complete and the broker may exit."""
     term: _builtins.int
     commit_index: _builtins.int
     sequence: _builtins.int
-    """Echo of the last heartbeat's sequence."""
+    """The sequence number of the last heartbeat received."""
     @_builtins.property
     def entries(self) -> _containers.RepeatedCompositeFieldContainer[Global___MetadataEntry]:
-        """Committed metadata entries from the broker's offset on."""
+        """Committed metadata entries, starting at the broker's offset."""
 
     @_builtins.property
     def snapshot(self) -> Global___MetadataSnapshotTransfer:
-        """Instead of entries when the log no longer reaches back so far."""
+        """Sent instead of entries if the log no longer contains the broker's offset."""
 
     @_builtins.property
     def full_brokers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """Brokers whose disk has no room for more records of producers."""
+        """Brokers whose disk has no space for records from producers."""
 
     @_builtins.property
     def exhausted_prefixes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Topics whose names begin so take no more records of producers: their storage quota is used up."""
+        """Topic prefixes that reject records from producers because their storage quota is exhausted."""
 
     @_builtins.property
     def reserved_prefixes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The rest of their quota is reserved for scheduled and prepared records; they take no others."""
+        """Topic prefixes whose remaining quota is reserved for scheduled and prepared records. They
+        reject other records.
+        """
 
     def __init__(
         self,
@@ -456,7 +466,9 @@ class MetadataSnapshotTransfer(_message.Message):
     index: _builtins.int
     term: _builtins.int
     part: _builtins.int
-    """Of a snapshot in parts, which make it together in order: which one this is, from 0 on, and whether more follow."""
+    """For a snapshot in several parts: the index of this part, starting at 0, and whether more parts
+    follow.
+    """
     has_more: _builtins.bool
     @_builtins.property
     def snapshot(self) -> _records_pb2.MetadataSnapshot: ...
@@ -595,7 +607,7 @@ class AlterPartitionResult(_message.Message):
     topic_id: _builtins.bytes
     partition: _builtins.int
     leader_id: _builtins.int
-    """The committed state, also beside an error when known."""
+    """The committed state. Also set with an error, if known."""
     leader_epoch: _builtins.int
     partition_epoch: _builtins.int
     recovering: _builtins.bool

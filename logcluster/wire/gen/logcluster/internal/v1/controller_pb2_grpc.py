@@ -8,7 +8,7 @@ from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2 as logclus
 
 
 class ControllerServiceStub:
-    """What brokers ask of the active controller.
+    """Requests from brokers to the active controller.
     """
 
     def __init__(self, channel):
@@ -45,39 +45,40 @@ class ControllerServiceStub:
 
 
 class ControllerServiceServicer:
-    """What brokers ask of the active controller.
+    """Requests from brokers to the active controller.
     """
 
     def RegisterBroker(self, request, context):
-        """Become a member of the cluster; gives a new broker epoch, fenced at first.
+        """Registers a broker and assigns a new broker epoch. The broker starts fenced.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def BrokerSession(self, request_iterator, context):
-        """The life line of a broker: heartbeats one way, committed metadata the other.
+        """A broker's session. The broker sends heartbeats, and the controller sends committed metadata.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AlterPartitions(self, request, context):
-        """The leader of partitions proposes other in-sync replicas.
+        """Proposes ISR changes. Called by the partitions' leader.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AllocateProducerIds(self, request, context):
-        """A block of producer ids that nobody else gets.
+        """Allocates a block of unique producer IDs.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CreateInternalTopic(self, request, context):
-        """Make a topic that the cluster keeps for itself; its name begins with two underscores. It may exist already.
+        """Creates an internal topic, whose name starts with two underscores. Succeeds if the topic
+        exists.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -120,7 +121,7 @@ def add_ControllerServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class ControllerService:
-    """What brokers ask of the active controller.
+    """Requests from brokers to the active controller.
     """
 
     @staticmethod
@@ -260,7 +261,7 @@ class ControllerService:
 
 
 class NodeServiceStub:
-    """Answered by every node, to tell a dead process from a lost connection.
+    """Served by every node, so that the caller can distinguish a dead process from a lost connection.
     """
 
     def __init__(self, channel):
@@ -277,7 +278,7 @@ class NodeServiceStub:
 
 
 class NodeServiceServicer:
-    """Answered by every node, to tell a dead process from a lost connection.
+    """Served by every node, so that the caller can distinguish a dead process from a lost connection.
     """
 
     def Probe(self, request, context):
@@ -303,7 +304,7 @@ def add_NodeServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class NodeService:
-    """Answered by every node, to tell a dead process from a lost connection.
+    """Served by every node, so that the caller can distinguish a dead process from a lost connection.
     """
 
     @staticmethod

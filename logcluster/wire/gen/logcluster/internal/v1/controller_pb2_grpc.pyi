@@ -25,41 +25,45 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 
 
 class ControllerServiceStub:
-    """What brokers ask of the active controller."""
+    """Requests from brokers to the active controller."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> ControllerServiceAsyncStub: ...
     RegisterBroker: _grpc.UnaryUnaryMultiCallable[_controller_pb2.RegisterBrokerRequest, _controller_pb2.RegisterBrokerResponse]
-    """Become a member of the cluster; gives a new broker epoch, fenced at first."""
+    """Registers a broker and assigns a new broker epoch. The broker starts fenced."""
     BrokerSession: _grpc.StreamStreamMultiCallable[_controller_pb2.BrokerSessionRequest, _controller_pb2.BrokerSessionResponse]
-    """The life line of a broker: heartbeats one way, committed metadata the other."""
+    """A broker's session. The broker sends heartbeats, and the controller sends committed metadata."""
     AlterPartitions: _grpc.UnaryUnaryMultiCallable[_controller_pb2.AlterPartitionsRequest, _controller_pb2.AlterPartitionsResponse]
-    """The leader of partitions proposes other in-sync replicas."""
+    """Proposes ISR changes. Called by the partitions' leader."""
     AllocateProducerIds: _grpc.UnaryUnaryMultiCallable[_controller_pb2.AllocateProducerIdsRequest, _controller_pb2.AllocateProducerIdsResponse]
-    """A block of producer ids that nobody else gets."""
+    """Allocates a block of unique producer IDs."""
     CreateInternalTopic: _grpc.UnaryUnaryMultiCallable[_controller_pb2.CreateInternalTopicRequest, _controller_pb2.CreateInternalTopicResponse]
-    """Make a topic that the cluster keeps for itself; its name begins with two underscores. It may exist already."""
+    """Creates an internal topic, whose name starts with two underscores. Succeeds if the topic
+    exists.
+    """
 
 @_typing.type_check_only
 class ControllerServiceAsyncStub(ControllerServiceStub):
-    """What brokers ask of the active controller."""
+    """Requests from brokers to the active controller."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     RegisterBroker: _aio.UnaryUnaryMultiCallable[_controller_pb2.RegisterBrokerRequest, _controller_pb2.RegisterBrokerResponse]  # type: ignore[assignment]
-    """Become a member of the cluster; gives a new broker epoch, fenced at first."""
+    """Registers a broker and assigns a new broker epoch. The broker starts fenced."""
     BrokerSession: _aio.StreamStreamMultiCallable[_controller_pb2.BrokerSessionRequest, _controller_pb2.BrokerSessionResponse]  # type: ignore[assignment]
-    """The life line of a broker: heartbeats one way, committed metadata the other."""
+    """A broker's session. The broker sends heartbeats, and the controller sends committed metadata."""
     AlterPartitions: _aio.UnaryUnaryMultiCallable[_controller_pb2.AlterPartitionsRequest, _controller_pb2.AlterPartitionsResponse]  # type: ignore[assignment]
-    """The leader of partitions proposes other in-sync replicas."""
+    """Proposes ISR changes. Called by the partitions' leader."""
     AllocateProducerIds: _aio.UnaryUnaryMultiCallable[_controller_pb2.AllocateProducerIdsRequest, _controller_pb2.AllocateProducerIdsResponse]  # type: ignore[assignment]
-    """A block of producer ids that nobody else gets."""
+    """Allocates a block of unique producer IDs."""
     CreateInternalTopic: _aio.UnaryUnaryMultiCallable[_controller_pb2.CreateInternalTopicRequest, _controller_pb2.CreateInternalTopicResponse]  # type: ignore[assignment]
-    """Make a topic that the cluster keeps for itself; its name begins with two underscores. It may exist already."""
+    """Creates an internal topic, whose name starts with two underscores. Succeeds if the topic
+    exists.
+    """
 
 class ControllerServiceServicer(metaclass=_abc_1.ABCMeta):
-    """What brokers ask of the active controller."""
+    """Requests from brokers to the active controller."""
 
     @_abc_1.abstractmethod
     def RegisterBroker(
@@ -67,7 +71,7 @@ class ControllerServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _controller_pb2.RegisterBrokerRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_controller_pb2.RegisterBrokerResponse, _abc.Awaitable[_controller_pb2.RegisterBrokerResponse]]:
-        """Become a member of the cluster; gives a new broker epoch, fenced at first."""
+        """Registers a broker and assigns a new broker epoch. The broker starts fenced."""
 
     @_abc_1.abstractmethod
     def BrokerSession(
@@ -75,7 +79,7 @@ class ControllerServiceServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _MaybeAsyncIterator[_controller_pb2.BrokerSessionRequest],
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_controller_pb2.BrokerSessionResponse], _abc.AsyncIterator[_controller_pb2.BrokerSessionResponse]]:
-        """The life line of a broker: heartbeats one way, committed metadata the other."""
+        """A broker's session. The broker sends heartbeats, and the controller sends committed metadata."""
 
     @_abc_1.abstractmethod
     def AlterPartitions(
@@ -83,7 +87,7 @@ class ControllerServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _controller_pb2.AlterPartitionsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_controller_pb2.AlterPartitionsResponse, _abc.Awaitable[_controller_pb2.AlterPartitionsResponse]]:
-        """The leader of partitions proposes other in-sync replicas."""
+        """Proposes ISR changes. Called by the partitions' leader."""
 
     @_abc_1.abstractmethod
     def AllocateProducerIds(
@@ -91,7 +95,7 @@ class ControllerServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _controller_pb2.AllocateProducerIdsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_controller_pb2.AllocateProducerIdsResponse, _abc.Awaitable[_controller_pb2.AllocateProducerIdsResponse]]:
-        """A block of producer ids that nobody else gets."""
+        """Allocates a block of unique producer IDs."""
 
     @_abc_1.abstractmethod
     def CreateInternalTopic(
@@ -99,12 +103,14 @@ class ControllerServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _controller_pb2.CreateInternalTopicRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_controller_pb2.CreateInternalTopicResponse, _abc.Awaitable[_controller_pb2.CreateInternalTopicResponse]]:
-        """Make a topic that the cluster keeps for itself; its name begins with two underscores. It may exist already."""
+        """Creates an internal topic, whose name starts with two underscores. Succeeds if the topic
+        exists.
+        """
 
 def add_ControllerServiceServicer_to_server(servicer: ControllerServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
 class NodeServiceStub:
-    """Answered by every node, to tell a dead process from a lost connection."""
+    """Served by every node, so that the caller can distinguish a dead process from a lost connection."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -114,13 +120,13 @@ class NodeServiceStub:
 
 @_typing.type_check_only
 class NodeServiceAsyncStub(NodeServiceStub):
-    """Answered by every node, to tell a dead process from a lost connection."""
+    """Served by every node, so that the caller can distinguish a dead process from a lost connection."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Probe: _aio.UnaryUnaryMultiCallable[_controller_pb2.ProbeRequest, _controller_pb2.ProbeResponse]  # type: ignore[assignment]
 
 class NodeServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Answered by every node, to tell a dead process from a lost connection."""
+    """Served by every node, so that the caller can distinguish a dead process from a lost connection."""
 
     @_abc_1.abstractmethod
     def Probe(

@@ -20,8 +20,8 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class GroupValue(_message.Message):
-    """What `__consumer_offsets` holds: the value of each record. Keys are made by wire/group_records.py; a record without a
-    value removes its key.
+    """The record values of `__consumer_offsets`. wire/group_records.py encodes the keys. A record
+    without a value deletes its key.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -40,15 +40,15 @@ class GroupValue(_message.Message):
     assignor: _builtins.str
     assignment_epoch: _builtins.int
     empty_since_ms: _builtins.int
-    """Wall clock: since when the group has no members; absent while it has some."""
+    """The Unix time at which the group became empty. Absent while it has members."""
     next_event_sequence: _builtins.int
     @_builtins.property
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___TopicSize]:
-        """What the target assignment was made for."""
+        """The topics for which the target assignment was computed."""
 
     @_builtins.property
     def classic(self) -> Global___ClassicGeneration:
-        """Of a classic group: what its members agreed on last."""
+        """For a classic group: its latest generation."""
 
     def __init__(
         self,
@@ -86,7 +86,7 @@ class ClassicGeneration(_message.Message):
     leader_id: _builtins.str
     reason: _builtins.str
     is_over: _builtins.bool
-    """Its members have to come together again."""
+    """True if the members must rejoin."""
     def __init__(
         self,
         *,
@@ -155,7 +155,7 @@ class MemberValue(_message.Message):
     rebalance_timeout_ms: _builtins.int
     joined_ms: _builtins.int
     principal: _builtins.str
-    """Whose rights say what it may read."""
+    """The principal whose permissions determine what the member may read."""
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -186,7 +186,7 @@ Global___MemberValue: _TypeAlias = MemberValue  # noqa: Y015
 
 @_typing.final
 class ClassicMemberValue(_message.Message):
-    """A member of a classic group. Metadata and assignment are what members say to one another."""
+    """A member of a classic group. Its metadata and assignment are exchanged between members."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -263,7 +263,7 @@ class PartitionSet(_message.Message):
     def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def assigned_epochs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """Beside `partitions`, where it matters: the member epoch in which each was given."""
+        """Where needed: the member epoch in which each of `partitions` was assigned."""
 
     def __init__(
         self,
@@ -317,9 +317,9 @@ class CurrentValue(_message.Message):
     state: _builtins.str
     """"stable", "revoking", "waiting"."""
     is_away: _builtins.bool
-    """A static member that said it would be back."""
+    """True for a static member that has left temporarily."""
     version: _builtins.int
-    """Grows with every change."""
+    """Increases with every change."""
     @_builtins.property
     def assigned(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionSet]: ...
     @_builtins.property
@@ -378,7 +378,9 @@ Global___OffsetValue: _TypeAlias = OffsetValue  # noqa: Y015
 
 @_typing.final
 class PendingOffsetValue(_message.Message):
-    """An offset that counts when its transaction is committed; the key names the producer id and the partition."""
+    """An offset that takes effect when its transaction commits. The key contains the producer ID and
+    the partition.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -389,7 +391,7 @@ class PendingOffsetValue(_message.Message):
     producer_epoch: _builtins.int
     transactional_id: _builtins.str
     number: _builtins.int
-    """Tells transactions of one producer epoch apart."""
+    """Distinguishes transactions with the same producer epoch."""
     @_builtins.property
     def offset(self) -> Global___OffsetValue: ...
     def __init__(

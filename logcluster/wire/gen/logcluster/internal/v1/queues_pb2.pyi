@@ -54,7 +54,7 @@ class ReadQueueStateRequest(_message.Message):
     FROM_OFFSET_FIELD_NUMBER: _builtins.int
     leader_epoch: _builtins.int
     version: _builtins.int
-    """Go on with the records of the answer that had this version; 0: read anew."""
+    """Continues the read that returned this version. 0 starts a new read."""
     from_offset: _builtins.int
     @_builtins.property
     def queue(self) -> Global___QueuePartition: ...
@@ -83,16 +83,18 @@ class ReadQueueStateResponse(_message.Message):
     RECORDS_FIELD_NUMBER: _builtins.int
     HAS_MORE_FIELD_NUMBER: _builtins.int
     version: _builtins.int
-    """Of this read: the next write has one more, and what was written before and is still on its way comes too late."""
+    """The version of this read. The next write uses this version plus one, and earlier writes that
+    are still in flight are rejected.
+    """
     has_more: _builtins.bool
-    """There are records behind these: ask for them."""
+    """True if more records follow, which the caller must request."""
     @_builtins.property
     def progress(self) -> Global___QueueProgressValue:
-        """Absent: nothing was written yet."""
+        """Absent if no state has been written yet."""
 
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueRecordValue]:
-        """In the order of offsets."""
+        """In offset order."""
 
     def __init__(
         self,
@@ -122,16 +124,18 @@ class WriteQueueStateRequest(_message.Message):
     REMOVED_OFFSETS_FIELD_NUMBER: _builtins.int
     leader_epoch: _builtins.int
     version: _builtins.int
-    """One more than that of the read or write before."""
+    """The version of the previous read or write, plus one."""
     @_builtins.property
     def queue(self) -> Global___QueuePartition: ...
     @_builtins.property
     def progress(self) -> Global___QueueProgressValue:
-        """Absent: the records are a part of the write with this version, which would be too large, and go ahead of it."""
+        """If absent, the request carries an advance part of the records of a write that is too large for
+        one request. All parts have the same version.
+        """
 
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueRecordValue]:
-        """New, or changed."""
+        """New or changed records."""
 
     @_builtins.property
     def removed_offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
@@ -237,7 +241,7 @@ class PeekQueueProgressResponse(_message.Message):
     PROGRESS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def progress(self) -> Global___QueueProgressValue:
-        """Absent: nothing was written yet."""
+        """Absent if no state has been written yet."""
 
     def __init__(
         self,
@@ -254,8 +258,8 @@ Global___PeekQueueProgressResponse: _TypeAlias = PeekQueueProgressResponse  # no
 
 @_typing.final
 class QueueStateValue(_message.Message):
-    """What `__queue_state` holds, beside the messages above. Keys are made by wire/queue_records.py; a record without a
-    value removes its key.
+    """The record values of `__queue_state`. wire/queue_records.py encodes the keys. A record without a
+    value deletes its key.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -266,16 +270,16 @@ class QueueStateValue(_message.Message):
     CHANGED_MS_FIELD_NUMBER: _builtins.int
     PROGRESS_FIELD_NUMBER: _builtins.int
     version: _builtins.int
-    """Of the last read or write."""
+    """The version of the last read or write."""
     leader_epoch: _builtins.int
-    """Of the leader that read or wrote last; earlier ones are refused."""
+    """The epoch of the leader that last read or wrote. Earlier epochs are rejected."""
     is_written: _builtins.bool
-    """The last one was a write: asked again, it is done."""
+    """True if the last operation was a write, so that a retry of it succeeds without effect."""
     changed_ms: _builtins.int
-    """Wall clock of the last read or write."""
+    """The Unix time of the last read or write."""
     @_builtins.property
     def progress(self) -> Global___QueueProgressValue:
-        """Absent: nothing was written yet."""
+        """Absent if no state has been written yet."""
 
     def __init__(
         self,
@@ -307,28 +311,34 @@ class QueueProgressValue(_message.Message):
     IDLE_SINCE_MS_FIELD_NUMBER: _builtins.int
     IDLE_EXPIRED_COUNT_FIELD_NUMBER: _builtins.int
     start_offset: _builtins.int
-    """Everything below is finished, but for what has a QueueRecordValue."""
+    """All records below this offset are finished, except those that have a QueueRecordValue."""
     finished: _builtins.bytes
-    """Finished above it. Empty: none. Otherwise a byte, and one bit for each offset, that of start_offset first and lowest;
-    with 1 as the first byte they are compressed (zlib), with 0 they are not.
+    """The finished records from `start_offset` on; empty if there are none. The first byte is 1 if
+    the rest is compressed with zlib, and 0 otherwise. The rest is a bitmap with one bit per
+    offset, in which the lowest bit of the first byte is `start_offset`.
     """
     session_count: _builtins.int
-    """Sessions when this was written; the next leader gives them time to come back."""
+    """The number of sessions at the time of the write. The next leader gives them time to reconnect."""
     first_partition_count: _builtins.int
-    """Release 0.2.0 ignores the following fields.
-    How many partitions the topic had when the queue began; 0: unknown.
+    """Release 0.2.0 ignores this and the following fields.
+
+    The topic's partition count when the queue was created, or 0 if unknown.
     """
     idle_since_ms: _builtins.int
-    """Wall clock; since when the queue has had no worker. 0: it has one, or the time is unknown."""
+    """The Unix time since which the queue has had no workers. 0 if it has workers or the time is
+    unknown.
+    """
     idle_expired_count: _builtins.int
-    """Records that have expired into the dead letters since then."""
+    """The number of expired records that have been dead-lettered since then."""
     @_builtins.property
     def rejected_offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The last ones that ended otherwise than accepted; so a worker that asks again is told the truth."""
+        """The latest records that ended without being accepted, so that a worker's retry gets the correct
+        result.
+        """
 
     @_builtins.property
     def dead_letters(self) -> Global___DeadLetterBatch:
-        """What is being copied to the dead letters: sent again like this, it is written once."""
+        """The batch that is being copied to the dead-letter topic. Resending it unchanged is idempotent."""
 
     def __init__(
         self,
@@ -369,7 +379,7 @@ class DeadLetterBatch(_message.Message):
     partition: _builtins.int
     @_builtins.property
     def offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """None: the next batch has this sequence."""
+        """If empty, no batch is in progress and `base_sequence` is the sequence of the next one."""
 
     def __init__(
         self,
@@ -392,7 +402,7 @@ Global___DeadLetterBatch: _TypeAlias = DeadLetterBatch  # noqa: Y015
 
 @_typing.final
 class QueueRecordValue(_message.Message):
-    """An unfinished record that has a history."""
+    """The delivery state of an unfinished record."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -416,25 +426,27 @@ class QueueRecordValue(_message.Message):
     failure_count: _builtins.int
     returned_count: _builtins.int
     not_before_ms: _builtins.int
-    """Wall clock; not delivered before."""
+    """The earliest Unix time of the next delivery."""
     key_hash: _builtins.int
     last_reason: _builtins.str
     first_delivered_ms: _builtins.int
-    """Wall clock."""
+    """Unix time in milliseconds."""
     end_reason: _builtins.str
-    """Why it is on its way to the dead letters: "rejected", "failed", "expired", "operator"; empty: it is not."""
+    """Why the record is being dead-lettered: "rejected", "failed", "expired" or "operator". Otherwise
+    empty.
+    """
     has_key: _builtins.bool
     lost_count: _builtins.int
-    """How many of the failures were lost workers, or locks that ran out."""
+    """The number of failures caused by lost workers or expired locks."""
     expires_at_ms: _builtins.int
-    """Wall clock; 0: it lives for ever."""
+    """The Unix time at which the record expires, or 0 if it never does."""
     delay_ms: _builtins.int
-    """How long before `not_before_ms` the delay began; no leader lets the record wait for longer."""
+    """The length of the delay that ends at `not_before_ms`. No leader delays the record for longer."""
     refused_delivery: _builtins.int
     """The last delivery that its worker released or rejected; 0: none. Release 0.2.0 ignores this field."""
     @_builtins.property
     def transaction(self) -> _transactions_pb2.TransactionIdentity:
-        """Accepted in this transaction, which is not ended."""
+        """The open transaction in which the record was accepted."""
 
     def __init__(
         self,

@@ -8,7 +8,7 @@ from logcluster.wire.gen.logcluster.internal.v1 import queues_pb2 as logcluster_
 
 
 class QueueStateServiceStub:
-    """What leaders of partitions ask the brokers that keep the state of queues (`__queue_state`).
+    """Requests from partition leaders to the coordinators that store queue state (`__queue_state`).
     """
 
     def __init__(self, channel):
@@ -40,32 +40,33 @@ class QueueStateServiceStub:
 
 
 class QueueStateServiceServicer:
-    """What leaders of partitions ask the brokers that keep the state of queues (`__queue_state`).
+    """Requests from partition leaders to the coordinators that store queue state (`__queue_state`).
     """
 
     def ReadQueueState(self, request, context):
-        """The state of a queue in one partition, for the leader that takes it over. Earlier leaders can write no more.
+        """Returns a queue's state in one partition to its new leader, and fences earlier leaders.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def WriteQueueState(self, request, context):
-        """Answered when it is committed. May be repeated.
+        """Writes a queue's state, and returns when it is committed. Safe to retry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListPartitionQueues(self, request, context):
-        """Which groups have worked on a partition, so that nothing they need is deleted behind their back.
+        """Lists the groups that have a queue on a partition, so that retention does not silently delete
+        their records.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PeekQueueProgress(self, request, context):
-        """A queue's progress, without taking the queue over. From feature level 3.
+        """Returns a queue's progress without taking the queue over. Requires feature level 3.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -103,7 +104,7 @@ def add_QueueStateServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class QueueStateService:
-    """What leaders of partitions ask the brokers that keep the state of queues (`__queue_state`).
+    """Requests from partition leaders to the coordinators that store queue state (`__queue_state`).
     """
 
     @staticmethod

@@ -25,37 +25,41 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 
 
 class QueueStateServiceStub:
-    """What leaders of partitions ask the brokers that keep the state of queues (`__queue_state`)."""
+    """Requests from partition leaders to the coordinators that store queue state (`__queue_state`)."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> QueueStateServiceAsyncStub: ...
     ReadQueueState: _grpc.UnaryUnaryMultiCallable[_queues_pb2.ReadQueueStateRequest, _queues_pb2.ReadQueueStateResponse]
-    """The state of a queue in one partition, for the leader that takes it over. Earlier leaders can write no more."""
+    """Returns a queue's state in one partition to its new leader, and fences earlier leaders."""
     WriteQueueState: _grpc.UnaryUnaryMultiCallable[_queues_pb2.WriteQueueStateRequest, _queues_pb2.WriteQueueStateResponse]
-    """Answered when it is committed. May be repeated."""
+    """Writes a queue's state, and returns when it is committed. Safe to retry."""
     ListPartitionQueues: _grpc.UnaryUnaryMultiCallable[_queues_pb2.ListPartitionQueuesRequest, _queues_pb2.ListPartitionQueuesResponse]
-    """Which groups have worked on a partition, so that nothing they need is deleted behind their back."""
+    """Lists the groups that have a queue on a partition, so that retention does not silently delete
+    their records.
+    """
     PeekQueueProgress: _grpc.UnaryUnaryMultiCallable[_queues_pb2.PeekQueueProgressRequest, _queues_pb2.PeekQueueProgressResponse]
-    """A queue's progress, without taking the queue over. From feature level 3."""
+    """Returns a queue's progress without taking the queue over. Requires feature level 3."""
 
 @_typing.type_check_only
 class QueueStateServiceAsyncStub(QueueStateServiceStub):
-    """What leaders of partitions ask the brokers that keep the state of queues (`__queue_state`)."""
+    """Requests from partition leaders to the coordinators that store queue state (`__queue_state`)."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     ReadQueueState: _aio.UnaryUnaryMultiCallable[_queues_pb2.ReadQueueStateRequest, _queues_pb2.ReadQueueStateResponse]  # type: ignore[assignment]
-    """The state of a queue in one partition, for the leader that takes it over. Earlier leaders can write no more."""
+    """Returns a queue's state in one partition to its new leader, and fences earlier leaders."""
     WriteQueueState: _aio.UnaryUnaryMultiCallable[_queues_pb2.WriteQueueStateRequest, _queues_pb2.WriteQueueStateResponse]  # type: ignore[assignment]
-    """Answered when it is committed. May be repeated."""
+    """Writes a queue's state, and returns when it is committed. Safe to retry."""
     ListPartitionQueues: _aio.UnaryUnaryMultiCallable[_queues_pb2.ListPartitionQueuesRequest, _queues_pb2.ListPartitionQueuesResponse]  # type: ignore[assignment]
-    """Which groups have worked on a partition, so that nothing they need is deleted behind their back."""
+    """Lists the groups that have a queue on a partition, so that retention does not silently delete
+    their records.
+    """
     PeekQueueProgress: _aio.UnaryUnaryMultiCallable[_queues_pb2.PeekQueueProgressRequest, _queues_pb2.PeekQueueProgressResponse]  # type: ignore[assignment]
-    """A queue's progress, without taking the queue over. From feature level 3."""
+    """Returns a queue's progress without taking the queue over. Requires feature level 3."""
 
 class QueueStateServiceServicer(metaclass=_abc_1.ABCMeta):
-    """What leaders of partitions ask the brokers that keep the state of queues (`__queue_state`)."""
+    """Requests from partition leaders to the coordinators that store queue state (`__queue_state`)."""
 
     @_abc_1.abstractmethod
     def ReadQueueState(
@@ -63,7 +67,7 @@ class QueueStateServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queues_pb2.ReadQueueStateRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queues_pb2.ReadQueueStateResponse, _abc.Awaitable[_queues_pb2.ReadQueueStateResponse]]:
-        """The state of a queue in one partition, for the leader that takes it over. Earlier leaders can write no more."""
+        """Returns a queue's state in one partition to its new leader, and fences earlier leaders."""
 
     @_abc_1.abstractmethod
     def WriteQueueState(
@@ -71,7 +75,7 @@ class QueueStateServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queues_pb2.WriteQueueStateRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queues_pb2.WriteQueueStateResponse, _abc.Awaitable[_queues_pb2.WriteQueueStateResponse]]:
-        """Answered when it is committed. May be repeated."""
+        """Writes a queue's state, and returns when it is committed. Safe to retry."""
 
     @_abc_1.abstractmethod
     def ListPartitionQueues(
@@ -79,7 +83,9 @@ class QueueStateServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queues_pb2.ListPartitionQueuesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queues_pb2.ListPartitionQueuesResponse, _abc.Awaitable[_queues_pb2.ListPartitionQueuesResponse]]:
-        """Which groups have worked on a partition, so that nothing they need is deleted behind their back."""
+        """Lists the groups that have a queue on a partition, so that retention does not silently delete
+        their records.
+        """
 
     @_abc_1.abstractmethod
     def PeekQueueProgress(
@@ -87,6 +93,6 @@ class QueueStateServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queues_pb2.PeekQueueProgressRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queues_pb2.PeekQueueProgressResponse, _abc.Awaitable[_queues_pb2.PeekQueueProgressResponse]]:
-        """A queue's progress, without taking the queue over. From feature level 3."""
+        """Returns a queue's progress without taking the queue over. Requires feature level 3."""
 
 def add_QueueStateServiceServicer_to_server(servicer: QueueStateServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

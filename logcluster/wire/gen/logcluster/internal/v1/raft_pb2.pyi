@@ -76,7 +76,7 @@ class Voter(_message.Message):
     PORT_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     directory_id: _builtins.bytes
-    """16 random bytes of the disk: a wiped disk with the same node id is another voter."""
+    """16 random bytes that identify the disk. A node with a wiped disk is a different voter."""
     host: _builtins.str
     port: _builtins.int
     def __init__(
@@ -137,9 +137,9 @@ class VoteRequest(_message.Message):
     last_log_term: _builtins.int
     pre_vote: _builtins.bool
     leadership_transfer: _builtins.bool
-    """The candidate was told to campaign by the leader it replaces."""
+    """True if the previous leader asked the candidate to start this election."""
     voter_id: _builtins.int
-    """Whom the request is meant for."""
+    """The intended recipient."""
     voter_directory_id: _builtins.bytes
     def __init__(
         self,
@@ -214,7 +214,7 @@ class AppendEntriesRequest(_message.Message):
     voter_id: _builtins.int
     voter_directory_id: _builtins.bytes
     round: _builtins.int
-    """Grows with every request of this leader to this voter."""
+    """Increases with every request from this leader to this voter."""
     @_builtins.property
     def entries(self) -> _containers.RepeatedCompositeFieldContainer[Global___LogEntry]: ...
     def __init__(
@@ -255,16 +255,16 @@ class AppendEntriesResponse(_message.Message):
     term: _builtins.int
     success: _builtins.bool
     match_index: _builtins.int
-    """On success: durable up to here."""
+    """On success: the index up to which the log is durable."""
     conflict_term: _builtins.int
-    """On a conflict: term of the entry at prev_log_index and the first index of that term."""
+    """On a conflict: the term of the entry at `prev_log_index`, and the first index of that term."""
     conflict_index: _builtins.int
     round: _builtins.int
     voter_directory_id: _builtins.bytes
     feature_level_max: _builtins.int
-    """The newest feature level of the metadata that the voter knows; 0, of a program that says nothing: 1."""
+    """The highest feature level that the voter supports. 0, sent by older releases, means 1."""
     demands_proof_of_nodes: _builtins.bool
-    """The voter lets only nodes do what is for nodes."""
+    """True if the voter restricts internal calls to authenticated nodes."""
     def __init__(
         self,
         *,
@@ -344,7 +344,7 @@ class InstallSnapshotResponse(_message.Message):
     NEXT_POSITION_FIELD_NUMBER: _builtins.int
     term: _builtins.int
     next_position: _builtins.int
-    """Position from which the next chunk is wanted."""
+    """The position at which the next chunk must start."""
     def __init__(
         self,
         *,
@@ -418,14 +418,16 @@ class CensusRequest(_message.Message):
     VOTERS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     boot_id: _builtins.int
-    """Drawn by the asking process; the answer repeats it."""
+    """A random number of the requesting process. The response echoes it."""
     asker_id: _builtins.int
     asker_directory_id: _builtins.bytes
     voter_id: _builtins.int
-    """Whom the question is meant for."""
+    """The intended recipient."""
     @_builtins.property
     def voters(self) -> Global___VoterSet:
-        """First voters that the asker's disk has accepted; empty if none. Their addresses are left out."""
+        """The initial voters that the requester has accepted, without their addresses. Empty if there are
+        none.
+        """
 
     def __init__(
         self,
@@ -455,13 +457,13 @@ class CensusResponse(_message.Message):
     VOTER_DIRECTORY_ID_FIELD_NUMBER: _builtins.int
     VOTERS_FIELD_NUMBER: _builtins.int
     term: _builtins.int
-    """0: the disk never took part in anything."""
+    """0 if this disk has never been part of a quorum."""
     boot_id: _builtins.int
     voter_id: _builtins.int
     voter_directory_id: _builtins.bytes
     @_builtins.property
     def voters(self) -> Global___VoterSet:
-        """First voters that this disk has accepted, or the voters in force; empty if it knows none."""
+        """The initial voters that this disk has accepted, or the current voters. Empty if it knows none."""
 
     def __init__(
         self,

@@ -8,7 +8,7 @@ from logcluster.wire.gen.logcluster.internal.v1 import raft_pb2 as logcluster_do
 
 
 class RaftServiceStub:
-    """The metadata quorum's own consensus (Raft; Ongaro 2014). Voters only.
+    """The Raft protocol (Ongaro 2014) of the metadata quorum. Used only between voters.
     """
 
     def __init__(self, channel):
@@ -45,7 +45,7 @@ class RaftServiceStub:
 
 
 class RaftServiceServicer:
-    """The metadata quorum's own consensus (Raft; Ongaro 2014). Voters only.
+    """The Raft protocol (Ongaro 2014) of the metadata quorum. Used only between voters.
     """
 
     def Vote(self, request, context):
@@ -73,7 +73,7 @@ class RaftServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Census(self, request, context):
-        """Before the first election of a cluster: who is there, with which disk.
+        """Used to bootstrap a cluster before its first election: reports a voter's identity and disk.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -116,7 +116,7 @@ def add_RaftServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class RaftService:
-    """The metadata quorum's own consensus (Raft; Ongaro 2014). Voters only.
+    """The Raft protocol (Ongaro 2014) of the metadata quorum. Used only between voters.
     """
 
     @staticmethod

@@ -25,7 +25,7 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 
 
 class RaftServiceStub:
-    """The metadata quorum's own consensus (Raft; Ongaro 2014). Voters only."""
+    """The Raft protocol (Ongaro 2014) of the metadata quorum. Used only between voters."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -36,11 +36,11 @@ class RaftServiceStub:
     InstallSnapshot: _grpc.UnaryUnaryMultiCallable[_raft_pb2.InstallSnapshotRequest, _raft_pb2.InstallSnapshotResponse]
     TimeoutNow: _grpc.UnaryUnaryMultiCallable[_raft_pb2.TimeoutNowRequest, _raft_pb2.TimeoutNowResponse]
     Census: _grpc.UnaryUnaryMultiCallable[_raft_pb2.CensusRequest, _raft_pb2.CensusResponse]
-    """Before the first election of a cluster: who is there, with which disk."""
+    """Used to bootstrap a cluster before its first election: reports a voter's identity and disk."""
 
 @_typing.type_check_only
 class RaftServiceAsyncStub(RaftServiceStub):
-    """The metadata quorum's own consensus (Raft; Ongaro 2014). Voters only."""
+    """The Raft protocol (Ongaro 2014) of the metadata quorum. Used only between voters."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Vote: _aio.UnaryUnaryMultiCallable[_raft_pb2.VoteRequest, _raft_pb2.VoteResponse]  # type: ignore[assignment]
@@ -48,10 +48,10 @@ class RaftServiceAsyncStub(RaftServiceStub):
     InstallSnapshot: _aio.UnaryUnaryMultiCallable[_raft_pb2.InstallSnapshotRequest, _raft_pb2.InstallSnapshotResponse]  # type: ignore[assignment]
     TimeoutNow: _aio.UnaryUnaryMultiCallable[_raft_pb2.TimeoutNowRequest, _raft_pb2.TimeoutNowResponse]  # type: ignore[assignment]
     Census: _aio.UnaryUnaryMultiCallable[_raft_pb2.CensusRequest, _raft_pb2.CensusResponse]  # type: ignore[assignment]
-    """Before the first election of a cluster: who is there, with which disk."""
+    """Used to bootstrap a cluster before its first election: reports a voter's identity and disk."""
 
 class RaftServiceServicer(metaclass=_abc_1.ABCMeta):
-    """The metadata quorum's own consensus (Raft; Ongaro 2014). Voters only."""
+    """The Raft protocol (Ongaro 2014) of the metadata quorum. Used only between voters."""
 
     @_abc_1.abstractmethod
     def Vote(
@@ -87,6 +87,6 @@ class RaftServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _raft_pb2.CensusRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_raft_pb2.CensusResponse, _abc.Awaitable[_raft_pb2.CensusResponse]]:
-        """Before the first election of a cluster: who is there, with which disk."""
+        """Used to bootstrap a cluster before its first election: reports a voter's identity and disk."""
 
 def add_RaftServiceServicer_to_server(servicer: RaftServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

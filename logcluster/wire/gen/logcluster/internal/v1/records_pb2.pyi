@@ -20,14 +20,16 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class MetadataBatch(_message.Message):
-    """What the metadata log holds. One entry of the log is one MetadataBatch: applied whole or not at all."""
+    """One entry of the metadata log. Its records are applied atomically."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     VERSION_FIELD_NUMBER: _builtins.int
     RECORDS_FIELD_NUMBER: _builtins.int
     version: _builtins.int
-    """The feature level at which it was written: a reader that knows only lower ones could misread it."""
+    """The feature level at which the batch was written. A reader that supports only lower levels
+    could misinterpret it.
+    """
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___MetadataRecord]: ...
     def __init__(
@@ -174,7 +176,7 @@ Global___NoOpRecord: _TypeAlias = NoOpRecord  # noqa: Y015
 
 @_typing.final
 class FeatureLevelRecord(_message.Message):
-    """From feature level 2 on."""
+    """Requires feature level 2."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -211,7 +213,7 @@ class RegisterBrokerRecord(_message.Message):
     broker_id: _builtins.int
     broker_epoch: _builtins.int
     incarnation_id: _builtins.bytes
-    """Random per process."""
+    """A random ID of the broker's process."""
     host: _builtins.str
     grpc_port: _builtins.int
     lane_port: _builtins.int
@@ -220,7 +222,7 @@ class RegisterBrokerRecord(_message.Message):
     fenced: _builtins.bool
     directory_id: _builtins.bytes
     kafka_port: _builtins.int
-    """0: it does not listen for clients of Apache Kafka."""
+    """0 if the Kafka listener is disabled."""
     def __init__(
         self,
         *,
@@ -283,9 +285,11 @@ class BrokerChangeRecord(_message.Message):
     in_controlled_shutdown: _builtins.bool
     draining: _builtins.bool
     drain_until_restart: _builtins.bool
-    """The drain is over when the broker registers again."""
+    """True if the drain ends when the broker next registers."""
     machine: _builtins.str
-    """What it calls the machine that it runs on; empty: its address says it. From feature level 2 on."""
+    """The name of the broker's machine. If empty, the address identifies the machine. Requires
+    feature level 2.
+    """
     def __init__(
         self,
         *,
@@ -382,7 +386,7 @@ class PartitionRecord(_message.Message):
     topic_id: _builtins.bytes
     partition: _builtins.int
     leader_id: _builtins.int
-    """-1: none."""
+    """-1 if there is no leader."""
     leader_epoch: _builtins.int
     partition_epoch: _builtins.int
     recovering: _builtins.bool
@@ -418,7 +422,7 @@ Global___PartitionRecord: _TypeAlias = PartitionRecord  # noqa: Y015
 
 @_typing.final
 class PartitionChangeRecord(_message.Message):
-    """The whole new value of what may change in a partition."""
+    """The new values of all mutable fields of a partition."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -435,12 +439,12 @@ class PartitionChangeRecord(_message.Message):
     topic_id: _builtins.bytes
     partition: _builtins.int
     leader_id: _builtins.int
-    """-1: none."""
+    """-1 if there is no leader."""
     leader_epoch: _builtins.int
     partition_epoch: _builtins.int
     recovering: _builtins.bool
     reason: _builtins.str
-    """Why, for people: "broker 1 fenced"."""
+    """A human-readable reason, such as "broker 1 fenced"."""
     @_builtins.property
     def in_sync_replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
@@ -471,8 +475,9 @@ Global___PartitionChangeRecord: _TypeAlias = PartitionChangeRecord  # noqa: Y015
 
 @_typing.final
 class PartitionChangesRecord(_message.Message):
-    """What several PartitionChangeRecords of one topic say, field by field; from feature level 2 on. Each of the partitions
-    has a leader, none has eligible leader replicas, last known leaders, or a leader that recovers.
+    """Several PartitionChangeRecords of one topic in columnar form. Requires feature level 2. Every
+    partition has a leader, and none has eligible leader replicas, last known leaders or a recovering
+    leader.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -497,7 +502,7 @@ class PartitionChangesRecord(_message.Message):
     def partition_epochs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def in_sync_replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """Those of all partitions behind one another, and how many each has."""
+        """The concatenated in-sync replicas of all partitions, and the count for each partition."""
 
     @_builtins.property
     def in_sync_counts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
@@ -532,7 +537,7 @@ class ConfigRecord(_message.Message):
     """Topic name."""
     key: _builtins.str
     value: _builtins.str
-    """Absent: back to the default."""
+    """If absent, the setting is reset to its default."""
     def __init__(
         self,
         *,
@@ -560,7 +565,7 @@ class GroupConfigRecord(_message.Message):
     group: _builtins.str
     key: _builtins.str
     value: _builtins.str
-    """Absent: back to the default."""
+    """If absent, the setting is reset to its default."""
     def __init__(
         self,
         *,
@@ -580,7 +585,9 @@ Global___GroupConfigRecord: _TypeAlias = GroupConfigRecord  # noqa: Y015
 
 @_typing.final
 class UserRecord(_message.Message):
-    """The whole new value of a user. Like the records below, from feature level 2 on."""
+    """The complete new state of a user. This and the following security records require feature level
+    2.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -630,8 +637,8 @@ class ScramVerifierRecord(_message.Message):
     stored_key: _builtins.bytes
     server_key: _builtins.bytes
     verbatim_stored_key: _builtins.bytes
-    """The keys of the password without SASLprep, as Kafka's clients hash it; empty if they are the same.
-    Stored from feature level 3 on.
+    """The keys for the password without SASLprep, as Kafka clients hash it. Empty if they equal the
+    keys above. Stored at feature level 3 and later.
     """
     verbatim_server_key: _builtins.bytes
     def __init__(
@@ -674,7 +681,7 @@ Global___RemoveUserRecord: _TypeAlias = RemoveUserRecord  # noqa: Y015
 
 @_typing.final
 class AclRecord(_message.Message):
-    """The numbers are those of `logcluster.v1.Acl`."""
+    """The numeric values are those of `logcluster.v1.Acl`."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -694,7 +701,7 @@ class AclRecord(_message.Message):
     pattern_type: _builtins.int
     resource_name: _builtins.str
     is_removed: _builtins.bool
-    """The rule holds no longer."""
+    """True if the ACL is deleted."""
     def __init__(
         self,
         *,
@@ -726,13 +733,13 @@ class QuotaRecord(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     VALUE_FIELD_NUMBER: _builtins.int
     user: _builtins.str
-    """Absent: that does not matter; empty: each one that has no quota of its own."""
+    """As in `logcluster.v1.QuotaEntity`."""
     client_id: _builtins.str
     address: _builtins.str
     topic_prefix: _builtins.str
     name: _builtins.str
     value: _builtins.float
-    """Absent: no quota any more."""
+    """If absent, the quota is removed."""
     def __init__(
         self,
         *,
@@ -778,10 +785,10 @@ class BlockedCertificateRecord(_message.Message):
     EXPIRES_MS_FIELD_NUMBER: _builtins.int
     IS_REMOVED_FIELD_NUMBER: _builtins.int
     fingerprint: _builtins.str
-    """SHA-256 in lower-case hexadecimal digits."""
+    """The SHA-256 digest in lowercase hexadecimal."""
     expires_ms: _builtins.int
     is_removed: _builtins.bool
-    """It is let in again."""
+    """True if the certificate is unblocked."""
     def __init__(
         self,
         *,
@@ -807,7 +814,7 @@ class ProducerIdsRecord(_message.Message):
     broker_id: _builtins.int
     broker_epoch: _builtins.int
     next_producer_id: _builtins.int
-    """The first id not yet given away."""
+    """The first ID that has not been allocated."""
     def __init__(
         self,
         *,
@@ -825,7 +832,7 @@ Global___ProducerIdsRecord: _TypeAlias = ProducerIdsRecord  # noqa: Y015
 
 @_typing.final
 class MetadataSnapshot(_message.Message):
-    """Start of what a snapshot of the metadata holds."""
+    """A snapshot of the cluster metadata."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -833,12 +840,12 @@ class MetadataSnapshot(_message.Message):
     RECORDS_FIELD_NUMBER: _builtins.int
     DELETED_TOPIC_IDS_FIELD_NUMBER: _builtins.int
     version: _builtins.int
-    """As in a batch."""
+    """As in MetadataBatch."""
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___MetadataRecord]: ...
     @_builtins.property
     def deleted_topic_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
-        """Topics that a committed deletion removed; replicas that slept through it may delete their data."""
+        """Topics whose deletion is committed. A replica that missed the deletion may delete its data."""
 
     def __init__(
         self,

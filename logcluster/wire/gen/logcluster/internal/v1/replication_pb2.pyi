@@ -21,7 +21,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class ReplicateRequest(_message.Message):
-    """Follower to leader. A report is the acknowledgement: "I hold everything below"."""
+    """From follower to leader. A progress report acknowledges all records below its offset."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -32,22 +32,25 @@ class ReplicateRequest(_message.Message):
     CREDIT_BYTES_FIELD_NUMBER: _builtins.int
     DISK_ROOM_FIELD_NUMBER: _builtins.int
     credit_bytes: _builtins.int
-    """Bytes of records the leader may send beyond what it was allowed before."""
+    """Additional record bytes that the leader may send."""
     disk_room: _builtins.int
-    """What the follower's disk has room for, when that has changed: 0 plenty, 1 short, 2 no records of producers,
-    3 no records of users' topics at all; their batches are not to be sent then.
+    """The follower's disk space level, sent when it changes: 0 is normal, 1 is low, 2 is no space for
+    records from producers, and 3 is no space for any records of user topics. The leader must not
+    send batches for which there is no space.
     """
     @_builtins.property
     def hello(self) -> Global___ReplicaHello:
-        """First message only."""
+        """Set only in the first message."""
 
     @_builtins.property
     def subscribe(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionSubscribe]:
-        """Partitions that begin (or begin again, after a truncation or an error), each under a handle."""
+        """Partitions to start replicating, or to restart after a truncation or an error. Each has a
+        handle.
+        """
 
     @_builtins.property
     def unsubscribe(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """Handles that end."""
+        """Handles to stop replicating."""
 
     @_builtins.property
     def reports(self) -> _containers.RepeatedCompositeFieldContainer[Global___ProgressReport]: ...
@@ -85,10 +88,10 @@ class ReplicaHello(_message.Message):
     broker_id: _builtins.int
     broker_epoch: _builtins.int
     leader_id: _builtins.int
-    """The broker the follower means to talk to."""
+    """The broker that the follower expects to reach."""
     leader_broker_epoch: _builtins.int
     reads_fixed_fields: _builtins.bool
-    """The follower also reads data in fixed fields, without protobuf: wire/replica_messages.py."""
+    """True if the follower also accepts data in the fixed-field format of wire/replica_messages.py."""
     def __init__(
         self,
         *,
@@ -120,17 +123,17 @@ class PartitionSubscribe(_message.Message):
     LOG_START_OFFSET_FIELD_NUMBER: _builtins.int
     REPORTED_OFFSET_FIELD_NUMBER: _builtins.int
     handle: _builtins.int
-    """Chosen by the follower, never used again on this stream."""
+    """Chosen by the follower and never reused on this stream."""
     topic_id: _builtins.bytes
     partition: _builtins.int
     leader_epoch: _builtins.int
     fetch_offset: _builtins.int
-    """Log end of the follower: the leader sends from here."""
+    """The follower's log end offset, from which the leader sends."""
     last_epoch: _builtins.int
-    """Epoch of the last record held; absent for an empty log."""
+    """The leader epoch of the follower's last record. Absent for an empty log."""
     log_start_offset: _builtins.int
     reported_offset: _builtins.int
-    """What counts as held (on disk with flush.mode=sync)."""
+    """As in ProgressReport."""
     def __init__(
         self,
         *,
@@ -163,7 +166,9 @@ class ProgressReport(_message.Message):
     LOG_START_OFFSET_FIELD_NUMBER: _builtins.int
     handle: _builtins.int
     reported_offset: _builtins.int
-    """Everything below is held (flushed offset with flush.mode=sync, log end with async)."""
+    """The follower has all records below this offset: its flushed offset with flush.mode=sync, or its
+    log end offset with async.
+    """
     log_end_offset: _builtins.int
     log_start_offset: _builtins.int
     def __init__(
@@ -184,7 +189,7 @@ Global___ProgressReport: _TypeAlias = ProgressReport  # noqa: Y015
 
 @_typing.final
 class ReplicateResponse(_message.Message):
-    """Leader to follower."""
+    """From leader to follower."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -194,7 +199,7 @@ class ReplicateResponse(_message.Message):
     broker_epoch: _builtins.int
     """The leader's broker epoch, in the first message."""
     reads_fixed_fields: _builtins.bool
-    """In the first message: the leader also reads reports in fixed fields."""
+    """In the first message: true if the leader also accepts reports in the fixed-field format."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionData]: ...
     def __init__(
@@ -225,18 +230,18 @@ class PartitionData(_message.Message):
     LOG_END_OFFSET_FIELD_NUMBER: _builtins.int
     handle: _builtins.int
     batches: _builtins.bytes
-    """Stamped record batches that continue the follower's log."""
+    """Record batches, with offsets and leader epochs assigned, that continue the follower's log."""
     high_watermark: _builtins.int
     log_start_offset: _builtins.int
     log_end_offset: _builtins.int
-    """The leader's log end, for lag."""
+    """The leader's log end offset, used to calculate lag."""
     @_builtins.property
     def diverging_epoch(self) -> Global___DivergingEpoch:
-        """The follower's log differs from here: it truncates and subscribes again."""
+        """The follower's log diverges at this point. The follower truncates it and subscribes again."""
 
     @_builtins.property
     def error(self) -> _errors_pb2.ErrorDetail:
-        """The handle ends with this error; the follower decides what to do."""
+        """The subscription has ended with this error. The follower decides how to proceed."""
 
     def __init__(
         self,

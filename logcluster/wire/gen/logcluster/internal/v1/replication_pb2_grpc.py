@@ -8,7 +8,8 @@ from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as logclu
 
 
 class ReplicationServiceStub:
-    """Followers pull from leaders: one stream for all partitions that two brokers share in one direction.
+    """Replicates partitions from leaders to followers. Each follower broker opens one stream per leader
+    broker, for all partitions that it follows there.
     """
 
     def __init__(self, channel):
@@ -25,7 +26,8 @@ class ReplicationServiceStub:
 
 
 class ReplicationServiceServicer:
-    """Followers pull from leaders: one stream for all partitions that two brokers share in one direction.
+    """Replicates partitions from leaders to followers. Each follower broker opens one stream per leader
+    broker, for all partitions that it follows there.
     """
 
     def Replicate(self, request_iterator, context):
@@ -51,7 +53,8 @@ def add_ReplicationServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class ReplicationService:
-    """Followers pull from leaders: one stream for all partitions that two brokers share in one direction.
+    """Replicates partitions from leaders to followers. Each follower broker opens one stream per leader
+    broker, for all partitions that it follows there.
     """
 
     @staticmethod

@@ -25,7 +25,9 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 
 
 class ReplicationServiceStub:
-    """Followers pull from leaders: one stream for all partitions that two brokers share in one direction."""
+    """Replicates partitions from leaders to followers. Each follower broker opens one stream per leader
+    broker, for all partitions that it follows there.
+    """
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -35,13 +37,17 @@ class ReplicationServiceStub:
 
 @_typing.type_check_only
 class ReplicationServiceAsyncStub(ReplicationServiceStub):
-    """Followers pull from leaders: one stream for all partitions that two brokers share in one direction."""
+    """Replicates partitions from leaders to followers. Each follower broker opens one stream per leader
+    broker, for all partitions that it follows there.
+    """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Replicate: _aio.StreamStreamMultiCallable[_replication_pb2.ReplicateRequest, _replication_pb2.ReplicateResponse]  # type: ignore[assignment]
 
 class ReplicationServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Followers pull from leaders: one stream for all partitions that two brokers share in one direction."""
+    """Replicates partitions from leaders to followers. Each follower broker opens one stream per leader
+    broker, for all partitions that it follows there.
+    """
 
     @_abc_1.abstractmethod
     def Replicate(

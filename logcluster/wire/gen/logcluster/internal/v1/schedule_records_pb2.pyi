@@ -18,10 +18,10 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class ScheduleCounts(_message.Message):
-    """What `__timers` holds: the value of each record. Keys are made by wire/schedule_records.py; a record without a value
-    removes its key. The value of a scheduled record is a `logcluster.v1.Record`.
+    """The record values of `__timers`. wire/schedule_records.py encodes the keys. A record without a
+    value deletes its key. The value of a scheduled record is a `logcluster.v1.Record`.
 
-    How much a partition has. There as long as there is anything.
+    The totals of one partition. Exists while the partition has any entries.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -31,9 +31,11 @@ class ScheduleCounts(_message.Message):
     SIZE_BYTES_FIELD_NUMBER: _builtins.int
     pending: _builtins.int
     over: _builtins.int
-    """Of which it is remembered that they are over."""
+    """The number of delivered or cancelled records that are still remembered."""
     size_bytes: _builtins.int
-    """Of the pending records. A lower bound: release 0.2.0 does not maintain it."""
+    """The size of the pending records. This is a lower bound, because release 0.2.0 does not maintain
+    it.
+    """
     def __init__(
         self,
         *,
@@ -51,7 +53,7 @@ Global___ScheduleCounts: _TypeAlias = ScheduleCounts  # noqa: Y015
 
 @_typing.final
 class ScheduleFlight(_message.Message):
-    """A batch on its way to its partition. Whoever sends it again makes the same one of this."""
+    """A batch that is being delivered. A retry rebuilds an identical batch from these fields."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -62,9 +64,9 @@ class ScheduleFlight(_message.Message):
     producer_id: _builtins.int
     base_sequence: _builtins.int
     timestamp_ms: _builtins.int
-    """Of its records."""
+    """The timestamp of the batch's records."""
     keys: _builtins.bytes
-    """Each the time and the id of a record, 24 bytes, one after the other."""
+    """The concatenated keys of the records. Each has 24 bytes: the delivery time and the ID."""
     def __init__(
         self,
         *,
@@ -91,7 +93,7 @@ class ScheduleEnd(_message.Message):
     FORGET_AT_MS_FIELD_NUMBER: _builtins.int
     cancelled: _builtins.bool
     forget_at_ms: _builtins.int
-    """Wall clock."""
+    """Unix time in milliseconds."""
     def __init__(
         self,
         *,

@@ -21,10 +21,10 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class TransactionalIdValue(_message.Message):
-    """What `__transaction_state` holds: the value of each record. Keys are made by wire/transaction_records.py; a record
-    without a value removes its key.
+    """The record values of `__transaction_state`. wire/transaction_records.py encodes the keys. A
+    record without a value deletes its key.
 
-    Who uses a transactional id.
+    The producer that owns a transactional ID.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -39,20 +39,20 @@ class TransactionalIdValue(_message.Message):
     LAST_FIELD_NUMBER: _builtins.int
     NUMBER_FIELD_NUMBER: _builtins.int
     producer_id: _builtins.int
-    """Of the transaction that is open, or comes next."""
+    """The producer ID and epoch of the open or next transaction."""
     producer_epoch: _builtins.int
     first_epoch: _builtins.int
-    """The first one that this instance was given."""
+    """The first epoch assigned to this instance."""
     instance_id: _builtins.str
     previous_instance_id: _builtins.str
     timeout_ms: _builtins.int
     used_ms: _builtins.int
-    """Wall clock."""
+    """Unix time in milliseconds."""
     number: _builtins.int
-    """Tells transactions of one producer epoch apart."""
+    """Distinguishes transactions with the same producer epoch."""
     @_builtins.property
     def last(self) -> Global___EndedTransaction:
-        """Absent: there was none."""
+        """Absent if no transaction has ended yet."""
 
     def __init__(
         self,
@@ -93,7 +93,7 @@ class EndedTransaction(_message.Message):
     cause: _builtins.str
     """"producer", "timeout", "instance", "operator"."""
     next_producer_id: _builtins.int
-    """Of the transaction after it."""
+    """The producer ID and epoch of the following transaction."""
     next_producer_epoch: _builtins.int
     number: _builtins.int
     next_number: _builtins.int
@@ -119,7 +119,7 @@ Global___EndedTransaction: _TypeAlias = EndedTransaction  # noqa: Y015
 
 @_typing.final
 class OpenTransactionValue(_message.Message):
-    """A transaction that is open, or of whose end some participants may not know."""
+    """A transaction that is open, or whose outcome some participants may not know yet."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -138,12 +138,12 @@ class OpenTransactionValue(_message.Message):
     producer_id: _builtins.int
     producer_epoch: _builtins.int
     began_ms: _builtins.int
-    """Wall clock."""
+    """Unix time in milliseconds."""
     continues: _builtins.bool
-    """It is ended, and the next one may have begun in the same partitions."""
+    """True if the transaction has ended and the next one may have started in the same partitions."""
     number: _builtins.int
     keeps_epoch: _builtins.bool
-    """It is ended, and its producer goes on with the same epoch."""
+    """True if the transaction has ended and its producer continues with the same epoch."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___TransactionPartitionSet]: ...
     @_builtins.property
@@ -197,8 +197,8 @@ Global___TransactionPartitionSet: _TypeAlias = TransactionPartitionSet  # noqa: 
 
 @_typing.final
 class PreparedTransactionValue(_message.Message):
-    """Records that were put aside, and what became of them. They are a record of their own, as the client gave them
-    (`logcluster.v1.PreparedRecords`), until it is decided.
+    """The state of a prepared transaction. Until it is decided, its records are stored in a separate
+    record, as the client sent them (`logcluster.v1.PreparedRecords`).
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -211,14 +211,14 @@ class PreparedTransactionValue(_message.Message):
     CHANGED_MS_FIELD_NUMBER: _builtins.int
     TOPIC_SIZES_FIELD_NUMBER: _builtins.int
     outcome: _builtins.str
-    """"commit", "abort"; empty: undecided."""
+    """"commit", "abort", or empty while undecided."""
     prepared_ms: _builtins.int
-    """Wall clock."""
+    """Unix time in milliseconds."""
     record_count: _builtins.int
     size_bytes: _builtins.int
     asked_count: _builtins.int
     changed_ms: _builtins.int
-    """Wall clock: prepared, asked about or decided last."""
+    """The Unix time of the latest preparation, check-back or decision."""
     @_builtins.property
     def topic_sizes(self) -> _containers.RepeatedCompositeFieldContainer[Global___PreparedTopicSize]:
         """For storage quotas. Release 0.2.0 does not write it; those records are not counted."""

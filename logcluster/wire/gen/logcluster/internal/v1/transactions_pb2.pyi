@@ -31,7 +31,9 @@ class AddToTransactionRequest(_message.Message):
     QUEUES_FIELD_NUMBER: _builtins.int
     ANNOUNCED_FIELD_NUMBER: _builtins.int
     announced: _builtins.bool
-    """The producer has named them to the coordinator before; otherwise they are refused."""
+    """True if the producer must already have registered these participants with the coordinator.
+    Unregistered ones are then rejected.
+    """
     @_builtins.property
     def transaction(self) -> _transactions_pb2.TransactionIdentity: ...
     @_builtins.property
@@ -63,7 +65,7 @@ class AddToTransactionResponse(_message.Message):
 
     NUMBER_FIELD_NUMBER: _builtins.int
     number: _builtins.int
-    """Tells transactions of one producer epoch apart."""
+    """Distinguishes transactions with the same producer epoch."""
     def __init__(
         self,
         *,
@@ -99,8 +101,8 @@ Global___WriteMarkersRequest: _TypeAlias = WriteMarkersRequest  # noqa: Y015
 
 @_typing.final
 class TransactionMarker(_message.Message):
-    """The end of one transaction in some partitions. The marker in the log carries the producer epoch behind it, so that
-    nothing of the transaction can be written later.
+    """The end of one transaction in a set of partitions. The marker in the log has the next producer
+    epoch, which fences late writes of the transaction.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -114,15 +116,17 @@ class TransactionMarker(_message.Message):
     NUMBER_FIELD_NUMBER: _builtins.int
     producer_id: _builtins.int
     producer_epoch: _builtins.int
-    """Of the transaction that ends."""
+    """The epoch of the transaction that ends."""
     coordinator_epoch: _builtins.int
     """Leader epoch of the coordinator's shard."""
     outcome: _transactions_pb2.TransactionOutcome.ValueType
     continues: _builtins.bool
-    """The producer's next transaction may begin in these partitions: the coordinator will end it there."""
+    """True if the producer's next transaction may start in these partitions. The coordinator will end
+    it there too.
+    """
     number: _builtins.int
-    """Present: the producer goes on with the same epoch, and this tells its transactions apart. So does the marker in the
-    log, which then has the epoch of the transaction.
+    """Set if the producer continues with the same epoch, to distinguish its transactions. The marker
+    in the log then contains this number and the transaction's own epoch.
     """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[_transactions_pb2.TransactionPartition]: ...
@@ -154,7 +158,7 @@ class WriteMarkersResponse(_message.Message):
     MARKERS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def markers(self) -> _containers.RepeatedCompositeFieldContainer[Global___TransactionMarkerResult]:
-        """In the order of the request."""
+        """In request order."""
 
     def __init__(
         self,
@@ -176,7 +180,7 @@ class TransactionMarkerResult(_message.Message):
     ERRORS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def errors(self) -> _containers.RepeatedCompositeFieldContainer[_errors_pb2.ErrorDetail]:
-        """In the order of the marker's partitions; code 0: committed."""
+        """In the order of the marker's partitions. Code 0 means that the marker is committed."""
 
     def __init__(
         self,
@@ -202,7 +206,7 @@ class EndOffsetsRequest(_message.Message):
     outcome: _transactions_pb2.TransactionOutcome.ValueType
     group: _builtins.str
     number: _builtins.int
-    """Tells transactions of one producer epoch apart."""
+    """Distinguishes transactions with the same producer epoch."""
     @_builtins.property
     def transaction(self) -> _transactions_pb2.TransactionIdentity: ...
     def __init__(

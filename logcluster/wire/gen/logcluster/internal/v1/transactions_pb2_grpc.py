@@ -8,7 +8,7 @@ from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2 as logcl
 
 
 class TransactionCoordinatorServiceStub:
-    """What brokers say about transactions among themselves.
+    """Transaction requests between brokers.
 
     Served by the coordinator of a transactional id.
     """
@@ -27,14 +27,14 @@ class TransactionCoordinatorServiceStub:
 
 
 class TransactionCoordinatorServiceServicer:
-    """What brokers say about transactions among themselves.
+    """Transaction requests between brokers.
 
     Served by the coordinator of a transactional id.
     """
 
     def AddToTransaction(self, request, context):
-        """Make partitions, groups and queues part of a transaction; asked before anything of it is written there. The transaction
-        begins with the first of them. May be repeated.
+        """Adds partitions, groups and queues to a transaction, before it writes to them. The first call
+        starts the transaction. Safe to retry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -57,7 +57,7 @@ def add_TransactionCoordinatorServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class TransactionCoordinatorService:
-    """What brokers say about transactions among themselves.
+    """Transaction requests between brokers.
 
     Served by the coordinator of a transactional id.
     """
@@ -122,22 +122,23 @@ class TransactionParticipantServiceServicer:
     """
 
     def WriteMarkers(self, request, context):
-        """Write the markers that end transactions in partitions. Answered when they are committed. May be repeated.
+        """Writes the markers that end transactions in partitions. Returns when they are committed. Safe
+        to retry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def EndOffsets(self, request, context):
-        """Apply or drop the offsets that a group holds back for a transaction. May be repeated.
+        """Applies or discards a group's pending offsets of a transaction. Safe to retry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def EndSettlements(self, request, context):
-        """Finish the records of a queue that were accepted in a transaction, or make them available again. Answered when that
-        is durable. May be repeated.
+        """Finishes the queue records that a transaction accepted, or makes them available again. Returns
+        when the result is durable. Safe to retry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

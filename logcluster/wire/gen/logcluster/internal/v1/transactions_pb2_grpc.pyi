@@ -25,7 +25,7 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 
 
 class TransactionCoordinatorServiceStub:
-    """What brokers say about transactions among themselves.
+    """Transaction requests between brokers.
 
     Served by the coordinator of a transactional id.
     """
@@ -35,25 +35,25 @@ class TransactionCoordinatorServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> TransactionCoordinatorServiceAsyncStub: ...
     AddToTransaction: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.AddToTransactionRequest, _transactions_pb2.AddToTransactionResponse]
-    """Make partitions, groups and queues part of a transaction; asked before anything of it is written there. The transaction
-    begins with the first of them. May be repeated.
+    """Adds partitions, groups and queues to a transaction, before it writes to them. The first call
+    starts the transaction. Safe to retry.
     """
 
 @_typing.type_check_only
 class TransactionCoordinatorServiceAsyncStub(TransactionCoordinatorServiceStub):
-    """What brokers say about transactions among themselves.
+    """Transaction requests between brokers.
 
     Served by the coordinator of a transactional id.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     AddToTransaction: _aio.UnaryUnaryMultiCallable[_transactions_pb2.AddToTransactionRequest, _transactions_pb2.AddToTransactionResponse]  # type: ignore[assignment]
-    """Make partitions, groups and queues part of a transaction; asked before anything of it is written there. The transaction
-    begins with the first of them. May be repeated.
+    """Adds partitions, groups and queues to a transaction, before it writes to them. The first call
+    starts the transaction. Safe to retry.
     """
 
 class TransactionCoordinatorServiceServicer(metaclass=_abc_1.ABCMeta):
-    """What brokers say about transactions among themselves.
+    """Transaction requests between brokers.
 
     Served by the coordinator of a transactional id.
     """
@@ -64,8 +64,8 @@ class TransactionCoordinatorServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _transactions_pb2.AddToTransactionRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_transactions_pb2.AddToTransactionResponse, _abc.Awaitable[_transactions_pb2.AddToTransactionResponse]]:
-        """Make partitions, groups and queues part of a transaction; asked before anything of it is written there. The transaction
-        begins with the first of them. May be repeated.
+        """Adds partitions, groups and queues to a transaction, before it writes to them. The first call
+        starts the transaction. Safe to retry.
         """
 
 def add_TransactionCoordinatorServiceServicer_to_server(servicer: TransactionCoordinatorServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
@@ -78,12 +78,14 @@ class TransactionParticipantServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> TransactionParticipantServiceAsyncStub: ...
     WriteMarkers: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.WriteMarkersRequest, _transactions_pb2.WriteMarkersResponse]
-    """Write the markers that end transactions in partitions. Answered when they are committed. May be repeated."""
+    """Writes the markers that end transactions in partitions. Returns when they are committed. Safe
+    to retry.
+    """
     EndOffsets: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.EndOffsetsRequest, _transactions_pb2.EndOffsetsResponse]
-    """Apply or drop the offsets that a group holds back for a transaction. May be repeated."""
+    """Applies or discards a group's pending offsets of a transaction. Safe to retry."""
     EndSettlements: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.EndSettlementsRequest, _transactions_pb2.EndSettlementsResponse]
-    """Finish the records of a queue that were accepted in a transaction, or make them available again. Answered when that
-    is durable. May be repeated.
+    """Finishes the queue records that a transaction accepted, or makes them available again. Returns
+    when the result is durable. Safe to retry.
     """
 
 @_typing.type_check_only
@@ -92,12 +94,14 @@ class TransactionParticipantServiceAsyncStub(TransactionParticipantServiceStub):
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     WriteMarkers: _aio.UnaryUnaryMultiCallable[_transactions_pb2.WriteMarkersRequest, _transactions_pb2.WriteMarkersResponse]  # type: ignore[assignment]
-    """Write the markers that end transactions in partitions. Answered when they are committed. May be repeated."""
+    """Writes the markers that end transactions in partitions. Returns when they are committed. Safe
+    to retry.
+    """
     EndOffsets: _aio.UnaryUnaryMultiCallable[_transactions_pb2.EndOffsetsRequest, _transactions_pb2.EndOffsetsResponse]  # type: ignore[assignment]
-    """Apply or drop the offsets that a group holds back for a transaction. May be repeated."""
+    """Applies or discards a group's pending offsets of a transaction. Safe to retry."""
     EndSettlements: _aio.UnaryUnaryMultiCallable[_transactions_pb2.EndSettlementsRequest, _transactions_pb2.EndSettlementsResponse]  # type: ignore[assignment]
-    """Finish the records of a queue that were accepted in a transaction, or make them available again. Answered when that
-    is durable. May be repeated.
+    """Finishes the queue records that a transaction accepted, or makes them available again. Returns
+    when the result is durable. Safe to retry.
     """
 
 class TransactionParticipantServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -109,7 +113,9 @@ class TransactionParticipantServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _transactions_pb2.WriteMarkersRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_transactions_pb2.WriteMarkersResponse, _abc.Awaitable[_transactions_pb2.WriteMarkersResponse]]:
-        """Write the markers that end transactions in partitions. Answered when they are committed. May be repeated."""
+        """Writes the markers that end transactions in partitions. Returns when they are committed. Safe
+        to retry.
+        """
 
     @_abc_1.abstractmethod
     def EndOffsets(
@@ -117,7 +123,7 @@ class TransactionParticipantServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _transactions_pb2.EndOffsetsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_transactions_pb2.EndOffsetsResponse, _abc.Awaitable[_transactions_pb2.EndOffsetsResponse]]:
-        """Apply or drop the offsets that a group holds back for a transaction. May be repeated."""
+        """Applies or discards a group's pending offsets of a transaction. Safe to retry."""
 
     @_abc_1.abstractmethod
     def EndSettlements(
@@ -125,8 +131,8 @@ class TransactionParticipantServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _transactions_pb2.EndSettlementsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_transactions_pb2.EndSettlementsResponse, _abc.Awaitable[_transactions_pb2.EndSettlementsResponse]]:
-        """Finish the records of a queue that were accepted in a transaction, or make them available again. Answered when that
-        is durable. May be repeated.
+        """Finishes the queue records that a transaction accepted, or makes them available again. Returns
+        when the result is durable. Safe to retry.
         """
 
 def add_TransactionParticipantServiceServicer_to_server(servicer: TransactionParticipantServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
