@@ -61,7 +61,7 @@ def test_records_exist_once_they_are_committed_and_only_then() -> None:
         assert await read(client) == [b"0", b"1", b"2", b"3"]
         assert (await prepared.describe()).state == "commit"
         for used in (prepared.commit, prepared.abort, client.resume(token).commit):
-            with pytest.raises(InvalidTransactionState, match="committed before"):
+            with pytest.raises(InvalidTransactionState, match="already committed"):
                 await used()
         assert len(await read(client)) == 4
 
@@ -74,7 +74,7 @@ def test_records_that_are_aborted_never_exist() -> None:
         token = await prepare(client, b"1")
         await client.resume(token).abort()
         for used in (client.resume(token).commit, client.resume(token).abort):
-            with pytest.raises(InvalidTransactionState, match="aborted before") as caught:
+            with pytest.raises(InvalidTransactionState, match="already aborted") as caught:
                 await used()
             assert caught.value.definite
             assert caught.value.facts["outcome"] == "abort"
@@ -344,7 +344,7 @@ def test_a_commit_that_is_overtaken_by_an_abort_says_so(monkeypatch: pytest.Monk
             await send(transaction)
 
         monkeypatch.setattr(Transaction, "commit", abort_first)
-        with pytest.raises(InvalidTransactionState, match="aborted before"):
+        with pytest.raises(InvalidTransactionState, match="already aborted"):
             await client.resume(token).commit()
         assert await read(client) == []
 
@@ -386,7 +386,7 @@ def test_who_got_no_answer_asks_again_and_hears_that_it_was_committed(monkeypatc
                 await prepared.commit()
             assert not caught.value.definite
         await prepared.commit()
-        with pytest.raises(InvalidTransactionState, match="committed before"):
+        with pytest.raises(InvalidTransactionState, match="already committed"):
             await client.resume(prepared.token).commit()
         assert await read(client) == [b"1"]
 
