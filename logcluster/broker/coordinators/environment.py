@@ -1,4 +1,4 @@
-"""What all shards of one coordinator have around them on one broker."""
+"""The dependencies that all shards of one coordinator share on a broker."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from logcluster.runtime.scope import TaskScope
 
 @dataclass(slots=True, kw_only=True)
 class Environment:
-    """See the top of the file.
+    """The services and settings that a shard uses.
 
     Args:
-        store: shared with the coordinators of every other kind.
-        scope: of the shards' tasks.
+        store: shared with all other kinds of coordinator.
+        scope: owns the shards' tasks.
     """
 
     coordinator: Coordinator[Any, Any]

@@ -1,4 +1,7 @@
-"""The topic of one kind of coordinator: made when it is first needed; its leaders are the coordinators."""
+"""The internal topic of one kind of coordinator.
+
+It is created on first use, and its partition leaders are the coordinators.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,7 @@ class Metadata(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InternalTopicSettings:
-    """How the topic is made."""
+    """The settings with which an internal topic is created."""
 
     partitions: int
     replication_factor: int
@@ -58,7 +61,7 @@ class InternalTopicSettings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CoordinatorAddress:
-    """Who coordinates something, and the shard that it belongs to."""
+    """The address of a coordinator, and the shard that holds the entity."""
 
     broker_id: int
     host: str

@@ -1,7 +1,7 @@
-"""Who hears what happens in a coordinator's shards: hosts that wake members, metrics, logs.
+"""Listeners to the events in a coordinator's shards: hosts that wake members, metrics and logging.
 
-They stand beside the work, not in it: what one of them raises is logged, the others hear of the same thing, and the
-request gets its answer.
+Listeners cannot affect a request. If one raises an exception, the exception is logged, the other listeners are still
+notified, and the request receives its response.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ ShardState = Literal["standby", "loading", "active"]
 
 
 class Listener:
-    """Overrides what it wants to hear; called on the event loop, must not block."""
+    """A listener overrides the methods that it needs. They are called on the event loop and must not block."""
 
     def on_state(self, shard: TopicPartition, state: ShardState) -> None:
         """A shard begins to load, serves, or is on standby: another broker leads it, or none."""
@@ -30,7 +30,7 @@ class Listener:
 
 
 class Listeners(Listener):
-    """All of one runtime, in the order in which they were added."""
+    """All listeners of one runtime, in the order in which they were added."""
 
     def __init__(self) -> None:
         self._listeners: list[Listener] = []

@@ -1,9 +1,9 @@
-"""One turn of the event loop in a shard: requests are handled, and what they decide shares appends.
+"""Handles the requests of one shard in one turn of the event loop, and appends their records together.
 
-A handler never sees an entity with records that are decided and not appended: then the batch is appended first. Records
-are replayed into their entity only when the append succeeded, so a refused append has changed nothing, and its error is
-definite. Answers wait for the commit of all that they show; a question that must not be stale waits for a record that
-was appended after it was handled, its own barrier if there is no other.
+A handler never sees an entity that has decided but unappended records: in that case, the batch is appended first.
+Records are replayed into their entity only after the append succeeds. A rejected append therefore changes nothing, and
+its error is definite. A response waits until all state that it reveals is committed. A linearizable query waits for a
+record that was appended after it was handled; a barrier record is appended if there is no other.
 """
 
 from __future__ import annotations
@@ -42,14 +42,14 @@ class _Decided(NamedTuple):
 
 
 class _Question(NamedTuple):
-    """A request without records whose answer, or refusal, waits for whatever is appended next."""
+    """A request without records whose response or rejection waits for the next append."""
 
     request: Request
     settle: Callable[[LogClusterError | None], None]
 
 
 class RequestBatchHost(Protocol):
-    """What a turn asks of the shard's leader."""
+    """The services that a request batch needs from the shard's leader."""
 
     leadership: Leadership
 
@@ -65,14 +65,14 @@ class RequestBatchHost(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Times:
-    """When a turn happens, in milliseconds."""
+    """The time of a request batch, in milliseconds."""
 
     now_ms: int
     wall_ms: int
 
 
 class RequestBatch:
-    """Handles requests, each with its entity; `finish` it."""
+    """Handles requests, each with its entity. Call `finish` at the end."""
 
     def __init__(self, host: RequestBatchHost, codec: RecordCodec[Any], times: Times) -> None:
         self._host = host

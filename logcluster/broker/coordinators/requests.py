@@ -1,4 +1,4 @@
-"""What waits in a shard: requests with their handlers, and entities in memory."""
+"""The pending requests of a shard, and its entities in memory."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ class Request:
     """One request to one entity.
 
     Attributes:
-        future: gets the response or the error; None for the runtime's own, whose outcome nobody waits for.
-        is_linearizable: a question whose answer must not be stale.
-        was_appended: from here on a failure is no definite refusal (P9).
+        future: receives the response or the error. It is None for the runtime's own requests, which have no caller.
+        is_linearizable: the request is a query whose response must not be stale.
+        was_appended: once it is set, a failure is not definite (P9).
     """
 
     __slots__ = ("deadline_ms", "future", "handler", "is_linearizable", "key", "was_appended")
@@ -60,10 +60,10 @@ class Held(Generic[AnyEntity]):
     """An entity in memory.
 
     Attributes:
-        is_stored: it had records when it was read; without any, and none appended since, it does not exist.
-        last_offset: end of the last batch with its records; what it shows is committed when that is.
-        noted_ms: its place in the shard's heap of deadlines; None: it has none there.
-        key_count: as it was counted last; one more than it has, so that an entity without keys counts, too.
+        is_stored: it had records when it was read. If it had none and none were appended since, it does not exist.
+        last_offset: the end of the last batch with its records. Its state is committed when that offset is.
+        noted_ms: the time of its entry in the shard's heap of deadlines; None if it has no entry.
+        key_count: its number of keys when last counted, plus one, so that an entity without keys also counts.
     """
 
     __slots__ = ("entity", "is_stored", "key_count", "last_offset", "noted_ms")

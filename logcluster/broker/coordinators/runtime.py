@@ -1,7 +1,7 @@
-"""One kind of coordinator on one broker: which shards it hosts, and which of them a request belongs to.
+"""One kind of coordinator on one broker: the shards that it hosts, and the routing of requests to them.
 
-A metadata publisher: it has a shard for every hosted partition of the coordinator's topic. What happens in a shard is
-in `shard`. The store is shared with the coordinators of other kinds, and has its own owner (`store`).
+The runtime is a metadata publisher with a shard (see `shard`) for every hosted partition of the coordinator's topic. It
+shares the store with other kinds of coordinator and does not own it (see `store`).
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ GRACE_MS: Final = 100
 
 
 class Replicas(Protocol):
-    """What is needed of the replica manager."""
+    """The part of the replica manager that the runtime uses."""
 
     def partition_by_id(self, topic_id: TopicId, index: int) -> Partition:
         """Raises UnknownTopicId, NotLeaderOrFollower."""
@@ -52,11 +52,11 @@ class Replicas(Protocol):
 
 
 class CoordinatorRuntime:
-    """See the top of the file; `start` it once, `close` it once.
+    """Hosts the shards of one kind of coordinator. Call `start` once and `close` once.
 
     Args:
-        store: that of the broker, for coordinators of every kind; close it after all of them.
-        on_fault: told of a task that failed through a bug or a failed store; the node should stop.
+        store: the broker's store for all kinds of coordinator. Close it after all of them.
+        on_fault: called with a task that failed because of a bug or a failed store. The node should stop.
     """
 
     def __init__(

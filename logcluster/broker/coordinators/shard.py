@@ -1,9 +1,9 @@
-"""One hosted partition of a coordinator's topic: its store is kept in step, and every leadership of it is served.
+"""One hosted partition of a coordinator's topic. It keeps its store up to date, and serves requests while it leads.
 
-    standby --the partition leads--> loading --the store has come to the epoch's start--> active --it ends--> standby
+    standby --becomes leader--> loading --the store reaches the epoch's start--> active --leadership ends--> standby
 
-Every replica keeps its part of the store in step, the leader's too. What is valid only while this broker leads is in
-`shard_leader`.
+Every replica, including the leader, keeps its part of the store up to date. State that is valid only while this broker
+leads is in `shard_leader`.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ RETRY_PAUSE_MS: Final = 200
 
 
 class Shard:
-    """See the top of the file; `follow` it in a task of its own.
+    """One shard of a coordinator. Run `follow` in its own task.
 
     Attributes:
-        leader: of the newest leadership here, which may be over.
+        leader: belongs to the newest leadership on this broker, which may have ended.
     """
 
     def __init__(self, partition: Partition, environment: Environment) -> None:

@@ -1,9 +1,10 @@
-"""What this broker does for a shard that it leads: load it, answer requests, let time pass. One object per leadership.
+"""Serves a shard that this broker leads: loads it, handles requests and expires deadlines. There is one object per
+leadership.
 
-It is attached to the partition's leadership, so it begins and ends with it. While it loads, requests wait. A load that
-ends late finds that its leadership is over, and changes nothing (KAFKA-4362). At the end its entities in memory are
-thrown away, and with them what was not committed. The store holds committed records only, so that an entity which is
-not in memory is read from there.
+It is attached to the partition's leadership, and starts and ends with it. Requests wait while it loads. A load that
+finishes after the leadership has ended changes nothing (KAFKA-4362). At the end, the entities in memory are discarded
+together with any uncommitted changes. The store holds only committed records, and an entity that is not in memory is
+read from it.
 """
 
 from __future__ import annotations
@@ -36,11 +37,11 @@ INTERNAL_TIMEOUT_MS: Final = 10_000
 
 
 class ShardLeader:
-    """See the top of the file; a `StateMachine` of the leadership.
+    """The active coordinator of one shard, as a `StateMachine` of the leadership.
 
     Attributes:
-        state: `standby` once it is over.
-        held: entities in memory, the least recently used first.
+        state: `standby` after the leadership has ended.
+        held: the entities in memory, least recently used first.
     """
 
     def __init__(self, leadership: Leadership, standby: Standby, environment: Environment) -> None:

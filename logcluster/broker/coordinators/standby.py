@@ -1,7 +1,7 @@
-"""Keeping the state store in step with one shard's committed records; the same on the leader and on followers.
+"""Keeps the state store up to date with one shard's committed records, on the leader and on followers alike.
 
-The store's position is believed only if the log agrees with it: within the log, and written in the leader epoch that
-the log's history knows for it. Otherwise the shard is emptied and read anew from the log's start: compaction leaves the
+The store's position is trusted only if it lies within the log and was written in the leader epoch that the log's
+history has for it. Otherwise, the shard is emptied and read again from the start of the log, where compaction keeps the
 newest value of every key.
 """
 

@@ -1,9 +1,9 @@
-"""The state store of one broker: what all its coordinators keep of their shards' committed records.
+"""The state store of one broker, which holds the committed records of all its coordinators' shards.
 
-Coordinators of every kind share it, so it has one owner, which alone forgets shards and closes the store. A shard is
-forgotten when the metadata says that its topic was deleted or its replica is elsewhere, never because nobody asks for
-it: at the start the metadata comes piece by piece, and a shard whose topic is not known yet is somebody's. What is
-forgotten too early is read again from the log, which costs time and nothing else.
+All kinds of coordinator share it, so it has a single owner that removes shards and closes the store. A shard is removed
+when the metadata says that its topic was deleted or its replica has moved. It is never removed merely because it is
+unused: at startup the metadata arrives in parts, and a shard whose topic is not known yet may still be needed. A shard
+that is removed too early is read again from the log, which only costs time.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ WRITES_AT_ONCE_MAX: Final = 16
 
 
 class _Write:
-    """Somebody's change on its way to the store; compared by identity."""
+    """A change that is waiting to be written to the store; compared by identity."""
 
     __slots__ = ("answer", "error", "is_done", "shard", "work")
 
@@ -41,15 +41,15 @@ class _Write:
 
 
 class StateStore:
-    """See the top of the file; a metadata publisher. `close` it when every coordinator is closed.
+    """The owner of a broker's state store, and a metadata publisher. Call `close` after every coordinator is closed.
 
     Args:
-        shard_store: read at once, which blocks; closed by `close`.
-        cache_keys_max: how many keys the entities in memory may have, those of all coordinators together.
-        on_fault: told when the store has failed; the node should stop.
+        shard_store: read immediately, which blocks. `close` closes it.
+        cache_keys_max: the limit for the keys of entities in memory, across all coordinators.
+        on_fault: called when the store has failed. The node should stop.
 
     Attributes:
-        cached_key_count: keys of the entities in memory.
+        cached_key_count: the number of keys of the entities in memory.
     """
 
     def __init__(

@@ -1,1 +1,1 @@
-"""Queues on the leaders of partitions: sessions of workers, what they hold, and who waits for more."""
+"""Queues on partition leaders: worker sessions, the records that they hold, and their pending polls."""

@@ -1,6 +1,6 @@
-"""The queues of the whole cluster, for clients that ask one broker for everything.
+"""The queues of the whole cluster, for clients that send all their requests to one broker.
 
-Our own clients ask every broker themselves; those of Kafka ask the coordinator of a group.
+The native client contacts every broker itself. Kafka clients contact only the coordinator of the group.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class QueuedPartition(NamedTuple):
     """A group's queue in one partition.
 
     Attributes:
-        depth: unfinished records.
+        depth: the number of unfinished records.
     """
 
     start_offset: int
@@ -39,7 +39,7 @@ class QueuedPartition(NamedTuple):
 
 
 class Worker(NamedTuple):
-    """Of a queue, whatever client it uses."""
+    """A worker of a queue, with any kind of client."""
 
     session_id: str
     client_id: str
@@ -54,14 +54,14 @@ class GroupTopics(NamedTuple):
 
 
 class GroupFacts(NamedTuple):
-    """The queues of one group; for partitions that could not be asked there is an error."""
+    """The queues of one group, with an error for each partition that could not be queried."""
 
     partitions: dict[TopicPartition, QueuedPartition | LogClusterError]
     workers: list[Worker]
 
 
 class AllQueues:
-    """See the top of the file."""
+    """Queries and changes queues on the leaders of all their partitions."""
 
     def __init__(self, channels: Channels, *, image: Callable[[], MetadataImage]) -> None:
         self._channels = channels

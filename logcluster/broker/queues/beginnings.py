@@ -1,8 +1,8 @@
-"""Where a queue begins in a partition that has no state yet.
+"""Chooses the start offset of a queue in a partition that has no state yet.
 
-`latest` skips what was written before the queue began. A partition that was added afterwards has no such records, so it
-begins at its first one. To tell the two apart, the progress of each partition holds the topic's partition count at the
-time when the queue began.
+`latest` skips the records that were written before the queue started. A partition that was added later has no such
+records, so it starts at its first offset. To distinguish the two cases, the progress of each partition stores the
+topic's partition count at the time when the queue started.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ PARTITIONS_ASKED_MAX: Final = 4
 
 
 class Beginning(NamedTuple):
-    """How a queue begins in one partition."""
+    """How a queue starts in one partition."""
 
     is_at_end: bool = False
     first_partition_count: int = 0

@@ -1,6 +1,6 @@
-"""What remains of a queue's state when the log was cut below it: an unclean election has lost records.
+"""Adjusts a queue's state after an unclean election has truncated the log below it.
 
-New records get the offsets of those that are gone. Nothing that was said of the old ones holds for them.
+New records reuse the offsets of the lost ones, so no state of the lost records may apply to them.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from logcluster.model.queues import StoredQueue
 
 
 class ServedGroups:
-    """Groups whose queues this leader has loaded; a `StateMachine`, so that it ends with the leadership."""
+    """The groups whose queues this leader has loaded. It is a `StateMachine`, so it ends with the leadership."""
 
     def __init__(self) -> None:
         self.names: dict[str, None] = {}

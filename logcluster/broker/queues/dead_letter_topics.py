@@ -1,4 +1,4 @@
-"""Where dead letters go: their topics, which are made when the first letter comes, and what appends to them."""
+"""Dead-letter topics: creates them for the first dead letter, and appends to them."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Sender(Protocol):
 
 
 class NewProducerIds(Protocol):
-    """Where producer ids come from."""
+    """A source of producer IDs."""
 
     async def take(self) -> int:
         """One that nobody else gets; raises LogClusterError."""
@@ -50,7 +50,7 @@ class NewProducerIds(Protocol):
 
 
 class DeadLetterTopics:
-    """See the top of the file."""
+    """Finds, creates and writes to the dead-letter topics of one broker's queues."""
 
     def __init__(
         self, *, sender: Sender, ids: NewProducerIds, controller: ControllerClient, metadata: Metadata

@@ -1,8 +1,8 @@
-"""Copies the records of one queue that could not be processed to the dead letters, each once.
+"""Copies the records of one queue that could not be processed to the dead-letter topic, exactly once.
 
-One batch is on its way at a time. What it has, and the producer id and sequence that it is sent with, is stored before
-it is sent. Whoever leads next finds it there and sends the same again, which the dead letters take once. Records wait
-here while their topic cannot be written; the queue's others go on.
+One batch is in flight at a time. Its offsets, producer ID and sequence number are stored before it is sent. The next
+leader finds them and sends the same batch again, which the dead-letter topic deduplicates. Records wait here while that
+topic cannot be written, and the queue's other records continue to be delivered.
 """
 
 from __future__ import annotations
@@ -51,16 +51,16 @@ RETRY_PAUSE_MS: Final = 1_000
 
 
 class DeadLetterCopier:
-    """See the top of the file; lives as long as the queue that it works for.
+    """Writes the dead letters of one queue partition, and lives as long as that queue.
 
     Args:
-        topic: of the queue.
-        keep: returns when everything that was decided is stored; raises if nobody knows.
-        on_change: told when the core has something new to store.
+        topic: the topic of the queue.
+        keep: returns when all decisions are stored, and raises if the outcome is unknown.
+        on_change: called when the core has new state to store.
 
     Attributes:
-        is_running: there is something to copy.
-        failure: why nothing can be copied at present.
+        is_running: there are records to copy.
+        failure: why records cannot be copied at present.
     """
 
     def __init__(

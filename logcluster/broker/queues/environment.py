@@ -1,4 +1,4 @@
-"""What all queues of one broker have around them."""
+"""The dependencies that all queues of one broker share."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from logcluster.runtime.scope import TaskScope
 
 @dataclass(slots=True, kw_only=True)
 class Environment:
-    """See the top of the file.
+    """The services and settings that a queue uses.
 
     Args:
-        states: where what queues decide is kept.
-        random: from 0 to 1.
-        scope: of the queues' tasks.
-        letters: where dead letters go.
-        image: the newest metadata.
+        states: stores the state of queues.
+        random: returns a number from 0 to 1.
+        scope: owns the queues' tasks.
+        letters: the dead-letter topics.
+        image: returns the newest metadata.
         idle_ms_max: a queue without workers is abandoned after this time.
     """
 

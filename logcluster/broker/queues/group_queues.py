@@ -1,7 +1,7 @@
-"""One group's queues on one broker: its workers, the partitions led here that they share, and who waits for records.
+"""One group's queues on one broker: its workers, the partitions led here that they share, and their pending polls.
 
-A worker asks for records of all of them at once. Partitions take turns, and so do workers; when many wait, each gets
-its share of what there is, so that a burst does not end up with the first one.
+A worker polls all of these partitions at once. Partitions and workers are both served in rotation. When many workers
+wait, each gets a share of the available records, so that the first one does not receive a whole burst.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ LEADING_PAUSE_MS_MAX: Final = 500
 
 
 class Taken(NamedTuple):
-    """What a worker got of one partition."""
+    """The records that a worker acquired from one partition."""
 
     queue: QueuePartitionDriver
     acquired: Acquired
@@ -58,11 +58,11 @@ class _Poll:
 
 
 class GroupQueues:
-    """See the top of the file.
+    """Distributes the records of one group's partitions on this broker among its workers.
 
     Args:
-        led: the leaderships here of these topics, and whether this broker is about to lead more of them.
-        on_idle: told when nobody has wanted anything for a while.
+        led: returns this broker's leaderships of the given topics, and whether it is about to lead more of them.
+        on_idle: called when the group has had no requests for a while.
     """
 
     def __init__(

@@ -40,14 +40,14 @@ from logcluster.runtime.scope import FaultHandler, TaskScope
 
 
 class LocalQueues:
-    """See the top of the file; follows the metadata; `close` it once.
+    """The queues of one broker. It follows the metadata. Call `close` once.
 
     Args:
-        image: the newest metadata.
-        policy_of: how a group's queues deliver, by the newest metadata.
-        random: from 0 to 1.
-        letters: where dead letters go.
-        add_to_transaction: asks the coordinator of a transaction; None: no records are accepted in one.
+        image: returns the newest metadata.
+        policy_of: returns a group's delivery policy according to the newest metadata.
+        random: returns a number from 0 to 1.
+        letters: the dead-letter topics.
+        add_to_transaction: contacts a transaction's coordinator. With None, transactional accepts are rejected.
         idle_ms_max: a queue without workers is abandoned after this time.
     """
 

@@ -1,4 +1,4 @@
-"""What people want of queues: how much there is to do, who does it, what the records say, and what becomes of them."""
+"""Operator requests on queues: describe their depth and workers, peek at records, and retry, drop or requeue them."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class PeekedRecord(NamedTuple):
 
 
 class QueueInspector:
-    """See the top of the file."""
+    """Serves operator requests for the queues on this broker."""
 
     def __init__(self, queues: LocalQueues, unpacker: Unpacker) -> None:
         self._queues = queues

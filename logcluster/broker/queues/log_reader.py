@@ -1,4 +1,4 @@
-"""Reads the log ahead of a queue's workers, and finds the bodies of what was handed out."""
+"""Reads the log ahead of a queue's workers, and finds the contents of acquired records."""
 
 from __future__ import annotations
 
@@ -38,14 +38,14 @@ COMPRESSED_AT_ONCE_SIZE_BYTES_MAX: Final = 16 * KIB
 
 
 class LogReader:
-    """See the top of the file.
+    """Feeds one queue partition with records from its log.
 
     Args:
         on_records: called when the core has more records, and when reading pauses.
 
     Attributes:
-        core: set when there is one.
-        failure: why reading ahead fails at present.
+        core: set when the queue state is loaded.
+        failure: why reading ahead currently fails.
         is_reading: `on_records` will be called again.
     """
 

@@ -1,7 +1,7 @@
-"""One group's queue in one partition, for as long as this broker leads it and workers want it.
+"""One group's queue in one partition, for as long as this broker leads the partition and workers use it.
 
-It is attached to the partition's leadership. It loads the state that the leader before has left, reads the log ahead of
-the workers, and keeps what is decided. The decisions are those of `core.queues`; this file performs them.
+It is attached to the partition's leadership. It loads the state that the previous leader stored, reads the log ahead of
+the workers, and stores every decision. `core.queues` makes the decisions, and this module carries them out.
 """
 
 from __future__ import annotations
@@ -49,18 +49,18 @@ Notify = Callable[[list[Refusal], LogClusterError | None], None]
 
 
 class QueuePartitionDriver:
-    """See the top of the file; a `StateMachine` of the leadership.
+    """Does the I/O for one `QueuePartitionState`, as a `StateMachine` of the leadership.
 
     Args:
-        session_ids: who is there, whenever it is asked.
-        on_available: told when there may be something to hand out.
-        on_over: told once when it is over; the leadership may go on.
-        reset_offset: discard the stored state and begin here, or at the nearest offset that the log has.
+        session_ids: returns the sessions that are currently open.
+        on_available: called when records may be available.
+        on_over: called once when the driver ends. The leadership may continue.
+        reset_offset: discard the stored state and start here, or at the nearest offset that the log has.
 
     Attributes:
         core: None until the state is loaded, and after the end.
-        reader: of its log.
-        failure: why it cannot be loaded at present.
+        reader: reads the partition's log.
+        failure: why the state cannot be loaded at present.
     """
 
     def __init__(

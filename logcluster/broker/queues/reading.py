@@ -1,4 +1,4 @@
-"""Reads what queues may hand out: committed records, without markers and without those of aborted transactions."""
+"""Reads the records that queues may deliver: committed records, without markers and without aborted transactions."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class StoredBatch(NamedTuple):
 
 
 class CommittedRead(NamedTuple):
-    """Batches of records that count; the first may begin before the offset that was asked for."""
+    """Batches of deliverable records. The first may start before the requested offset."""
 
     batches: list[StoredBatch]
     next_offset: int

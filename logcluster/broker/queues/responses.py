@@ -1,6 +1,6 @@
-"""Makes the answer to a worker out of what it has acquired: whole stored batches, cut ones, or single records.
+"""Builds the response to a worker from its acquired records: whole stored batches, partial batches or single records.
 
-What does not fit goes back to the queue at once, and everything does if there is no answer.
+Records that do not fit are returned to the queue at once. If no response is sent, all of them are.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from logcluster.record.steps import DecodedRecord
 
 
 class AcquiredPart(NamedTuple):
-    """What a worker is given of one partition; either batches or records."""
+    """A worker's records from one partition, either as batches or as single records."""
 
     queue: QueuePartitionDriver
     acquired: Acquired
@@ -44,7 +44,7 @@ class AcquiredPart(NamedTuple):
 
 
 class Limits(NamedTuple):
-    """How large an answer may be."""
+    """The size limits of a response."""
 
     size_bytes: int
     """Of all records together, but for a first one that is larger."""
@@ -54,7 +54,7 @@ class Limits(NamedTuple):
 
 
 class AnswerMaker:
-    """See the top of the file."""
+    """Encodes acquired records within the limits of a response."""
 
     def __init__(self, unpacker: Unpacker) -> None:
         self._unpacker = unpacker

@@ -1,8 +1,9 @@
-"""Lets retention wait until queues have done with records: what nobody has processed becomes a dead letter first.
+"""Delays retention until queues have finished with the records, so that unprocessed records become dead letters first.
 
-The leader of a partition ends such records in every group's queue, and waits until they are copied. Followers wait for
-the leader's log start, which they hear with the records. Nobody waits for ever: after an hour without an end the
-records go, so that dead letters that cannot be written fill no disk. Abandoned queues: see `core.queues.idleness`.
+The leader of a partition expires such records in every group's queue, and waits until they are copied. Followers wait
+for the leader's log start offset, which they receive with the records. After an hour without completion, the records
+are deleted anyway, so that dead letters that cannot be written do not fill the disk. For abandoned queues, see
+`core.queues.idleness`.
 """
 
 from __future__ import annotations
@@ -44,13 +45,13 @@ class _Hold:
 
 
 class RetentionGuard:
-    """See the top of the file; `release` is what retention asks.
+    """Holds back retention for partitions with queues. Retention calls `release`.
 
     Args:
-        has_queues: whether there is any queue in the cluster.
+        has_queues: whether the cluster has any queue.
 
     Attributes:
-        on_release: told when records of a partition may go that had to wait.
+        on_release: called when records of a partition that were held back may be deleted.
     """
 
     def __init__(

@@ -1,7 +1,7 @@
-"""Sessions of the workers of one group with this broker. A session lasts as long as a stream, and a little longer.
+"""The sessions of one group's workers with this broker. A session lasts as long as its stream, plus a grace period.
 
-A stream that ends is a connection that is lost: after a second of grace, in which the worker may come back with the
-same id, the session is over, and the queues take back what it held.
+A stream that ends counts as a lost connection. The worker may reconnect with the same ID within one second. After that,
+the session ends and the queues take back its records.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ GRACE_MS: Final = 1_000
 
 
 class HeldRange(NamedTuple):
-    """Records that a worker says it has; both ends included."""
+    """A range of records that a worker claims to hold; both ends are inclusive."""
 
     first_offset: int
     last_offset: int
@@ -30,7 +30,7 @@ class HeldRange(NamedTuple):
 
 
 class SessionState(NamedTuple):
-    """What a worker is told of its session."""
+    """The state of a session, as sent to its worker."""
 
     lock_duration_ms: int
     is_paused: bool
@@ -40,10 +40,10 @@ class SessionState(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OpenSession:
-    """A worker wants to take part.
+    """A worker's request to open a session.
 
     Attributes:
-        held: what it has of these partitions, and nothing else; of others it says nothing.
+        held: all records that it holds in these partitions. Other partitions are not affected.
     """
 
     group: str
@@ -54,7 +54,7 @@ class OpenSession:
 
 
 class Connection:
-    """One stream of a session; `close` it when the stream ends."""
+    """One stream of a session. Call `close` when the stream ends."""
 
     def __init__(self, sessions: GroupSessions, session: QueueSession) -> None:
         self._sessions = sessions
@@ -88,13 +88,13 @@ class Connection:
 
 
 class QueueSession:
-    """One worker's presence.
+    """The session of one worker.
 
     Attributes:
-        connection: None while the worker may come back.
-        held: what it has said of partitions that are not led here yet.
-        answered_ms: when it got records last; below zero: never.
-        least: how many it gets, if they are there, whatever its share is.
+        connection: None during the grace period.
+        held: its claims in partitions that this broker does not lead yet.
+        served_ms: when it last received records; negative if it never has.
+        least: the number of available records that it receives regardless of its share.
     """
 
     __slots__ = ("answered_ms", "caller", "connection", "grace", "held", "least", "session_id", "topics")
@@ -111,15 +111,15 @@ class QueueSession:
 
 
 class GroupSessions:
-    """See the top of the file.
+    """The worker sessions of one group on this broker.
 
     Args:
-        on_end: told of a session that is over.
+        on_end: called with a session that has ended.
 
     Attributes:
-        order: that of all workers; None while there are none.
-        state: what they are told; see `set_state`.
-        version: grows when they are to be told.
+        order: the ordering that all workers use; None while there are no workers.
+        state: the state that is sent to them; see `set_state`.
+        version: grows whenever the state must be sent again.
     """
 
     def __init__(self, *, on_end: Callable[[QueueSession], None]) -> None:

@@ -1,4 +1,4 @@
-"""Finds out why a queue makes no progress in a partition, and reports when that begins and ends."""
+"""Finds out why a queue makes no progress in a partition, and reports when that starts and ends."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Keeps what a queue decides: one write at a time, and whatever comes meanwhile goes with the next one.
+"""Stores a queue's decisions, one write at a time. Changes that occur meanwhile go into the next write.
 
-A write that failed may still have been carried out. So the state is read again, which stops whatever is on its way, and
-shows whether it was. Nobody is told anything before that, and no decision is taken back.
+A failed write may still have been applied. The writer therefore reads the state again, which fences any write in flight
+and shows whether it was applied. No caller is notified before that, and no decision is reverted.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ Notify = Callable[[LogClusterError | None], None]
 
 
 class QueueStates(Protocol):
-    """Where the state of queues is kept; see `broker.coordinators.queues.state_client`."""
+    """The store of queue state; see `broker.coordinators.queues.state_client`."""
 
     async def read(self, queue: QueuePartitionKey, leader_epoch: int, *, timeout_ms: int) -> StoredQueue:
         """Raises FencedQueueState: a later leader has read it."""
@@ -54,15 +54,15 @@ class QueueStates(Protocol):
 
 
 class StateWriter:
-    """See the top of the file.
+    """Writes the state of one queue partition.
 
     Args:
-        gone: histories that are stored, and of which the core knows nothing; they are removed.
-        on_kept: told after each write; a queue that has just begun hands nothing out before.
-        on_lost: told when this leader may write no more, or somebody has deleted the state; everything here is over.
+        gone: stored record states that the core does not know. They are removed.
+        on_kept: called after each write. A new queue delivers nothing before its first write.
+        on_lost: called when this leader may no longer write, or the state was deleted. The writer then stops.
 
     Attributes:
-        failure: why the last write has failed; None after one has succeeded.
+        failure: why the last write failed; None after a successful write.
     """
 
     def __init__(

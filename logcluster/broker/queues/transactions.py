@@ -1,8 +1,8 @@
-"""Records that workers accept in transactions: the coordinator knows the queue first, and a late answer counts no more.
+"""Records accepted in transactions: the queue is added to the transaction first, and a late confirmation is ignored.
 
-The first record makes the queue, in its partition, part of the transaction: its coordinator is asked, and only then is
-the record held back. So it knows whom to tell of the end. While the question is on its way the transaction may end, or
-the partition get another leader. An `Enrolment` notices the one; the other ends the `QueuePartitionDriver`.
+The first record is held for a transaction only after the transaction's coordinator has added the queue partition, so
+the coordinator knows that it must send the outcome there. While that request is in flight, the transaction may end,
+which an `Enrolment` detects. The partition may also get another leader, which ends the `QueuePartitionDriver`.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ from logcluster.runtime.clock import Clock
 
 
 class Enrolment:
-    """A settlement that makes its queue part of a transaction, while the coordinator is asked.
+    """A settlement that is waiting for the coordinator to add its queue to a transaction.
 
     Attributes:
-        refusal: the transaction has ended since.
+        refusal: set if the transaction has ended meanwhile.
     """
 
     __slots__ = ("refusal", "transaction")
@@ -39,10 +39,10 @@ class Enrolment:
 
 
 class QueueTransactions:
-    """Those of the queues on one broker.
+    """The transactional accepts of the queues on one broker.
 
     Args:
-        add_to_transaction: asks the coordinator of a transaction; None: no records are accepted in one.
+        add_to_transaction: contacts a transaction's coordinator. With None, transactional accepts are rejected.
     """
 
     def __init__(self, add_to_transaction: AddToTransaction | None, *, clock: Clock) -> None:

@@ -1,7 +1,7 @@
-"""The bodies of records that a queue has read and not handed out yet, batch by batch.
+"""Caches the batches that a queue has read and not yet delivered.
 
-A batch is forgotten when all of its records were handed out once. What is delivered again later, or was pushed out by
-newer ones, is read from the log again: a stuck record may wait for days, and holds no memory meanwhile.
+A batch is evicted when each of its records has been delivered once. Redelivered records, and those that newer ones have
+displaced, are read from the log again. A stuck record may wait for days, and uses no memory meanwhile.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ WINDOWS_SIZE_BYTES_MAX: Final = 256 * MIB
 
 
 class WindowMemory:
-    """What all windows of a broker take together."""
+    """The memory that all windows of a broker use together."""
 
     __slots__ = ("size_bytes",)
 
@@ -63,7 +63,7 @@ class Portion(NamedTuple):
 
 
 class RecordWindow:
-    """See the top of the file."""
+    """The cached batches of one queue partition."""
 
     def __init__(self, memory: WindowMemory) -> None:
         self._memory = memory

@@ -1,1 +1,1 @@
-"""Hosted replicas: logs, roles, streams between leaders and followers, upkeep. `core.replication` decides."""
+"""Hosted replicas: their logs, roles, replication streams and periodic maintenance. `core.replication` decides."""

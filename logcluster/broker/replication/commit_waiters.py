@@ -1,8 +1,8 @@
-"""Produce requests that wait for the high watermark, in the order of the offsets they need.
+"""Produce requests that wait for the high watermark, ordered by the offset that they need.
 
-Offsets of appends grow, so the queue is a FIFO and one sweep from the left completes all that a moved watermark
-covers; only the retry of an older batch is put in between. Failures here are never definite refusals: the records are
-in the log.
+Append offsets grow, so the queue is a FIFO, and one pass from its head completes every request that the new high
+watermark covers. Only the retry of an older batch is inserted in the middle. Failures here are never definite, because
+the records are already in the log.
 """
 
 from __future__ import annotations

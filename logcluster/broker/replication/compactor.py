@@ -1,10 +1,10 @@
-"""Compacts hosted partitions whose topics ask for it: one after another, in short turns, at a pace that others bear.
+"""Compacts the hosted partitions of compacted topics, one at a time, in short throttled steps.
 
-Leaders and followers compact for themselves: what is below the high watermark is the same everywhere, and each copy may
-be smaller or larger for a while. A follower that fetches old records takes those that its leader still has.
+Leaders and followers compact independently. The records below the high watermark are the same on every replica, but the
+copies may differ in size for a while. A follower that fetches old records receives those that its leader still has.
 
-Invariant: tombstones stay while a replica is out of sync. Otherwise one that was away for longer than their grace would
-keep what they delete, for ever, and show it when it leads.
+Invariant: tombstones are kept while any replica is out of sync. Otherwise, a replica that was offline for longer than
+the tombstone retention would keep the deleted records forever, and serve them when it becomes leader.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ class CompactorSettings:
     """When and how fast logs are compacted.
 
     Args:
-        check_interval_ms: between two looks at all logs.
-        bytes_per_second_max: read and written together.
-        processor_percent: of one core, while others need the processor.
-        key_map_bytes_max: memory for the keys of the one log that is being compacted.
-        internal_log_bytes_min: a shorter log of one of the cluster's own topics is left alone.
+        check_interval_ms: the time between two checks of all logs.
+        bytes_per_second_max: the limit for bytes read and written together.
+        processor_percent: the share of one core that compaction gets while the CPU is contended.
+        key_map_bytes_max: the memory for the keys of the log that is being compacted.
+        internal_log_bytes_min: a log of an internal topic is not compacted below this size.
     """
 
     check_interval_ms: int = 15_000
@@ -63,12 +63,12 @@ class CompactorSettings:
 
 
 class Compactor:
-    """The compaction of one broker's partitions; `run` it in a scope.
+    """Compacts the partitions of one broker. Call `run` in a task scope.
 
     Attributes:
-        pass_count: passes that were completed.
-        read_bytes, removed_bytes, removed_record_count: of all passes.
-        processor: tells when others need it; set it before `run`. At first it is one that nobody ever needs.
+        pass_count: the number of completed passes.
+        read_bytes, removed_bytes, removed_record_count: totals of all passes.
+        processor: detects CPU contention. Set it before `run`; the default never reports contention.
     """
 
     def __init__(

@@ -1,14 +1,15 @@
-"""Replicas of this broker whose log is damaged: what the controller is told of them, and how they come back (P8).
+"""Replicas of this broker whose log is damaged: how they are reported to the controller, and how they recover (P8).
 
-With a leader to fetch from, a damaged replica begins a new log. Without one the partition is offline until some log
-turns out to be sound, since a read error may have passed: `Rechecks` reads those logs again, less and less often.
+If the partition has a leader, a damaged replica starts a new log and fetches from it. Otherwise, the partition is
+offline until one of its logs proves to be intact. Read errors can be transient, so `Rechecks` reads those logs again at
+growing intervals.
 
-Invariants: a report speaks of the newest leader epoch known here, since the controller ignores older ones. A new log
-begins only once nobody counts on the replica, and in a leader epoch later than the one in which the damaged log last
-took part: until then its leader may still propose the replica for what the old log held, and would make an empty log
-an in-sync one. The controller ends the epoch when it hears of the damage.
+Invariants: a report names the newest leader epoch known here, because the controller ignores older ones. A new log
+starts only when the cluster no longer relies on the replica, and in a later leader epoch than the last one in which the
+damaged log took part. Until then, the leader could still propose the replica for the ISR based on the old log, which
+would put an empty log in sync. The controller ends the epoch when it learns of the damage.
 
-Neighbours: `role_changes` notes the damage, `hosted` begins new logs, `metadata.session` sends the reports.
+Related modules: `role_changes` records the damage, `hosted` starts new logs, and `metadata.session` sends the reports.
 """
 
 from __future__ import annotations
@@ -29,10 +30,10 @@ RECHECK_MS_MAX: Final = 300_000
 
 
 class DamagedReplicas:
-    """See the top of the file.
+    """The damaged replicas of this broker, and their reports for the controller.
 
     Args:
-        on_change: called whenever `reports` changed.
+        on_change: called whenever `reports` changes.
     """
 
     __slots__ = ("_broker_id", "_last_epochs", "_on_change", "_reports")
@@ -84,10 +85,10 @@ class DamagedReplicas:
 
 
 class Rechecks:
-    """Reads damaged logs again while their partitions have no leader; `run` it in a scope.
+    """Reads damaged logs again while their partitions have no leader. Call `run` in a task scope.
 
     Args:
-        has_no_leader: is this a partition that nobody leads, as far as known here?
+        has_no_leader: whether a partition has no leader according to this broker's metadata.
         on_sound: called when a log is in use again.
     """
 

@@ -1,6 +1,6 @@
-"""Roles that committed metadata has given to partitions here, and that are not taken yet.
+"""Roles that committed metadata has assigned to this broker's partitions, and that have not been applied yet.
 
-Invariant: a partition stands here at most once, with its newest registration; an older one is never taken after it.
+Invariant: a partition is listed at most once, with its newest registration. An older one is never applied after it.
 """
 
 from __future__ import annotations
@@ -13,10 +13,11 @@ from logcluster.model.probes import probe
 
 
 class DueRoles:
-    """See the top of the file; for one broker.
+    """The pending role changes of one broker, in order of urgency.
 
-    Writers wait for partitions that lost their leader, so those come first: the ones led here, then the ones whose new
-    leader is elsewhere. Partitions in their first leader epoch, most of them new and empty, come last.
+    Producers wait for partitions that lost their leader, so those come first: the ones that this broker now leads, then
+    the ones with a new leader elsewhere. Partitions in their first leader epoch, which are mostly new and empty, come
+    last.
     """
 
     __slots__ = ("_broker_id", "_by_rank")

@@ -1,17 +1,19 @@
-"""Leader side of replication: what one follower broker is sent, over one stream, for all partitions it follows here.
+"""The leader side of replication: one stream to one follower broker, for all partitions that it follows on this broker.
 
-An append or a moved high watermark only marks a subscription. Just before the connection writes, everything that is
-ready is collected into one message, so that the cost per partition falls under load. Reports are dealt with as they are
-read from the socket, so that a batch costs no task. Data is sent within the follower's credit, from memory; what is no
-longer there is read off the event loop by a task. A moved high watermark goes out with the next data, and alone only
-after `HIGH_WATERMARK_DELAY_MS`: no client waits for a follower to know it, and a message of its own costs both brokers
-as much as one with a batch. So do markers behind which more is expected, though only for `PATIENCE_MS`.
-Thousands of partitions may subscribe, report or be ready at once; each turn of the event loop deals with a part.
+An append or a new high watermark only marks a subscription as ready. Just before the connection writes, all ready
+subscriptions are collected into one message, so the cost per partition falls under load. Reports are handled as they
+are read from the socket, so a batch needs no task. Data is sent from memory, within the follower's credit. A task reads
+older data off the event loop.
 
-Invariants: a subscription gets each byte of the log once and in order; nothing a follower reports counts before its
-history was found to agree with this log; a subscription that ends never counts again.
+A new high watermark is sent with the next data, and alone only after `HIGH_WATERMARK_DELAY_MS`. No client waits for a
+follower to learn it, and a separate message costs both brokers as much as one with a batch. Markers after which more
+data is expected are delayed in the same way, but only for `PATIENCE_MS`. Thousands of partitions may subscribe, report
+or become ready at once, so each turn of the event loop handles only some of them.
 
-Neighbours: `api.replication_service` owns the stream, `leadership` the subscriptions. Rules:
+Invariants: a subscription receives each byte of the log once and in order. A follower's reports count only after its
+history was found to agree with this log. A subscription that has ended never counts again.
+
+Related modules: `api.replication_service` owns the stream, and `leadership` owns the subscriptions. The rules are in
 docs/protocol/replication.md.
 """
 
@@ -139,7 +141,7 @@ class FeedSubscription:
 
 
 class ReplicaFeed:
-    """Everything one follower broker is subscribed to on one stream.
+    """All subscriptions of one follower broker on one stream.
 
     Args:
         reads_fixed_fields: see `wire.replica_messages`.

@@ -1,13 +1,15 @@
-"""Group commit of one log directory: whatever is dirty is synced off the event loop, as soon as a worker is free.
+"""Group commit for one log directory: dirty logs are synced off the event loop as soon as a worker is free.
 
-No delay is added when idle: the first append starts a flush at once, and what arrives meanwhile forms the next round.
-In a round several logs are synced at the same time by up to `workers_max` workers, and told of together: followers then
-report, and leaders answer, for all of them at once. A group of a worker is small, so that thousands of dirty logs are
-told of one after the other and not all at the end. New logs, which need several syncs, leave a worker to the others and
-take no part in rounds; neither do those that nobody waits for, which may have much to write.
-Partitions with `flush.mode=async` are flushed lazily, by `flush_lazily`, only so that a restart scans little.
+An idle flusher adds no delay. The first append starts a flush at once, and appends that arrive meanwhile form the next
+round. In a round, up to `workers_max` workers sync several logs in parallel, and their completion is announced
+together. Followers then report, and leaders respond, for all of them at once. Each worker takes a small group, so
+thousands of dirty logs complete gradually instead of all at the end.
 
-A failed sync is never repeated: the data counts as lost and `on_failure` stops the directory (P8).
+New logs need several syncs. They leave one worker free for other logs and do not take part in rounds. Neither do logs
+that no request waits for, because they may have a lot to write. `flush_lazily` flushes partitions with
+`flush.mode=async`, only to keep the recovery scan after a restart short.
+
+A failed sync is never retried. The data counts as lost, and `on_failure` stops the directory (P8).
 """
 
 from __future__ import annotations
@@ -35,10 +37,10 @@ Group = Sequence[tuple[Partition, PendingFlush]]
 
 
 class Flusher:
-    """Flushes the partitions of one log directory; `start` it in a scope.
+    """Flushes the partitions of one log directory. Call `start` with a task scope.
 
     Args:
-        on_failure: told once per failed group; must make sure that nothing of the directory is acknowledged any more.
+        on_failure: called once per failed group. It must ensure that no more writes to the directory are acknowledged.
     """
 
     def __init__(

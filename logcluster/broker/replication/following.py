@@ -1,7 +1,7 @@
-"""One partition that this broker follows in one leader epoch: batches as the leader stamped them, and cuts as it says.
+"""The follower role of one partition in one leader epoch: it appends the leader's batches and truncates as directed.
 
-Its stream (`stream`) brings what the leader sends, and is left when the role ends. Decisions are those of
-`core.replication.follower`.
+Its stream (`stream`) delivers the leader's messages, and the role leaves that stream when it ends.
+`core.replication.follower` makes the decisions.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ _NO_ROOM: Final = DiskSpaceLevel.NONE
 
 
 class Following(Role[int]):
-    """See the top of the file. Beginning it cuts nothing: the leader says what to cut, never the high watermark."""
+    """A replica that follows a leader.
+
+    Starting it truncates nothing: only the leader's history decides that, never the high watermark.
+    """
 
     __slots__ = ("_stream", "replica", "state")
 

@@ -1,9 +1,9 @@
-"""The partitions this broker has a replica of: finding them, opening and deleting their logs.
+"""The partitions that have a replica on this broker: lookup, and the opening and deletion of their logs.
 
-Invariants: data is deleted only for a committed deletion, never because metadata lacks it; a damaged log is replaced
-only when nobody counts on it (see `damaged`).
+Invariants: data is deleted only for a committed deletion, never because it is missing from the metadata. A damaged log
+is replaced only when the cluster no longer relies on it (see `damaged`).
 
-Neighbours: `role_changes` says what to host and in which role, `storage.log_manager` has the logs.
+Related modules: `role_changes` decides what to host and in which role, and `storage.log_manager` owns the logs.
 """
 
 from __future__ import annotations
@@ -48,13 +48,13 @@ DELETION_COST: Final = 300
 
 
 class HostedPartitions:
-    """See the top of the file.
+    """The table of the partitions that this broker hosts.
 
     Args:
-        segment_bytes_max, tail_cache_bytes_max: the broker's own bounds for every log.
+        segment_bytes_max, tail_cache_bytes_max: the broker's own limits, which apply to every log.
 
     Attributes:
-        image: the newest metadata; says where partitions are that are not here.
+        image: the newest metadata, used to locate partitions that are not hosted here.
         by_id: every hosted partition.
     """
 

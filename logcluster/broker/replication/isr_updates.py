@@ -1,8 +1,8 @@
-"""Carries in-sync-set changes of led partitions to the controller, many partitions in one request.
+"""Sends the ISR changes of the partitions that this broker leads to the controller, many partitions per request.
 
-One request is under way at a time; what becomes due meanwhile goes into the next one. What an answer means is decided
-by `LeaderState`; an unknown outcome is asked again unchanged, so that it can only make commitment harder. `LeaderState`
-must hear of every unknown outcome, so the controller's client does not send a proposal again by itself after one.
+One request is in flight at a time, and changes that become due meanwhile go into the next one. `LeaderState` interprets
+each response. A proposal with an unknown outcome is sent again unchanged, so it can only make commits harder.
+`LeaderState` must learn of every unknown outcome, so the controller client never resends such a proposal by itself.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class IsrController(Protocol):
 
 
 class IsrUpdates:
-    """Proposals on their way; `run` it in a scope."""
+    """The pending and in-flight ISR proposals. Call `run` in a task scope."""
 
     def __init__(
         self, controller: IsrController, *, broker_id: int, broker_epoch: Callable[[], int | None], clock: Clock

@@ -1,11 +1,12 @@
-"""One partition that this broker leads in one leader epoch, and everything that is valid only as long.
+"""The leader role of one partition in one leader epoch, with all state that is valid only in that epoch.
 
-Whoever got it from `Partition.require_leader` in the same turn of the event loop may append; who has awaited something
-since asks `is_over`. It owns the followers' progress, their subscriptions, who waits for a commit, and attached state
-machines; all of them end with it. Decisions are those of `core.replication.leader`; this file performs them.
+A caller may append if it obtained the leadership from `Partition.require_leader` in the same turn of the event loop.
+After an await, it must check `is_over`. The leadership owns the followers' progress and subscriptions, the requests
+that wait for a commit, and attached state machines. All of them end with it. `core.replication.leader` makes the
+decisions, and this module carries them out.
 
-Invariants: an appended record whose commitment is in doubt is never refused definitely (P9); the epoch history knows
-the leader epoch before anything is served in it.
+Invariants: an appended record that may still be committed never fails with a definite error (P9). The epoch history
+contains the leader epoch before any request is served in it.
 """
 
 from __future__ import annotations
@@ -54,10 +55,10 @@ _FULL: Final = DiskSpaceLevel.FULL
 
 
 class Leadership(Role[int]):
-    """See the top of the file.
+    """This broker's leadership of one partition.
 
     Raises:
-        StorageFailure: the log has failed, and cannot take the leader epoch into its history.
+        StorageFailure: the log has failed, and cannot add the leader epoch to its history.
     """
 
     __slots__ = ("_host", "is_over", "machines", "replica", "state", "subscriptions", "transactions", "waiters")

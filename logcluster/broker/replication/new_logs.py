@@ -1,9 +1,11 @@
-"""Makes the directories and files of logs that are about to get their first batch, when there are many at once.
+"""Creates the directories and files of new logs off the event loop when many of them get their first batch at once.
 
-A single one is made by its append, which spares it two changes of thread. Thousands, as when everything on a new topic
-is written to, would keep the event loop from everybody else: the filesystem lets nobody make a file while it commits.
+A single log is created by its first append, which saves two thread switches. Thousands of logs, as when every partition
+of a new topic is written to, would stall the event loop, because the filesystem blocks file creation while it commits
+its journal.
 
-Neighbours: `requests.produce` and `stream` ask before they append; `storage.first_segment` is what is made.
+Related modules: `requests.produce` and `stream` check here before they append, and `storage.first_segment` has the
+files.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ THREADS_MAX: Final = 2
 
 
 class NewLogs:
-    """See the top of the file."""
+    """Tracks the logs whose first segment is being created."""
 
     def __init__(self, disk: DiskExecutor, scope: TaskScope) -> None:
         self._disk = disk

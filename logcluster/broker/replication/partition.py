@@ -1,7 +1,8 @@
-"""One hosted partition: its replica, and the role that the metadata gives it. A change of roles is written here, once.
+"""One hosted partition: its replica, and the role that the metadata assigns to it. All role transitions are in this
+module.
 
-Neighbours: `role_changes` decides which role is due, `hosted` keeps the table, `replica`, `leadership` and `following`
-are the parts.
+Related modules: `role_changes` decides which role is due, and `hosted` keeps the table of partitions. `replica`,
+`leadership` and `following` are the parts.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ BeginMachine = Callable[[Leadership], StateMachine]
 
 
 class Partition:
-    """See the top of the file."""
+    """A partition that has a replica on this broker, with its current role."""
 
     __slots__ = ("_begin_machines", "_host", "index", "log", "producers", "replica", "role", "topic", "topic_id")
 

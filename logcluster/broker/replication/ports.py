@@ -1,4 +1,4 @@
-"""What the parts of a replica ask of their surroundings, and what an append returns."""
+"""The interfaces that the parts of a replica require, and the result of an append."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class PartitionHost(Protocol):
-    """What a partition asks of the broker that hosts it."""
+    """The services that a partition needs from its broker."""
 
     @property
     def clock(self) -> Clock: ...
@@ -88,7 +88,7 @@ class DirectStream(Protocol):
 
 
 class Appended(NamedTuple):
-    """Where a batch is in the log; for a retry, where it was put the first time."""
+    """The position of a batch in the log. For a retry, this is the position of the original."""
 
     base_offset: int
     next_offset: int

@@ -1,4 +1,6 @@
-"""Bringing back the producer state of a log after a start or a truncation: newest sound snapshot, then batches."""
+"""Restores the producer state of a log after a start or a truncation, from the newest valid snapshot and
+later batches.
+"""
 
 from __future__ import annotations
 

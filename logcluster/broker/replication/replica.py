@@ -1,9 +1,9 @@
-"""One copy of a partition, whatever its role: the log, its producers, how far it is committed, who waits to read.
+"""One copy of a partition in any role: its log, producer state, high watermark and waiting readers.
 
-Plain synchronous methods on the event loop: no lock, no task, no await between reading and changing state. `readers`
-are woken when there is more to read, and when the role changes.
+All methods are synchronous and run on the event loop, with no lock, no task, and no await between reading and changing
+state. `readers` are woken when there is more to read, and when the role changes.
 
-Neighbours: `leadership` and `following` append to it, `partition` gives it a role, `flusher` makes it durable.
+Related modules: `leadership` and `following` append to it, `partition` gives it a role, and `flusher` makes it durable.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ from logcluster.storage.log import PartitionLog
 
 
 class Replica:
-    """See the top of the file.
+    """The state of a hosted partition that outlives role changes.
 
     Args:
-        on_dirty: told when there is something to flush.
+        on_dirty: called when there is something to flush.
     """
 
     __slots__ = (

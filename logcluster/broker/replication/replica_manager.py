@@ -1,7 +1,7 @@
-"""Every partition replica this broker hosts, put together: the log directory, roles, streams, upkeep, the end.
+"""Assembles all replicas that this broker hosts: the log directory, roles, streams, maintenance and shutdown.
 
-`role_changes` takes the roles that committed metadata gives, `hosted` is the table, `partition` is one of them. When
-the log directory stops, nothing is led, followed or acknowledged any more.
+`role_changes` applies the roles from committed metadata, `hosted` is the table of partitions, and `partition` is one
+entry. When the log directory stops, the broker no longer leads, follows or acknowledges anything.
 """
 
 from __future__ import annotations
@@ -75,15 +75,15 @@ class ReplicaSettings:
 
 
 class ReplicaManager:
-    """A metadata publisher that hosts partitions; `start` it once, `close` it once.
+    """A metadata publisher that hosts partitions. Call `start` once and `close` once.
 
     Args:
-        log_manager: the open log directory. Its callbacks belong to `on_directory_failure` and `on_quarantine` here.
-        broker_epoch: this process's registration, None before it has one.
-        on_failure: called when the log directory has stopped (the broker leads and follows nothing any more).
-        on_failed_replicas: called when `failed_replicas`, `disk_room` or, after a large change of the metadata,
-            `taken_image` changed; the controller should hear of it soon.
-        on_fault: called with a task that failed through a bug; the node should stop.
+        log_manager: the open log directory. Its callbacks must be `on_directory_failure` and `on_quarantine` of this
+        object. broker_epoch: the epoch of this process's registration; None before it has registered. on_failure:
+        called when the log directory has stopped, so that the broker no longer leads or follows. on_failed_replicas:
+        called when `failed_replicas` or `disk_room` changes, and when `taken_image` changes after a
+            large metadata change. The controller should be notified soon.
+        on_fault: called with a task that failed because of a bug. The node should stop.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""What a follower demands of bytes from its leader before it appends them (P8)."""
+"""The checks that a follower applies to its leader's bytes before it appends them (P8)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a replica does in one leader epoch. There is always exactly one role, so that nobody has to ask for one."""
+"""The role of a replica in one leader epoch. A replica always has exactly one role, so callers need no None check."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ _Known_co = TypeVar("_Known_co", bound=int | None, covariant=True)
 
 
 class Role(Generic[_Known_co]):
-    """No role: the replica serves nobody and follows nobody. `Leadership` and `Following` do.
+    """The empty role, in which a replica neither serves nor follows. `Leadership` and `Following` extend it.
 
-    Those know their leader and its epoch, and are a `Role[int]`. Any role is a `Role[int | None]`.
+    Those two know their leader and its epoch, and are a `Role[int]`. Every role is a `Role[int | None]`.
 
     Attributes:
-        leader_id: who leads, as far as known here.
+        leader_id: the leader according to this broker's metadata.
         leader_epoch: the newest leader epoch known here.
     """
 

@@ -1,14 +1,15 @@
-"""From one committed image of the metadata to the next: delete, host, lead, follow.
+"""Applies each committed metadata change to the hosted partitions: delete, host, lead or follow.
 
-A change of a few dozen partitions is worked off at once. Of a larger one each turn of the event loop takes a part, so
-that heartbeats, votes and acknowledgements get theirs; until its turn a partition keeps the role it had.
+A change of a few dozen partitions is applied at once. A larger one is spread over several turns of the event loop, so
+that heartbeats, votes and acknowledgements are not delayed. A partition keeps its old role until its change is applied.
 
-Invariants: no role is taken before this process's own registration is in the metadata (an older image may still name a
-former life of this broker as leader, and it must not write again under that epoch); a role changes only for a newer
-leader or partition epoch; a replica with a damaged log serves nothing and says so, until it may begin a new one (P8).
+Invariants: no role is applied before this process's own registration is in the metadata, because an older image may
+name an earlier process of this broker as leader, and this one must not write under that epoch. A role changes only for
+a newer leader epoch or partition epoch. A replica with a damaged log rejects all requests until it may start a new log
+(P8).
 
-Neighbours: `metadata.loader` brings the images, `due_roles` has the order, `partition` changes its role, `hosted` has
-the table.
+Related modules: `metadata.loader` delivers the images, `due_roles` orders the changes, `partition` changes its role,
+and `hosted` has the table.
 """
 
 from __future__ import annotations
@@ -46,14 +47,14 @@ LOOK_COST: Final = 10
 
 
 class RoleChanges:
-    """See the top of the file.
+    """Brings the roles of this broker's partitions in line with the metadata.
 
     Args:
-        broker_epoch: this process's registration, None before it has one.
-        on_taken: called when roles that had to wait are taken.
+        broker_epoch: the epoch of this process's registration; None before it has registered.
+        on_taken: called when deferred role changes have been applied.
 
     Attributes:
-        taken: the newest metadata whose roles are all taken.
+        taken: the newest metadata whose roles have all been applied.
     """
 
     def __init__(

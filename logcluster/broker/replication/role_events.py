@@ -1,7 +1,7 @@
-"""What a broker tells of its replicas' roles: who leads, who follows whom, who is in sync and why.
+"""Logs changes of leaders, followers and the ISR, with their reasons.
 
-Roles change in batches, with one image of the metadata. Of a small batch each change is told at INFO; of a large one
-only the sums are, so that a failover of thousands of partitions does not wait for its own log.
+Roles change in batches, one per metadata image. Each change of a small batch is logged at INFO. For a large batch only
+the totals are, so that logging does not slow down a failover of thousands of partitions.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ log = get_logger("replicas")
 
 
 class RoleEvents:
-    """Those of one broker."""
+    """Logs the role changes of one broker."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock

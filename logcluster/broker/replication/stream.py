@@ -1,16 +1,18 @@
-"""Follower side of replication: one stream to one leader broker, for all partitions it leads and this broker follows.
+"""The follower side of replication: one stream to one leader broker, for all partitions that this broker follows there.
 
-The follower states its position, takes what the leader sends, checks every checksum, appends, and reports: its log end
-at once with `flush.mode=async`, the flushed offset as soon as the flusher moved it with `sync`. All of that happens as
-data is read from the socket, and the reports go out together just before the connection writes; only what takes several
-turns of the event loop needs the stream's task. The first batches of many logs wait until their files are made, and
-nobody waits behind them. A divergence or a range error ends a subscription on the leader's side;
-the log is cut as `core.replication.follower` says, and the partition subscribes again under a new handle.
+The follower sends its position, verifies the checksum of every batch that it receives, appends it, and reports
+progress. With `flush.mode=async` it reports its log end at once, and with `sync` the flushed offset as soon as that
+advances. All of this happens as data is read from the socket, and reports are sent together just before the connection
+writes. Only work that spans several turns of the event loop needs the stream's task.
 
-Invariants: nothing is appended that does not continue the log or fails its checksum (P8); what arrives for an ended
-handle, or for an older leader epoch, is dropped; the credit given back is what was taken in.
+When many logs get their first batch, those batches wait for their files without blocking other partitions. A divergence
+or a range error ends a subscription on the leader. The log is then truncated as `core.replication.follower` decides,
+and the partition subscribes again with a new handle.
 
-Neighbours: `following` is one partition here, `streams` has one stream per leader, `feed` is the other end.
+Invariants: a batch is appended only if it continues the log and has a valid checksum (P8). Data for an ended handle or
+an older leader epoch is dropped. The credit returned equals the data received.
+
+Related modules: `following` is one partition, `streams` keeps one stream per leader, and `feed` is the leader's end.
 """
 
 from __future__ import annotations
@@ -67,7 +69,7 @@ METHOD: Final = "/logcluster.internal.v1.ReplicationService/Replicate"
 
 
 class ReplicateCall(DirectStream, Protocol):
-    """What this file needs of the lane's `StreamStreamCall`."""
+    """The part of the lane's `StreamStreamCall` that this module uses."""
 
     async def write(self, request: pb.ReplicateRequest) -> None: ...
     def cancel(self) -> bool: ...
@@ -76,7 +78,7 @@ class ReplicateCall(DirectStream, Protocol):
 
 
 class StreamIdentity(Protocol):
-    """Who the follower is and whom it calls, as known now; and who makes its logs."""
+    """The follower's current identity, the leader that it calls, and the creator of its new logs."""
 
     @property
     def new_logs(self) -> NewLogs: ...
@@ -105,10 +107,10 @@ class _Subscription:
 
 
 class ReplicaStream:
-    """The stream to one leader broker; `run` it in a scope.
+    """The stream to one leader broker. Call `run` in a task scope.
 
     Args:
-        open_channel: a channel to the leader as it is registered now; None when its address is unknown.
+        open_channel: returns a channel to the leader's registered address, or None if the address is unknown.
     """
 
     def __init__(

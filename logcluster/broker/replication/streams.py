@@ -1,4 +1,4 @@
-"""The streams to the leaders that this broker follows, one per leader broker; made when first needed."""
+"""The replication streams of this broker, one per leader broker, each created on first use."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from logcluster.runtime.scope import TaskScope
 
 
 class LeaderStreams:
-    """See the top of the file."""
+    """The table of streams to leader brokers."""
 
     def __init__(
         self,

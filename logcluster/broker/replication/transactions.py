@@ -1,11 +1,11 @@
-"""Transactions in a partition that is led here: which may begin, and how they end.
+"""Transactions in a partition that this broker leads: which may start, and how they complete.
 
-It belongs to a `Leadership` and ends with it. What was asked of a coordinator counts for no other leadership: whoever
-leads next asks again, unless the transaction is open in the log by then.
+This state belongs to a `Leadership` and ends with it. A coordinator's confirmation is not valid for any other
+leadership. The next leader contacts the coordinator again, unless the transaction is already open in the log.
 
-Invariants: a transactional batch is appended only if its transaction is open in the log, or its coordinator has added
-the partition and no marker has ended it since; a marker comes from the newest coordinator, and ends nothing that
-began after the transaction it was written for.
+Invariants: a transactional batch is appended only if its transaction is open in the log, or if its coordinator has
+added the partition and no marker has ended the transaction since. A marker comes from the newest coordinator, and never
+ends a transaction that started after the one for which it was written.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _CONTROL_TYPES = {"commit": ControlType.COMMIT, "abort": ControlType.ABORT}
 
 
 class TransactionEnd(NamedTuple):
-    """How one transaction ended, as its coordinator says."""
+    """The outcome of one transaction, as reported by its coordinator."""
 
     producer_id: int
     producer_epoch: int
@@ -41,7 +41,7 @@ class TransactionEnd(NamedTuple):
 
 
 class LedTransactions:
-    """See the top of the file."""
+    """The transaction checks and markers of one leadership."""
 
     __slots__ = ("_enrolments", "_leadership")
 

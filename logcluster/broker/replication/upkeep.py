@@ -1,8 +1,9 @@
-"""What time asks of the hosted replicas: late waiters, laggards, checkpoints, retention, expiry. One task for all.
+"""Periodic maintenance of hosted replicas, in one task: request timeouts, lagging followers, checkpoints, retention and
+expiry.
 
-The short turn looks only at partitions somebody waits for; the second one at led partitions with other replicas; the
-rest runs seldom and leaves the event loop for the disk. An idle broker writes no checkpoint. Of many partitions each
-turn of the event loop looks at a part.
+The most frequent check visits only partitions with waiting requests. The second visits partitions that this broker
+leads and that have other replicas. The rest runs rarely, and does its disk work off the event loop. An idle broker
+writes no checkpoint. Many partitions are spread over several turns of the event loop.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ EARLY_RETENTION_MS: Final = 2_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UpkeepSettings:
-    """How often what happens, in milliseconds."""
+    """The intervals of the maintenance tasks, in milliseconds."""
 
     in_sync_check_interval_ms: int = 500
     checkpoint_interval_ms: int = 5_000
@@ -52,11 +53,11 @@ class UpkeepSettings:
 
 
 class ReplicaUpkeep:
-    """The periodic work on the hosted partitions; `run` it in a scope.
+    """The periodic work on the hosted partitions. Call `run` in a task scope.
 
     Attributes:
-        release: says below which offset of a partition records may go now, given below which they are to go. Nobody is
-            asked while the disk is short of room.
+        release: given the offset below which retention wants to delete a partition's records, returns the offset below
+            which it may do so now. It is not consulted while disk space is low.
     """
 
     def __init__(

@@ -1,5 +1,5 @@
-"""Key compaction as pure decisions: what of a log may be compacted, whether that is worth it, and what stays.
+"""Log compaction as pure decisions: which part of a log may be compacted, whether that is worthwhile, and what is kept.
 
-Pure; imports `model` and `record` only. Start at `plan`, then `selection` and `key_map`. The work on files is
-`storage/compaction.py`. Source: Kafka's LogCleaner; what differs is said where it differs.
+This package is pure and imports only `model` and `record`. Read `plan` first, then `selection` and `key_map`.
+`storage/compaction.py` does the file work. Source: Kafka's LogCleaner; differences are noted where they occur.
 """

@@ -1,16 +1,16 @@
-"""KeyMap: which records of a log are the newest of their key, in bounded memory.
+"""Finds the newest record of each key in a log, in bounded memory.
 
-Records are numbered as they come. A key is held as an entry of 16 bytes:
+Records are numbered in order of arrival. A key is held as an entry of 16 bytes:
 
     0        4                   12       16
     | check  | hash of the key   | number |     little endian
 
-Entries are appended to one of many flat byte strings, chosen by the hash, and an older entry of the same key just stays
-before the newer one. So taking in a record costs one short append, and a string is sorted out in one go: a dict made of
-its entries keeps the last one of each key. That is done for all of them at the end, and on the way when memory runs
-short. Ten million keys fit into 300 MB.
+Entries are appended to one of many flat byte strings, chosen by the hash. An older entry for the same key stays in
+front of the newer one, so adding a record costs one short append. A string is deduplicated in one operation, by
+building a dict that keeps the last entry of each key. This is done for all strings at the end, and earlier when memory
+runs low. Ten million keys fit into 300 MB.
 
-Hash and check are two keyed hashes of the interpreter, 96 bits together: two keys are never taken for one in practice.
+The hash and the check are two of the interpreter's keyed hashes, 96 bits in total, so keys do not collide in practice.
 """
 
 from __future__ import annotations
@@ -50,11 +50,11 @@ _GROUPS_PER_PART: Final = 64
 
 
 class KeyMap:
-    """The newest record of each key. First `put` all records, then `settle`, then ask.
+    """The newest record of each key. First `put` all records, then call `settle`, and then query it.
 
     Args:
-        size_bytes_max: of the memory taken; decides when it `is_full`.
-        record_count_max: how many records may come.
+        size_bytes_max: the memory limit, which decides when it `is_full`.
+        record_count_max: the maximum number of records.
     """
 
     __slots__ = (

@@ -1,11 +1,11 @@
-"""Which part of a log a pass compacts, if any, and from when on its tombstones may go.
+"""Plans which part of a log a compaction pass covers, if any, and when its tombstones may be removed.
 
-A log has a clean part, in which earlier passes have left one record a key, and a dirty one behind it. A pass looks up
-the keys of the dirty part and removes older records of these keys from both.
+A log has a clean part, in which earlier passes have left one record per key, followed by a dirty part. A pass collects
+the keys of the dirty part, and removes older records with these keys from both parts.
 
-Invariant: a tombstone stays for `delete_retention_ms` after the pass that removed the records it deletes. Somebody who
-reads the log from its start within that time sees the last state of every key. Kafka notes that time in the batch; here
-it stands beside the log, so that batches stay as their producer wrote them.
+Invariant: a tombstone is kept for `delete_retention_ms` after the pass that removed the records it deletes. A consumer
+that reads the log from its start within that time sees the last state of every key. Kafka stores that time in the
+batch. Here it is stored beside the log, so that batches stay as their producer wrote them.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ _TIME_STEPS: Final = 16
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CompactionPolicy:
-    """How a topic wants to be compacted; named after its settings.
+    """The compaction settings of a topic. The fields are named after the topic settings.
 
     Args:
-        removes_tombstones: whether those that have had their grace may go at present.
+        removes_tombstones: whether tombstones whose retention has expired may currently be removed.
     """
 
     min_cleanable_dirty_ratio: float = 0.5
@@ -36,7 +36,7 @@ class CompactionPolicy:
 
 
 class SegmentFacts(NamedTuple):
-    """What the plan needs to know of a closed segment."""
+    """The facts about a closed segment that the plan needs."""
 
     base_offset: int
     next_offset: int
@@ -55,11 +55,11 @@ class PassedOffset(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class CompactionState:
-    """What earlier passes have done.
+    """The results of earlier passes.
 
     Args:
-        clean_offset: below it there is one record a key.
-        passed: passes whose tombstones are still in their grace, and the last one before them; ascending.
+        clean_offset: there is one record per key below this offset.
+        passed: the passes whose tombstones are still retained, and the last one before them, in ascending order.
     """
 
     clean_offset: int = 0
@@ -91,14 +91,14 @@ class CompactionState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CompactionPlan:
-    """What one pass is to do.
+    """The work of one pass.
 
     Args:
-        dirty_offset: keys are looked up from here on.
-        end_offset: nothing from here on is touched.
-        tombstones_end: tombstones below may go.
-        delete_retention_ms: how long those that stay have from now on.
-        dirty_ratio: share of the bytes below `end_offset` that is dirty.
+        dirty_offset: keys are collected from this offset on.
+        end_offset: nothing at or above this offset is changed.
+        tombstones_end: tombstones below this offset may be removed.
+        delete_retention_ms: how long the remaining tombstones are retained from now on.
+        dirty_ratio: the dirty share of the bytes below `end_offset`.
     """
 
     dirty_offset: int

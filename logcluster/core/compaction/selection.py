@@ -1,15 +1,17 @@
-"""Which records and batches of a log stay in a pass.
+"""Selects the records and batches of a log that a compaction pass keeps.
 
-A record goes when a newer one has its key. So does a tombstone that has had its grace, and every record of an aborted
-transaction, which replaces nothing. Nothing is looked at whose transaction has not ended. What always stays:
+A record is removed when a newer one has its key. Tombstones whose retention has expired are also removed, as are all
+records of aborted transactions, which replace nothing. Records of open transactions are not examined. A pass always
+keeps:
 
 * a record without a key, which nothing can replace;
-* the marker of an aborted transaction: a replica may have copied its records before they were removed here, and must
-  know what they are. That a transaction was committed, a later marker says as well, so it is enough to keep the last
-  one, and the last one of each producer, with its epoch;
-* of a batch that has lost all records, the header, if somebody needs to know that it was there: the producers' last
-  batches (a retry must find its sequence number), the first batch of each leader epoch (the history must be right when
-  it is rebuilt, or fetched), and the last batch of a segment (segments end where the next one begins, KAFKA-17076).
+* the marker of an aborted transaction, because a replica may have copied its records before they were removed here,
+  and must know that they are aborted. A later marker also implies a commit, so of commit markers it is enough to keep
+  the last one, and the last one of each producer with its epoch;
+* the header of a batch that has lost all its records, if it is still needed. This applies to each producer's last
+  batches (a retry must find its sequence number), the first batch of each leader epoch (the history must be correct
+  when it is rebuilt or fetched), and the last batch of a segment (segments end where the next one starts,
+  KAFKA-17076).
 """
 
 from __future__ import annotations
@@ -39,13 +41,13 @@ def note_keys(header: BatchHeader, data: bytes, newest: KeyMap, *, is_left_out: 
 
 
 class Selection:
-    """What stays of the batches of one log; asked for each batch once, in the order of the log.
+    """Decides what is kept of the batches of one log. It is called once for each batch, in log order.
 
     Args:
-        newest: settled; has seen the batches from `dirty_offset` on, perhaps not all.
-        tombstones_end: tombstones of batches below have had their grace; at most `dirty_offset`.
-        start_offset: of the log; batches below are deleted.
-        needed_batches: base offsets of the batches whose headers stay.
+        newest: a settled key map of the batches from `dirty_offset` on. It may not cover all of them.
+        tombstones_end: tombstones in batches below it have expired. It is at most `dirty_offset`.
+        start_offset: the log start offset. Batches below it are deleted.
+        needed_batches: the base offsets of the batches whose headers are kept.
     """
 
     __slots__ = (

@@ -1,14 +1,15 @@
-"""How fast compaction may go: as many bytes a second as it is given, and less while others need the processor.
+"""Throttles compaction to a number of bytes per second, and further while the CPU is contended.
 
-A record costs about a microsecond, however small it is, so bytes alone say little about what compaction takes from
-others. Where brokers and clients share few cores, or the event loop is busy, compaction gets a small share of one core.
-It is a fixed one: however busy the machine is, and for however long, compaction goes on.
+A record costs about a microsecond regardless of its size, so bytes alone are a poor measure of the load. When brokers
+and clients share few cores, or the event loop is busy, compaction gets a small share of one core. That share is fixed,
+so compaction always makes progress.
 
-That others need the processor shows in how the event loop fares:
+Contention is detected from the event loop in two ways:
 
-* it is ready to run, and waits for a core: there are too few. Compaction alone, of three brokers on two cores, lets it
-  wait for a tenth of the time at most; a producer that takes what it can get, for a third and more;
-* it runs most of the time. Then whatever takes the interpreter's lock takes it from the loop, on any number of cores.
+* The loop is runnable but waits for a core. With three brokers on two cores, compaction alone makes it wait for at
+  most a tenth of the time, and a producer at full speed for a third or more.
+* The loop runs most of the time. Any other work that takes the interpreter lock then takes it from the loop, on any
+  number of cores.
 """
 
 from __future__ import annotations
@@ -30,11 +31,11 @@ _PAUSE_MS_MIN: Final = 5
 
 
 class CompactionPace:
-    """Says how long to pause after each turn; times are of one monotonic clock.
+    """Computes the pause after each step of compaction. All times come from one monotonic clock.
 
     Args:
-        bytes_per_second_max: read and written together.
-        processor_percent: what compaction gets of one core while others need the processor.
+        bytes_per_second_max: the limit for bytes read and written together.
+        processor_percent: the share of one core that compaction gets while the CPU is contended.
     """
 
     __slots__ = (

@@ -1,4 +1,4 @@
 """Coordinators: replicated state machines on ordinary partitions, written as pure decisions.
 
-`machine` says what every coordinator is to the runtime; each has a package of its own beside it.
+`machine` defines the interface between a coordinator and the runtime. Each kind of coordinator has its own package.
 """

@@ -1,16 +1,16 @@
-"""What a coordinator is: entities whose state is made of records, and handlers that return records and a response.
+"""The interface of a coordinator: entities built from records, and handlers that return records and a response.
 
-The runtime (`broker/coordinators`) gives a handler the entity that its request is about. The handler reads, and returns
-records and a response. The runtime appends the records to the shard's partition; when that succeeded it replays them
-into the entity, and lets the response go when they are committed. The same `replay` rebuilds an entity from storage,
-where the newest value of every key is kept. So an entity in memory is always what its records make of it.
+The runtime (`broker/coordinators`) passes a handler the entity that its request concerns. The handler reads it, and
+returns records and a response. The runtime appends the records to the shard's partition, replays them into the entity
+if the append succeeded, and sends the response when they are committed. The same `replay` rebuilds an entity from the
+store, which keeps the newest value of every key. An entity in memory therefore always equals the result of its records.
 
-Rules a coordinator keeps: a handler changes nothing; time and chance come in as arguments; what a record does depends
-on the record and the entity alone, not on time. What is not in records (sessions, who is connected) belongs to one
-leadership, and is begun anew by `on_loaded`. Source: Kafka's coordinator runtime (KIP-848).
+A coordinator must follow these rules. A handler changes nothing. Time and randomness are arguments. The effect of a
+record depends only on the record and the entity, not on time. State that is not in records (sessions, connections)
+belongs to one leadership, and `on_loaded` resets it. Source: Kafka's coordinator runtime (KIP-848).
 
-A new kind writes `Entity.replay`, `Coordinator.topic` and `new_entity`, `RecordCodec.encode` and `decode`, and its
-handlers. Everything else has a default. An example is in docs/protocol/coordinators.md.
+A new kind implements `Entity.replay`, `Coordinator.topic` and `new_entity`, `RecordCodec.encode` and `decode`, and its
+handlers. Everything else has a default. There is an example in docs/protocol/coordinators.md.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ Response_co = TypeVar("Response_co", covariant=True)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Result(Generic[Record, Response_co]):
-    """What a handler decides.
+    """The decision of a handler.
 
     Args:
-        records: to be appended together, in this order; none for a question.
-        response: for the caller, once the records, and all before them, are committed.
-        wake: members to be told to send a heartbeat, once the records are committed.
-        on_appended: called when the records were appended and replayed: what is not in records (deadlines) changes
-            here. Never called when the append was refused.
+        records: appended together, in this order; empty for a query.
+        response: sent to the caller when these records and all earlier ones are committed.
+        wake: members to prompt for a heartbeat when the records are committed.
+        on_appended: called after the records were appended and replayed, to change unrecorded state such as deadlines.
+            It is not called if the append was rejected.
     """
 
     records: tuple[Record, ...] = ()
@@ -45,7 +45,7 @@ class Result(Generic[Record, Response_co]):
 
 
 class Entity(ABC, Generic[Record]):
-    """Something whose state is a set of records, all under one key: a group, a transactional id, a queue."""
+    """An object whose state is a set of records under one name: a group, a transactional id or a queue."""
 
     @abstractmethod
     def replay(self, record: Record) -> None:
@@ -79,7 +79,7 @@ AnyEntity = TypeVar("AnyEntity")
 
 
 class Coordinator(ABC, Generic[AnyEntity, Record]):
-    """One kind of coordinator; one object per broker, without state of its own but for settings and metadata.
+    """One kind of coordinator. There is one object per broker, with no state except settings and metadata.
 
     Attributes:
         topic: the internal topic whose partitions are its shards.
@@ -110,9 +110,10 @@ _END_OF_NAME: Final = b"\x00"
 
 
 class RecordCodec(ABC, Generic[Record]):
-    """Bytes of a coordinator's records: `prefix(entity)`, then what tells the records of the entity apart.
+    """Encodes a coordinator's records. A key is `prefix(entity)` followed by the part that identifies the record.
 
-    So all records of an entity stand together. Names of entities have no zero byte; the runtime sees to it.
+    All records of an entity are therefore adjacent in the store. The runtime ensures that entity names contain no zero
+    byte.
     """
 
     @abstractmethod

@@ -1,4 +1,4 @@
-"""Queues as pure decisions: which records of a partition a group's workers get, and what becomes of each.
+"""Queues as pure decisions: which records of a partition a group's workers receive, and how each record ends.
 
-Pure; imports `model` only. Start at `queue_partition`.
+This package is pure and imports only `model`. Start reading at `queue_partition`.
 """

@@ -1,7 +1,7 @@
-"""Sessions, what each of them holds, and until when.
+"""Sessions, the records that each of them holds, and when their locks expire.
 
-Records that are handed out together share a lock; one that is renewed gets another. A session that comes back with
-records that this leader has not read yet has a claim to them.
+Records that are acquired together share a lock. A renewed record gets a new one. A session that reconnects with records
+that this leader has not read yet has a claim to them.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ _LOCKS_MIN: Final = 256
 
 
 class Session:
-    """A worker.
+    """The session of one worker.
 
     Attributes:
-        is_alone: it holds a record that nothing else may be held with.
+        is_alone: it holds a record that must not be held together with any other.
     """
 
     __slots__ = ("held_count", "is_alone", "is_ended", "session_id")
@@ -33,11 +33,11 @@ class Session:
 
 
 class Lock:
-    """Records that one session got in one go.
+    """A lock on records that one session acquired together.
 
     Attributes:
-        open_count: how many of them it still holds.
-        acquired_ms, acquired_wall_ms: when, by both clocks.
+        open_count: how many of them the session still holds.
+        acquired_ms, acquired_wall_ms: the time of acquisition, by the monotonic clock and the wall clock.
     """
 
     __slots__ = ("acquired_ms", "acquired_wall_ms", "deadline_ms", "delivery_count", "offsets", "open_count", "session")
@@ -61,11 +61,11 @@ class Lock:
 
 
 class AcquisitionLocks:
-    """See above.
+    """The sessions and locks of one queue partition.
 
     Attributes:
-        held: by offset.
-        claims: by offset; not read yet.
+        held: the lock of each held record, by offset.
+        claims: the locks of records that have not been read yet, by offset.
     """
 
     __slots__ = ("_lock_count", "_locks", "_locks_max", "claims", "held", "sessions")

@@ -1,7 +1,7 @@
-"""Records that have ended otherwise than accepted: what is copied to the dead letters, what waits for an operator.
+"""Records that ended without being accepted, and that wait to be dead-lettered or for an operator's decision.
 
-The dead letters get one batch at a time. Which records it has, and under which producer id and sequence, is stored
-before it is sent, so that whoever leads after a crash sends the same.
+Dead letters are written one batch at a time. The batch's records, producer ID and sequence number are stored before it
+is sent, so that the next leader after a crash sends the same batch.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ REMEMBERED_MAX: Final = 200
 
 
 class Archiver:
-    """See above.
+    """Tracks the ended records of one queue partition.
 
     Attributes:
-        archiving, blocked: unfinished records that ended, by what becomes of them.
-        postponed: those of `archiving` that no batch takes until `resume_postponed`.
-        remembered: finished ones, the oldest first.
-        dead_letters: the batch that is being copied, or with which sequence the next one is.
-        is_changed: since it was written.
+        archiving, blocked: unfinished records that ended, and wait to be dead-lettered or block the queue.
+        postponed: records of `archiving` that no batch takes until `resume_postponed`.
+        remembered: finished records that were not accepted, oldest first.
+        dead_letters: the batch that is being copied, or the sequence number of the next one.
+        is_changed: whether this state has changed since it was last written.
     """
 
     __slots__ = ("_copied", "_waiting", "archiving", "blocked", "dead_letters", "is_changed", "postponed", "remembered")

@@ -1,9 +1,11 @@
-"""The unfinished records of a queue in one partition, and what each of them waits for while nobody has it.
+"""The unfinished records of a queue partition, and what each of them waits for while no worker holds it.
 
-A record that nobody has is in one place: ready; ready to be handed out alone; delayed; behind an earlier one with its
-key; resting, until it is written how its last delivery ended; or out, since it ended otherwise than accepted or belongs
-to a transaction. Only what is written makes way for others. A leader that dies would otherwise have handed out a record
-before the one that its successor begins with, or be followed by one that counts deliveries anew.
+A record that no worker holds is in exactly one state: ready; ready to be delivered alone; delayed; behind an earlier
+record with its key; resting until the outcome of its last delivery is written; or out, because it ended without being
+accepted or belongs to a transaction.
+
+Only a written outcome lets other records proceed. Otherwise, a leader that crashes could have delivered a record ahead
+of the one with which its successor starts, or the successor could count deliveries again from an older number.
 """
 
 from __future__ import annotations
@@ -27,11 +29,11 @@ _STALE_EXPIRIES_MIN: Final = 1_024
 
 
 class Backlog:
-    """See above.
+    """The unfinished records of one queue partition.
 
     Attributes:
-        alone: records that are to be handed out alone.
-        delayed: by offset, until when by the wall clock.
+        alone: records that must be delivered alone.
+        delayed: the wall-clock time until which each delayed record waits, by offset.
     """
 
     def __init__(self, progress: QueueProgress, states: Sequence[QueueRecordState], *, is_ordered: bool) -> None:

@@ -1,7 +1,7 @@
-"""Delays are lengths of time: they neither end nor grow when somebody sets the wall clock.
+"""Keeps the length of delays constant when the wall clock is changed.
 
-What is stored of a delay is its end by the wall clock, since that is all that two leaders have in common. So whoever
-holds the queue moves the ends with the clock, and a new leader lets no record wait for longer than its delay.
+A delay is stored as its end by the wall clock, because two leaders share no other clock. The current leader therefore
+shifts these times when its wall clock jumps, and a new leader never lets a record wait longer than its delay.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ JUMP_MS: Final = 100
 
 
 class ClockJumps:
-    """Compares the wall clock with the one that only goes forward."""
+    """Detects jumps of the wall clock by comparing it with the monotonic clock."""
 
     __slots__ = ("_ahead_ms", "_backlog")
 

@@ -1,4 +1,4 @@
-"""What has happened to the records of a queue, added up."""
+"""Counters of what has happened to the records of a queue."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ QUEUES_MAX: Final = 10_000
 
 @dataclass(slots=True)
 class QueueCounts:
-    """All of them only grow. Of deliveries, those count that this leader has begun.
+    """Counters that only grow. Deliveries are counted by the leader that started them.
 
     Attributes:
-        redelivered: those of `delivered` that were not a record's first one.
-        returned: deliveries that the worker did not want, or never got.
-        lost: deliveries that ended with a lost worker, or with a lock that ran out.
-        dead_lettered: records that are in the dead letters now.
-        dropped: records that were given up.
+        redelivered: deliveries in `delivered` that were not a record's first.
+        returned: deliveries that the worker returned or never received.
+        lost: deliveries that ended with a lost worker or an expired lock.
+        dead_lettered: records that were written to the dead-letter topic.
+        dropped: records that were discarded.
     """
 
     delivered: int = 0
@@ -32,7 +32,7 @@ class QueueCounts:
 
 
 class CountBook:
-    """The counts of many queues, by group and topic; those that were begun first make way for new ones."""
+    """The counters of many queues, by group and topic. The oldest entries are evicted to make room for new ones."""
 
     def __init__(self) -> None:
         self.by_queue: dict[tuple[str, str], QueueCounts] = {}

@@ -1,4 +1,4 @@
-"""What workers are given of a queue, what they say of it, and what others may know."""
+"""The values of a queue: deliveries to workers, their settlements, and descriptions for operators."""
 
 from __future__ import annotations
 
@@ -13,11 +13,12 @@ RecordState = Literal["available", "in_flight", "delayed", "archiving", "blocked
 
 
 class Delivery(NamedTuple):
-    """Records that are delivered alike. Those between the two offsets that were not acquired do not belong to it.
+    """Records with the same delivery details. Records between the two offsets that were not acquired are not part of
+    it.
 
     Attributes:
-        delivery_count: this one included.
-        failure_count: how many of those before ended with a failure, or with a worker that was lost.
+        delivery_count: the number of deliveries, including this one.
+        failure_count: how many earlier deliveries ended with a failure or a lost worker.
     """
 
     first_offset: int
@@ -28,22 +29,22 @@ class Delivery(NamedTuple):
 
 
 class Acquired(NamedTuple):
-    """What a session got; both ascending, and no offset is in two deliveries."""
+    """The records that a session acquired. Both lists are ascending, and no offset is in two deliveries."""
 
     offsets: list[int]
     deliveries: list[Delivery]
 
 
 class Settlement(NamedTuple):
-    """How deliveries ended, or that they go on.
+    """The outcome of some deliveries, or the renewal of their locks.
 
     Attributes:
-        offsets: exactly these; a `range` is one.
-        delivery_count: as they were delivered.
-        is_returned: with "release": the worker just does not want it, which counts as no failure.
-        delay_ms: with "release"; None: as the policy says.
-        error: a short name by which the policy may decide.
-        reason: for people.
+        offsets: the exact offsets; may be a `range`.
+        delivery_count: the count with which they were delivered.
+        is_returned: for "release", the worker returns the records unprocessed, which is not a failure.
+        delay_ms: for "release", the delay before the next delivery. With None, the policy decides.
+        error: a short error name that the policy can match.
+        reason: a human-readable explanation.
     """
 
     offsets: Sequence[int]
@@ -56,7 +57,7 @@ class Settlement(NamedTuple):
 
 
 class Refusal(NamedTuple):
-    """Records that could not be settled as asked (`InvalidRecordState`); both ends included."""
+    """Records that could not be settled as requested (`InvalidRecordState`); both ends are inclusive."""
 
     first_offset: int
     last_offset: int
@@ -67,8 +68,8 @@ class RecordDescription(NamedTuple):
     """An unfinished record.
 
     Attributes:
-        not_before_ms: wall clock; 0: now.
-        session_id: who has it; empty: nobody.
+        not_before_ms: the earliest next delivery by the wall clock; 0 means now.
+        session_id: the session that holds it; empty if none does.
     """
 
     state: RecordState
@@ -81,14 +82,14 @@ class RecordDescription(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueueDescription:
-    """A queue in one partition, at one moment.
+    """A snapshot of a queue in one partition.
 
     Attributes:
-        depth: unfinished records; offsets that have not been read count as one each.
-        set_aside_count: records that are kept one by one, since the start offset has passed them.
-        is_full: too many of them: new records are taken when some have ended.
-        blocked_offset: the queue stands still here until an operator decides.
-        oldest_offset: of the unfinished records; None: there is none.
+        depth: the number of unfinished records. Each offset that has not been read counts as one.
+        set_aside_count: records that are tracked individually, because the start offset has passed them.
+        is_full: there are too many of those, so new records wait until some have finished.
+        blocked_offset: the record that blocks the queue until an operator decides.
+        oldest_offset: the oldest unfinished record; None if there is none.
     """
 
     start_offset: int

@@ -1,7 +1,7 @@
-"""Records that are kept one by one, and what of them is stored.
+"""Records that are tracked individually, and their stored state.
 
-Those are the ones that have failed or were returned, and those that the start offset had to pass. A history changes
-when a delivery has ended, not when one begins.
+These are records that have failed or were returned, and records that the start offset had to pass. A history changes
+when a delivery ends, not when it starts.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from logcluster.model.transactions import TransactionIdentity
 
 
 class DeliveryHistory:
-    """A `QueueRecordState` in the making; see there."""
+    """The mutable form of a `QueueRecordState`, which documents the fields."""
 
     __slots__ = (
         "delay_ms",
@@ -85,10 +85,10 @@ class DeliveryHistory:
 
 
 class DeliveryStates:
-    """All of one queue, and which of them the next write has to contain.
+    """The delivery histories of one queue, and which of them the next write must contain.
 
     Attributes:
-        kept: by offset.
+        kept: the histories by offset.
         offsets: the keys of `kept`, for ordered access.
     """
 

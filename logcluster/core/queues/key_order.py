@@ -1,7 +1,7 @@
-"""Whose turn it is among records with the same key: the first that is not finished.
+"""Orders records with the same key: only the first unfinished one may be delivered.
 
-The records of a key are a chain of offsets. A record that is finished before its turn stays in the chain until the turn
-comes to it. Keys are known by a hash; two keys that share one wait for each other, which is harmless.
+The records of a key form a chain of offsets. A record that finishes early stays in the chain until it reaches the head.
+Keys are identified by a hash. Two keys with the same hash wait for each other, which is harmless.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ from logcluster.model.invariants import InvariantViolation
 
 
 class KeyOrder:
-    """See above.
+    """The chains of unfinished records, one per key.
 
     Args:
-        is_kept: False: every record has its turn at once; keys are only remembered.
+        is_kept: whether order is enforced. If not, every record is available at once, and keys are only remembered.
 
     Attributes:
-        waiting: offsets whose turn has not come.
+        waiting: offsets that wait for an earlier record with their key.
     """
 
     __slots__ = ("_gone", "_is_kept", "_keys", "_last", "_next", "waiting")

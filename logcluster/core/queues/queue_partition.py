@@ -1,11 +1,11 @@
-"""One group's queue in one partition, under one leadership: who has which record, and what becomes of it.
+"""One group's queue in one partition under one leadership: which session holds which record, and how each record ends.
 
-No I/O, no clock and no chance of its own. Times called `now_ms` are of a clock that only goes forward (locks), those
-called `wall_ms` are of the wall clock (delays, time to live). Whoever hosts a queue
+This module has no I/O, clock or randomness of its own. Times named `now_ms` are monotonic and used for locks. Times
+named `wall_ms` are wall-clock times, used for delays and time to live. The caller must:
 
-- reads the log from `read_offset` while there is `room()`, and gives the records to `add()`;
-- writes what `take_change()` gives, one write at a time, and says how it went, which it has to find out;
-- answers a settlement when `written_change` has reached what `pending_change` was after `settle()`.
+- read the log from `read_offset` while there is `room()`, and pass the records to `add()`;
+- write the result of `take_change()`, one write at a time, then determine and report its outcome;
+- respond to a settlement when `written_change` reaches the value that `pending_change` had after `settle()`.
 """
 
 from __future__ import annotations
@@ -52,24 +52,24 @@ _NOTHING: Final = Acquired([], [])
 
 
 class QueuePartitionState:
-    """See above.
+    """The state machine of one queue partition.
 
     Args:
-        stored: what was written last.
-        start_offset: where the queue begins if nothing was.
-        end_offset: see below.
-        random: from 0 to 1, for jitter.
-        now_ms: the queue hands nothing out until as many sessions are there as there were, or for a second.
-        counts: where it adds up what happens to records.
-        first_partition_count: see `QueueProgress`; stored if nothing was.
+        stored: the state that was written last.
+        start_offset: where the queue starts if no state was written.
+        end_offset: see the attribute.
+        random: returns a number from 0 to 1, for jitter.
+        now_ms: the current time. Nothing is delivered until the previous number of sessions is back, or for one second.
+        counts: the counters to update.
+        first_partition_count: see `QueueProgress`. It is used only if no state was written.
         idle_ms_max: see `Idleness`.
 
     Attributes:
-        end_offset: where the readable log ends; to be kept up to date from outside.
+        end_offset: the end of the readable log. The caller keeps it up to date.
         has_abandoned: expired records have been dropped because the queue has no workers.
-        log_start_offset: as last given to `forget_deleted`.
+        log_start_offset: the value last passed to `forget_deleted`.
         written_change: the number of the last change that was written.
-        transactions: with records that are accepted when they are committed.
+        transactions: the records that are accepted when their transaction commits.
     """
 
     def __init__(

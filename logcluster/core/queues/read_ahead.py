@@ -1,4 +1,4 @@
-"""How far a queue reads ahead of what is finished, and how slow records are kept from holding that up."""
+"""Limits how far a queue reads ahead of its finished records, and keeps slow records from blocking that."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ PAUSE_MS_MAX: Final = 60_000
 
 
 class ReadAhead:
-    """See above.
+    """Decides how many more records a queue reads.
 
     Attributes:
-        active_ms: when a record was handed out or accepted last.
-        open_count_max: of records in the window.
+        active_ms: when a record was last delivered or accepted.
+        open_count_max: the limit for open records in the window.
     """
 
     __slots__ = (

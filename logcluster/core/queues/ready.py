@@ -1,4 +1,4 @@
-"""Records that can be handed out, in the order in which that is to happen."""
+"""Records that are available for delivery, in delivery order."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ _MARKED_MIN: Final = 1_024
 
 
 class ReadyRecords:
-    """A row of offsets. One that is taken out of the middle stays in the row, marked, until it comes to the front."""
+    """A FIFO of offsets.
+
+    An offset that is removed from the middle is only marked, and is dropped when it reaches the head.
+    """
 
     __slots__ = ("_marked", "_row")
 

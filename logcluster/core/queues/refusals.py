@@ -1,4 +1,4 @@
-"""What a worker is told that settles a delivery which is over; often one that asks again after a lost answer."""
+"""The response to a settlement of a delivery that has already ended, which is often a retry after a lost response."""
 
 from __future__ import annotations
 

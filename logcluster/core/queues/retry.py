@@ -1,4 +1,4 @@
-"""What becomes of a record that has failed: how long it waits, or how it ends."""
+"""The retry policy for a failed record: how long it waits, or how it ends."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Records that workers have accepted in transactions which nobody has ended yet: in nobody's hands, and not finished.
+"""Records that workers have accepted in open transactions. They are neither held by a worker nor finished.
 
-A record is accepted by one transaction at a time, and only if nobody else has it or has finished it. So of all that was
-sent because of it, one worker's counts.
+Only one transaction at a time can accept a record, and only if no other worker holds it or has finished it. As a
+result, the output of only one worker is committed for each record.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from logcluster.model.transactions import Outcome, TransactionIdentity
 
 
 class TransactionalAccepts:
-    """See above; the histories of the records say which transaction each belongs to."""
+    """The transactional accepts of one queue partition. Each record's history names its transaction."""
 
     __slots__ = ("_accepted", "_backlog", "_locks")
 

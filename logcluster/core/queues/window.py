@@ -1,7 +1,7 @@
-"""Which offsets of a partition a queue is done with: one byte each, from the start offset on.
+"""Tracks which offsets of a partition a queue has passed, with one byte per offset from the start offset on.
 
-An offset is passed when its record is finished or is kept one by one, or when there is none. The start offset is the
-first that is not passed. Some offsets may be known as passed before they are read: a former leader wrote it down.
+An offset is passed when its record is finished, is tracked individually, or does not exist. The start offset is the
+first offset that is not passed. An offset can be known as passed before it is read, if a former leader stored that.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from logcluster.model.invariants import InvariantViolation
 
 
 class Window:
-    """See above.
+    """The passed and open offsets of one queue partition.
 
     Attributes:
-        start_offset: everything below is passed.
-        read_offset: what is to be read next.
-        open_count: records that were read and are not passed.
+        start_offset: all offsets below it are passed.
+        read_offset: the next offset to read.
+        open_count: the number of records that were read and are not passed.
     """
 
     __slots__ = ("_passed", "open_count", "read_offset", "start_offset")

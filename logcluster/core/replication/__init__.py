@@ -1,4 +1,5 @@
-"""Replication of one partition as pure decisions: what is committed, who is in sync, what to cut, what is a retry.
+"""Replication of one partition as pure decisions: the high watermark, the ISR, truncation and duplicate detection.
 
-Pure; imports `core.metadata` and `model` only. Start at `leader`, then `follower`, then `producer_state`.
+This package is pure and imports only `core.metadata` and `model`. Read `leader` first, then `follower`, then
+`producer_state`.
 """

@@ -1,8 +1,8 @@
-"""The aborted transactions whose markers stand in one stretch of a log: what readers of committed records leave out.
+"""The aborted transactions whose markers lie in one range of a log. Readers of committed records skip them.
 
-Markers say themselves where their transaction began, so a stretch is described by its own batches. Three flat columns
-in the order of markers, so that a look-up is a bisection. They grow on the event loop while a reader on another thread
-searches: the searched column grows last.
+Each marker states where its transaction started, so a range is described by its own batches. The index is three flat
+columns in marker order, and a lookup is a binary search. The columns grow on the event loop while a reader on another
+thread may be searching, so the searched column grows last.
 """
 
 from __future__ import annotations
@@ -15,18 +15,18 @@ from logcluster.record.control import ControlRecord, ControlType
 
 
 class AbortedTransaction(NamedTuple):
-    """From this offset on, up to its marker, no transactional record of this producer counts."""
+    """The transactional records of this producer, from this offset up to the marker, are aborted."""
 
     producer_id: int
     first_offset: int
 
 
 class AbortedTransactions:
-    """See the top of the file.
+    """The index of aborted transactions for one range of a log.
 
     Attributes:
-        stable_offset: every transaction that began below it has ended within this stretch, or before; -1 when nothing
-            ended here.
+        stable_offset: every transaction that started below it has ended in this range or earlier; -1 if none ended
+        here.
     """
 
     __slots__ = ("_first_offsets", "_marker_offsets", "_producer_ids", "stable_offset")

@@ -1,11 +1,11 @@
-"""What a follower of one partition decides: where it goes on, what it cuts, what it knows to be committed.
+"""The decisions of a partition's follower: where it resumes, what it truncates, and what it knows to be committed.
 
-Truncation is by leader epochs only and never by the high watermark (KIP-101); when leader and follower do not know the
-same epoch, the follower cuts to the end of its largest smaller one and asks again (KIP-279). The high watermark is the
-leader's, bounded by this log's end; it only goes back together with a truncation.
+Truncation uses only leader epochs, never the high watermark (KIP-101). If the follower does not know the leader's
+epoch, it truncates to the end of its largest smaller epoch and sends its position again (KIP-279). The high watermark
+is the leader's, limited to this log's end. It decreases only together with a truncation.
 
-Neighbours: `model.epochs` holds the history, `broker.replication.stream` talks to the leader. Rules:
-docs/protocol/replication.md, KAFKA-7414 (out of range is never fatal).
+Related modules: `model.epochs` holds the history, and `broker.replication.stream` communicates with the leader. The
+rules are in docs/protocol/replication.md. An offset out of range is never fatal (KAFKA-7414).
 """
 
 from __future__ import annotations
@@ -19,7 +19,9 @@ from logcluster.model.probes import probe
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Position:
-    """Where a follower asks to go on: its log end and the epoch of its last record (None: nothing there)."""
+    """The position from which a follower fetches: its log end, and the epoch of its last record (None for an empty
+    log).
+    """
 
     fetch_offset: int
     last_epoch: int | None
@@ -28,7 +30,9 @@ class Position:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Truncate:
-    """Cut the log to `offset`, then ask again; `is_below_high_watermark` is possible only after an unclean election."""
+    """Truncate the log to `offset` and subscribe again. `is_below_high_watermark` occurs only after an unclean
+    election.
+    """
 
     offset: int
     is_below_high_watermark: bool
@@ -36,14 +40,14 @@ class Truncate:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Restart:
-    """Drop everything and begin at `offset`: the leader no longer has what comes next."""
+    """Discard the log and start at `offset`, because the leader no longer has the next records."""
 
     offset: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AskAgain:
-    """Nothing to change: the answer was overtaken by events."""
+    """Subscribe again without any change, because the response is outdated."""
 
 
 FollowerDecision = Truncate | Restart | AskAgain

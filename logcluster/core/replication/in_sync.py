@@ -1,7 +1,7 @@
-"""Words of the in-sync set: the progress of a remote replica, a proposed change, what an answer to it means.
+"""The values of the ISR protocol: a remote replica's progress, a proposed change, and the reaction to its response.
 
-Used by `core.replication.leader`, which decides, and by the rim, which sends. Sources: KIP-497, Kafka's Replica.scala
-(behaviour only).
+`core.replication.leader` makes the decisions, and the broker sends the requests. Sources: KIP-497 and Kafka's
+Replica.scala (behavior only).
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from logcluster.model.disk_space_level import DiskSpaceLevel
 
 
 class ReplicaProgress:
-    """How far one remote replica is, as it reported itself.
+    """The progress that one remote replica has reported.
 
-    `last_caught_up_ms` is the latest time known at which the replica held everything the leader had *at that time*.
-    A mark (leader's end, time) is kept until the replica reaches it; this is Kafka's rule of the previous fetch, made
-    independent of how many reports are under way at once. Without it a healthy follower under steady writes, which is
-    never exactly at the end, would drop out.
+    `last_caught_up_ms` is the latest known time at which the replica held everything that the leader had *at that
+    time*. A mark (the leader's end offset and the time) is kept until the replica reaches it. This is Kafka's
+    previous-fetch rule, made independent of the number of reports in flight. Without it, a healthy follower would drop
+    out of the ISR under steady writes, because it is never exactly at the end.
     """
 
     __slots__ = (
@@ -52,7 +52,7 @@ class ReplicaProgress:
 
 
 class ProposalKind(Enum):
-    """Why the in-sync set shall change."""
+    """The reason for a change of the ISR."""
 
     EXPAND = "expand"
     SHRINK = "shrink"
@@ -63,7 +63,7 @@ class ProposalKind(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IsrProposal:
-    """A change of the in-sync set on its way to the controller; `partition_epoch` is the version it builds on."""
+    """An ISR change for the controller. `partition_epoch` is the version on which it is based."""
 
     kind: ProposalKind
     leader_epoch: int
@@ -73,7 +73,7 @@ class IsrProposal:
 
 
 class AlterReaction(Enum):
-    """What the driver does after the controller answered a proposal."""
+    """The action that the driver takes after the controller has responded to a proposal."""
 
     APPLIED = "applied"
     RETRY = "retry"
@@ -86,11 +86,11 @@ class AlterReaction(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaderSettings:
-    """What the leader role needs to know besides the partition itself.
+    """The inputs of the leader role other than the partition itself.
 
     Args:
-        active_broker_epochs: a live view (the caller keeps it current) of the brokers that are neither fenced nor
-            shutting down, with the epochs of their registrations.
+        active_broker_epochs: the registration epochs of the brokers that are neither fenced nor shutting down. This is
+            a live view that the caller keeps up to date.
     """
 
     local_broker_id: int

@@ -1,17 +1,23 @@
-"""What the leader of one partition knows and decides.
+"""The state and decisions of a partition's leader.
 
-Owns: the progress of every remote replica, the committed in-sync set with at most one change in flight, and the high
-watermark. Invariants: the high watermark never goes back and never passes this log's end; it only advances while the
-committed in-sync set has its minimum size, and only to what every member of the *maximal* set reported (committed set
-plus proposed newcomers; a proposed leaver still counts), so that an unanswered change can only make commitment harder.
-A newcomer that was refused after an unknown outcome stays in that set (it is in doubt): a copy of the proposal may
-still arrive, when it is eligible again. Only a newer partition epoch ends the doubt; a `SETTLE` proposal brings it.
+It owns the progress of every remote replica, the committed ISR with at most one change in flight, and the high
+watermark.
 
-A report is an acknowledgement: "I hold everything below". With `flush.mode=sync` it is the flushed offset, with `async`
-the log end; this file does not care which, and the same number decides who may join.
+Invariants: the high watermark never decreases and never passes this log's end. It advances only while the committed ISR
+has its minimum size, and only to an offset that every member of the *maximal* ISR has reported. The maximal ISR is the
+committed one plus proposed additions, and a replica proposed for removal still counts. A pending change can therefore
+only make commits harder.
 
-Neighbours: `broker.replication.leadership` performs what it decides; `follower` is the other role.
-Sources: KIP-497, KIP-841, KIP-903, KIP-966; kafka/cluster/Partition.scala and Replica.scala (behaviour only).
+A replica whose addition was rejected after an unknown outcome is in doubt and stays in the maximal ISR, because a copy
+of the proposal may still arrive when the replica is eligible again. Only a newer partition epoch resolves the doubt. A
+`SETTLE` proposal creates one.
+
+A report acknowledges that the replica holds everything below an offset. That is the flushed offset with
+`flush.mode=sync`, and the log end with `async`. This module treats both alike, and uses the same number to decide which
+replicas may join the ISR.
+
+Related modules: `broker.replication.leadership` carries out the decisions, and `follower` is the other role. Sources:
+KIP-497, KIP-841, KIP-903, KIP-966; kafka/cluster/Partition.scala and Replica.scala (behavior only).
 """
 
 from __future__ import annotations
@@ -52,9 +58,9 @@ class LeaderState:
 
     Args:
         registration: the committed state of the partition, which names this broker as leader.
-        log_end_offset: this log's end at election; the start of this leader epoch.
-        reported_offset: what of the own log counts as held.
-        high_watermark: the one this replica knew before; kept, never raised by the election.
+        log_end_offset: this log's end at the election, which is the start of this leader epoch.
+        reported_offset: the offset below which this replica's own log counts as held.
+        high_watermark: the value that this replica knew before. The election keeps it and never raises it.
     """
 
     __slots__ = (

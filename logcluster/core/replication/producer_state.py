@@ -1,18 +1,21 @@
-"""What one replica of a partition remembers of its producers, so that a retry never appends twice.
+"""The producer state of one replica, which ensures that a retried batch is never appended twice.
 
-For every producer id: the producer epoch and the last five batches (sequence range, offsets, timestamp). The leader
-checks against it before an append; every replica records what was appended, so that a failover knows the same. It is
-rebuilt by replaying batch headers, shortened by a snapshot beside the log that keeps all five batches.
+For every producer ID, it holds the producer epoch and the last five batches (sequence range, offsets and timestamp).
+The leader checks it before an append. Every replica records its appends, so a new leader has the same state. It is
+rebuilt by replaying batch headers, starting from a snapshot beside the log that contains all five batches.
 
-Invariants: batches of a producer are ascending in offset; a known epoch never goes back except by truncation; memory is
-bounded (`producers_max`, least recently used first out, counted in `evicted_count`).
+Invariants: a producer's batches ascend by offset. A known epoch decreases only through truncation. Memory is bounded by
+`producers_max`: the least recently used producer is evicted and counted in `evicted_count`.
 
-Order of checks: docs/protocol/producer.md. Sources: KIP-98, KIP-360, KAFKA-9144 (expiry must not lower a known epoch
-while a batch may be under way: it is by the time since this process last saw the producer, a day by default). That time
-is on the monotonic clock and never leaves the process: a wall clock that jumps, as when NTP corrects one that began in
-1970, would forget everyone at once, and a retry would be appended twice. A producer with an open transaction is never
-forgotten: its entry is pinned. After the marker its epoch may be forgotten in time, because nothing opens a transaction
-here but its coordinator's word, and that one knows which are over.
+Expiry must not lower a known epoch while a batch may be in flight (KAFKA-9144), so it counts from when this process
+last saw the producer, and takes a day by default. That time is monotonic and never leaves the process. A wall clock can
+jump, as when NTP corrects one that started in 1970. All producers would then expire at once, and a retry would be
+appended twice.
+
+A producer with an open transaction is pinned and never expires. After the marker, its epoch may expire, because only
+the coordinator can open a transaction here, and it knows which ones have ended.
+
+The order of checks is in docs/protocol/producer.md. Sources: KIP-98, KIP-360.
 """
 
 from __future__ import annotations
@@ -66,7 +69,7 @@ class ProducerBatch(NamedTuple):
 
 
 class ProducerEntry:
-    """What is known of one producer id."""
+    """The state of one producer ID."""
 
     __slots__ = (
         "batches", "coordinator_epoch", "is_pinned", "last_seen_ms", "marker_number", "marker_offset", "producer_epoch",

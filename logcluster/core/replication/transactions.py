@@ -1,15 +1,15 @@
-"""Which transactions are open in one log, and below which offset everything is decided.
+"""Tracks the open transactions of one log, and the offset below which all transactions are decided.
 
-Every replica keeps it, from the batches it appends: a transaction opens with its first batch here, and ends with its
-marker. It belongs to `ProducerStates`, is kept in the same snapshots and rebuilt with them.
+Every replica derives this state from the batches that it appends. A transaction opens with its first batch in this log,
+and ends with its marker. The state belongs to `ProducerStates`, and is stored in and rebuilt from the same snapshots.
 
-Invariants: a transaction is known by producer id, of which one at a time is open here; what is open lies in the order
-of offsets; the last stable offset never passes the first record of a transaction that is open, or whose marker is not
-committed yet.
+Invariants: a transaction is identified by its producer ID, which has at most one open transaction here. Open
+transactions are ordered by offset. The last stable offset never passes the first record of a transaction that is open
+or whose marker is not committed yet.
 
-`Enrolments` is what the leader knows beyond that: which transactions may open. The coordinator says so, and a marker of
-the producer takes it back, also while the question is on its way. Otherwise an answer that comes late, after the
-transaction was aborted, would open one here that nobody ends (KAFKA-14402). Sources: KIP-98, KIP-890.
+`Enrolments` is additional state of the leader: the transactions that may open. The coordinator grants this, and a
+marker of the producer revokes it, even while the request is in flight. Otherwise, a response that arrives after the
+transaction was aborted would open a transaction that never ends (KAFKA-14402). Sources: KIP-98, KIP-890.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class OpenTransaction(NamedTuple):
 
 
 class EndedTransaction(NamedTuple):
-    """A transaction whose marker is in the log, perhaps not committed."""
+    """A transaction whose marker is in the log, but may not be committed yet."""
 
     first_offset: int
     marker_offset: int
@@ -40,8 +40,8 @@ class TransactionStates:
     """The transactions of one log.
 
     Attributes:
-        open: by producer id, in the order of their first offsets.
-        last_marker_offset: of the newest marker that was seen; -1 when there was none.
+        open: by producer ID, in the order of their first offsets.
+        last_marker_offset: the offset of the newest known marker; -1 if there was none.
     """
 
     __slots__ = ("_ended", "last_marker_offset", "open")
@@ -116,12 +116,12 @@ class TransactionStates:
 
 
 class Enrolment:
-    """One question to a coordinator, whether a transaction may write here; compared by identity.
+    """One request to a coordinator for permission to open a transaction in this partition; compared by identity.
 
     Attributes:
-        first_sequence: of the first batch that was to open the transaction; none behind it may.
-        number: of the transaction, see `TransactionIdentity`; known when it `is_granted`.
-        is_unanswered: nobody waits for the answer any more, which never came.
+        first_sequence: the sequence number of the first batch that tried to open the transaction. No later batch may.
+        number: the transaction's number (see `TransactionIdentity`), known once `is_granted` is set.
+        is_unanswered: the response never arrived, and no caller waits for it any longer.
     """
 
     __slots__ = ("_ended_number", "first_sequence", "is_granted", "is_unanswered", "number", "producer_epoch")
@@ -146,7 +146,7 @@ class Enrolment:
 
 
 class Enrolments:
-    """Which transactions may open in a partition, as long as one leadership lasts."""
+    """The transactions that may open in a partition during one leadership."""
 
     __slots__ = ("_by_producer",)
 

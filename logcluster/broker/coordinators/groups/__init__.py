@@ -1,1 +1,1 @@
-"""Consumer groups on one broker: `host` is what the API calls; decisions are in `core/coordinators/groups`."""
+"""Consumer groups on one broker. Requests enter through `host`, and `core/coordinators/groups` makes the decisions."""

@@ -1,8 +1,8 @@
-"""Members of classic groups on one broker: their requests may have to wait until others have come, or have answered.
+"""Members of classic groups on one broker, whose requests may have to wait for other members.
 
-Who has to wait is woken by what the coordinator decides (`Result.wake`), and asks again. So there is one place that
-knows the answer, and nothing to be kept in step. When the caller is gone, or its time is over, the coordinator is told:
-a member whose connection broke holds up nobody.
+A waiting request is woken by a decision of the coordinator (`Result.wake`), and is then submitted again. Only the
+coordinator computes responses, so there is no second state to keep consistent. The coordinator is notified when the
+caller disconnects or times out, so a member with a broken connection does not delay the group.
 """
 
 from __future__ import annotations
@@ -38,10 +38,10 @@ GroupHandler = Callable[[Group, int, int], Result[GroupStateRecord, Answer]]
 
 
 class ClassicMembers(Listener):
-    """See the top of the file; a listener of the runtime.
+    """Serves the requests of classic group members, as a listener of the runtime.
 
     Args:
-        random_id: gives 16 bytes that no other call returns.
+        random_id: returns 16 unique bytes.
     """
 
     def __init__(

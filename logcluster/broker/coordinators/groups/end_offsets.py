@@ -1,8 +1,8 @@
-"""Where the logs end whose offsets are committed: so that an offset which no record can have is refused.
+"""Looks up log end offsets, so that a commit of an offset beyond the end of its log is rejected.
 
-A replica here answers for everything below its high watermark, which is what commits in order are about. Only for an
-offset beyond that is the leader asked. When nobody can be asked the offset is taken: a group that cannot commit while
-a partition has no leader would be worse.
+A local replica confirms any offset below its high watermark, which covers ordinary commits. The leader is contacted
+only for a higher offset. If the leader is unavailable, the offset is accepted, because a group must be able to commit
+while a partition has no leader.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ ASK_TIMEOUT_MS: Final = 1_000
 
 
 class EndOffsets:
-    """Looks ends up."""
+    """Finds the end offsets of the partitions in an offset commit."""
 
     def __init__(self, replicas: Replicas, channels: Channels, image: Callable[[], MetadataImage]) -> None:
         self._replicas = replicas

@@ -1,4 +1,4 @@
-"""Groups on one broker: what the API calls, carried to the shard that has the group, and back."""
+"""Routes group requests on one broker to the shard that owns the group."""
 
 from __future__ import annotations
 
@@ -57,13 +57,13 @@ GroupHandler = Callable[[Group, int, int], Result[GroupStateRecord, Answer]]
 
 
 class LocalGroupHost(Listener):
-    """See the top of the file; a listener of the runtime, so as to wake members.
+    """The groups that this broker coordinates. It listens to the runtime in order to wake members.
 
     Args:
-        topics: what the coordinator knows of topics now.
-        classic: serves members of Kafka's classic protocol.
-        sweep_interval_ms: how often offsets that have grown old are looked for.
-        add_to_transaction: asks the coordinator of a transaction; None: no offsets are taken with one.
+        topics: returns the coordinator's current view of topics.
+        classic: serves members that use Kafka's classic protocol.
+        sweep_interval_ms: the time between two searches for expired offsets.
+        add_to_transaction: contacts a transaction's coordinator. With None, transactional commits are rejected.
     """
 
     def __init__(

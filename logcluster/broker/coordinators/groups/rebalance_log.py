@@ -1,6 +1,6 @@
-"""What is logged of groups: their partitions were given out anew, and why; once for each change, when it is committed.
+"""Logs each rebalance of a group and its reason once, when it is committed.
 
-The whole history of a group, with every member that came and went, is in the group itself: `logcluster group events`.
+The group itself stores its full history, including every member that joined or left: see `logcluster group events`.
 """
 
 from __future__ import annotations

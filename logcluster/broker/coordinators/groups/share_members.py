@@ -20,13 +20,14 @@ from logcluster.runtime.clock import Clock
 
 
 class LocalShareMembers(Listener):
-    """See the top of the file; a listener of the runtime, whose shards say which groups are coordinated here.
+    """The share group members on this broker. It listens to the runtime, whose shards determine the groups coordinated
+    here.
 
     Args:
-        topics: what is known of topics now.
+        topics: returns the current view of topics.
 
     Attributes:
-        heartbeat_interval_ms: how often members are asked to send one.
+        heartbeat_interval_ms: the heartbeat interval that is sent to members.
     """
 
     def __init__(

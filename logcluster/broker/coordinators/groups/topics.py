@@ -1,7 +1,7 @@
-"""What the group coordinator knows of topics: one metadata image, and regular expressions matched against its names.
+"""The group coordinator's view of topics: one metadata image, and regular expressions matched against its topic names.
 
-RE2 matches in time linear in the name, so that no member's expression can hold up the broker; what it cannot do
-(look-around, back references) is refused when the member says it.
+RE2 matches in time linear in the length of the name, so no member's expression can stall the broker. Features that RE2
+lacks (lookaround, backreferences) are rejected when the member subscribes.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class GroupTopics:
     """Implements `requests.Topics` on one image.
 
     Args:
-        authorizer: decides by the image's rules.
+        authorizer: applies the image's ACLs.
     """
 
     def __init__(self, image: MetadataImage, authorizer: Authorizer) -> None:
@@ -96,7 +96,7 @@ class GroupTopics:
 
 
 class CurrentTopics:
-    """Gives the view of the newest image; made once per image."""
+    """Returns the view of the newest image, which is built once per image."""
 
     def __init__(self, image: Callable[[], MetadataImage]) -> None:
         self._image = image

@@ -1,9 +1,9 @@
-"""Offsets that come with a transaction: the group is added to it first, and a late answer to that counts no more.
+"""Transactional offset commits: the group is added to the transaction first, and a late confirmation is ignored.
 
-The first offsets of a transaction make the group part of it: its coordinator is asked, and only then are they held
-back. So it knows whom to tell of the end. While the question is on its way the transaction may end, or the group get
-another coordinator. An `Enrolment` notices both. Without it, offsets would be held back for a transaction that ended
-before, and nobody would ever release them.
+The first offsets of a transaction become pending only after the transaction's coordinator has added the group, so the
+coordinator knows that it must send the outcome there. While that request is in flight, the transaction may end or the
+group may move to another coordinator. An `Enrolment` detects both. Without it, offsets could stay pending forever for a
+transaction that has already ended.
 """
 
 from __future__ import annotations
@@ -32,11 +32,12 @@ from logcluster.runtime.clock import Clock
 
 
 class Enrolment:
-    """A commit that adds its group to a transaction, from before the question until the offsets are held back.
+    """A commit that is adding its group to a transaction. It exists from before that request until the offsets are
+    pending.
 
     Attributes:
-        leadership: of the group's shard when the question was asked.
-        ended: the newest transaction of the producer that has ended since, and how.
+        leadership: the leadership of the group's shard when the request was sent.
+        ended: the producer's newest transaction that has ended since then, and its outcome.
     """
 
     __slots__ = ("ended", "leadership", "transaction")
@@ -66,7 +67,7 @@ def _order(transaction: TransactionIdentity) -> tuple[int, int]:
 
 
 class GroupTransactions:
-    """Those of the groups that one broker coordinates."""
+    """The transactional offsets of the groups that one broker coordinates."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""Members that keep a stream open: who is told to send a heartbeat at once, and whose stream is over."""
+"""The open streams of group members, used to request an immediate heartbeat or to end a stream."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class Watcher:
 
 
 class Watchers:
-    """Streams by entity and member; a member may have two for a moment."""
+    """Streams by entity and member. A member may briefly have two."""
 
     def __init__(self) -> None:
         self._by_key: dict[str, dict[str, dict[Watcher, None]]] = {}

@@ -1,1 +1,1 @@
-"""The state of queues on one broker: what is kept here, and asking whoever keeps the rest."""
+"""Queue state on one broker: the shards that it stores, and the client for shards on other brokers."""

@@ -1,4 +1,4 @@
-"""The state of queues that this broker keeps: what leaders and people ask, carried to the shard, and back."""
+"""Routes requests from partition leaders and operators to the queue state shards on this broker."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ StateHandler = Callable[[QueueState, int, int], Result[QueueRecord, Answer]]
 
 
 class QueueListing(NamedTuple):
-    """A group on a topic, and the partitions whose state is kept here."""
+    """A group on a topic, and the partitions whose state is stored here."""
 
     group: str
     topic: str
@@ -36,11 +36,11 @@ class QueueListing(NamedTuple):
 
 
 class LocalQueueStates:
-    """See the top of the file.
+    """The queue state that this broker coordinates.
 
     Args:
-        stored: queues that are not in memory.
-        sweep_interval_ms: how often queues are looked for that are to be forgotten.
+        stored: reads queues that are not in memory.
+        sweep_interval_ms: the time between two searches for queues to remove.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Keeps the state of queues for the leaders of partitions: here, or with whichever broker has the shard."""
+"""Reads and writes queue state for partition leaders, on whichever broker has the shard."""
 
 from __future__ import annotations
 
@@ -38,13 +38,13 @@ Stub: TypeAlias = "queues_pb2_grpc.QueueStateServiceAsyncStub"
 
 
 class QueueStates:
-    """See the top of the file. Every method asks until there is an answer, or the time is over.
+    """The client of the queue state coordinator. Every method retries until it gets a final response or times out.
 
-    A leader reads a queue before it writes, and again after every error of `write`, for as long as it leads. One
-    write at a time: each has a version that is one above that of the read or write before it.
+    A leader reads a queue before it writes, and again after every error of `write`, for as long as it leads. It sends
+    one write at a time. Each write has a version one above that of the previous read or write.
 
     Args:
-        local: what this broker keeps.
+        local: the shards on this broker.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Reads which queues a shard has, without what became of their records; a page at a time."""
+"""Lists the queues of a shard page by page, without the states of their records."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ PAGE_LENGTH_MAX: Final = 1_000
 
 
 class StoredQueue(NamedTuple):
-    """A queue as it was when its newest record came to the store."""
+    """A queue as of its newest record in the store."""
 
     name: str
     value: StateValue
 
 
 class StoredQueues:
-    """See the top of the file."""
+    """Reads queue listings from the state store."""
 
     def __init__(self, store: StateStore, codec: QueueRecordCodec) -> None:
         self._store = store

@@ -1,1 +1,1 @@
-"""Keeps records until their time comes, and sends them to their partitions then."""
+"""Stores scheduled records until they are due, and then sends them to their partitions."""

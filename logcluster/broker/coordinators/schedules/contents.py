@@ -1,4 +1,4 @@
-"""Scheduled records as bytes: checked when they come, and put into a batch when they go."""
+"""The stored form of scheduled records: validated on arrival, and packed into a batch on delivery."""
 
 from __future__ import annotations
 

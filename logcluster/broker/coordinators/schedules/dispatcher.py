@@ -1,8 +1,7 @@
-"""Looks after the timelines of one broker: reads what comes next, and sends what is due to its partition.
+"""Drives the timelines of one broker: loads the next records, and sends those that are due to their partition.
 
-One loop looks at all timelines several times a second, which costs a microsecond each. One with something to do gets a
-task of its own, so that a partition that takes nothing holds up nobody else. What fails is tried again after a pause
-that grows.
+One loop checks all timelines several times a second, at about a microsecond each. A timeline with work gets its own
+task, so a partition that rejects writes does not delay the others. Failures are retried with a growing backoff.
 """
 
 from __future__ import annotations
@@ -76,7 +75,7 @@ class Sender(Protocol):
 
 
 class NewProducerIds(Protocol):
-    """Where producer ids come from."""
+    """A source of producer IDs."""
 
     async def take(self) -> int:
         """One that nobody else gets; raises LogClusterError."""
@@ -90,7 +89,7 @@ class _Served(NamedTuple):
 
 
 class ScheduleStatistics(NamedTuple):
-    """What waits on this broker."""
+    """Statistics of the scheduled records on this broker."""
 
     pending_count: int
     late_count: int
@@ -100,10 +99,10 @@ class ScheduleStatistics(NamedTuple):
 
 
 class ScheduleDispatcher(Listener):
-    """See the top of the file; `run` it in a task.
+    """Delivers scheduled records when they are due. Call `run` in a task.
 
     Attributes:
-        delivered_count: records that this process has sent.
+        delivered_count: the number of records that this process has sent.
     """
 
     def __init__(

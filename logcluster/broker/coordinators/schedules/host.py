@@ -1,4 +1,4 @@
-"""Scheduled records on one broker: what the API calls, carried to the timeline of a partition, and back."""
+"""Routes requests about scheduled records on one broker to the timeline of their partition."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class NamedPartition(NamedTuple):
 
 
 class NewSchedule(NamedTuple):
-    """A record, and when it is to come."""
+    """A record and its delivery time."""
 
     key: bytes
     deliver_at_ms: int
@@ -52,14 +52,14 @@ class NewSchedule(NamedTuple):
 
 
 class ScheduleListing(NamedTuple):
-    """Some of what waits for a partition, as key and content, and how much there is."""
+    """A page of a partition's scheduled records, as key and content, with the totals."""
 
     records: Sequence[tuple[bytes, bytes]]
     pending_count: int
 
 
 class LocalScheduleHost:
-    """See the top of the file."""
+    """The scheduled records that this broker coordinates."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""The time by which records are due: the coordinator's wall clock, which moves evenly between two looks at it."""
+"""The clock that decides when records are due: the coordinator's wall clock, interpolated between readings."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ LOOK_INTERVAL_MS: Final = 1_000
 
 
 class SmoothedClock:
-    """A wall clock that is looked at once a second, and goes on with the monotonic one until then."""
+    """A wall clock that is read once a second, and advances with the monotonic clock in between."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock

@@ -1,4 +1,4 @@
-"""What the state store has of timelines, a page at a time and off the event loop. It may lag behind the log."""
+"""Reads timelines from the state store, page by page and off the event loop. The store may lag behind the log."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ Page = list[tuple[bytes, bytes]]
 
 
 class StoredTimelines:
-    """See the top of the file; all methods are atomic under cancellation, and raise StorageFailure."""
+    """The timelines in the state store. All methods are atomic under cancellation, and may raise StorageFailure."""
 
     def __init__(self, store: StateStore, codec: ScheduleRecordCodec) -> None:
         self._store = store

@@ -1,1 +1,1 @@
-"""The transaction coordinator of one broker: what it is asked, and telling participants how transactions end."""
+"""The transaction coordinator of one broker: its requests, and the delivery of outcomes to participants."""

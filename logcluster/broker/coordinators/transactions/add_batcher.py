@@ -1,5 +1,6 @@
-"""What is to join a transaction in one turn of the event loop, asked for at once: partitions of one request to produce,
-and whoever has waited for the end of the transaction before.
+"""Combines the additions to a transaction from one turn of the event loop into one request.
+
+These are the partitions of one produce request, and any callers that waited for the previous transaction to complete.
 """
 
 from __future__ import annotations
@@ -27,10 +28,12 @@ class _Gathered:
 
 
 class AddBatcher:
-    """An `AddToTransaction` before another one. What was announced is asked about by itself: one refusal is no other's.
+    """An `AddToTransaction` that batches calls to another one.
+
+    Announced participants are verified separately, so that the rejection of one does not affect the others.
 
     Args:
-        scope: of the tasks that ask.
+        scope: owns the tasks that send the requests.
     """
 
     def __init__(self, add: AddToTransaction, *, scope: TaskScope) -> None:

@@ -1,8 +1,8 @@
-"""Which prepared transactions are undecided here, and when to ask which client what has become of them.
+"""Tracks undecided prepared transactions, and decides when to request their outcome from which client.
 
-Clients that can tell hold a stream open for their name; so nothing has to be able to connect to them. A question goes
-to the one that has waited longest, and counts from then on: it is written down first, so that a client that dies of it,
-and coordinators that change, do not lead to more questions than there may be.
+Clients that can resolve transactions keep a stream open for their name, so they need not accept connections. A
+check-back goes to the client that has waited longest. It is recorded before it is sent, so that neither a client that
+crashes on it nor a change of coordinator can exceed the limit on check-backs.
 """
 
 from __future__ import annotations
@@ -45,12 +45,12 @@ class Undecided(NamedTuple):
 
 
 class _Name:
-    """Clients that can be asked about one name, and what to ask them.
+    """The clients that can resolve transactions of one name, and their pending check-backs.
 
     Attributes:
-        due: when, and about which token; what is not in step with `CheckBacks` is left out.
-        waiting: clients, the one that has waited longest first.
-        stream_count: of clients, also those that are being asked.
+        due: the time and token of each check-back. Entries that no longer match `CheckBacks` are skipped.
+        waiting: the idle clients, longest waiting first.
+        stream_count: the number of clients, including those that are handling a check-back.
     """
 
     __slots__ = ("due", "shard", "stream_count", "timer", "waiting")
@@ -64,10 +64,10 @@ class _Name:
 
 
 class CheckBacks(Listener):
-    """See the top of the file; a listener of the runtime.
+    """Schedules the check-backs of one broker, as a listener of the runtime.
 
     Args:
-        scope: of the tasks that look for undecided transactions when a leadership begins.
+        scope: owns the tasks that search for undecided transactions when a leadership starts.
     """
 
     def __init__(

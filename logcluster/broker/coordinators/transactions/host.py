@@ -1,4 +1,4 @@
-"""Transactional ids on one broker: what the API calls, carried to the shard that has the id, and back."""
+"""Routes transaction requests on one broker to the shard that owns the transactional id."""
 
 from __future__ import annotations
 
@@ -59,13 +59,14 @@ IdHandler = Callable[[TransactionalId, int, int], Result[TransactionRecord, Answ
 
 
 class LocalTransactionHost(Listener):
-    """See the top of the file; a listener of the runtime, so as to tell participants what is committed.
+    """The transactional ids that this broker coordinates. It listens to the runtime, to send committed outcomes to
+    participants.
 
     Args:
-        ids: for producers.
-        scope: of the tasks that tell participants.
-        stored: ids that are not in memory.
-        sweep_interval_ms: how often ids are looked for that nobody uses.
+        ids: the source of producer IDs.
+        scope: owns the tasks that notify participants.
+        stored: reads transactional ids that are not in memory.
+        sweep_interval_ms: the time between two searches for unused transactional ids.
     """
 
     def __init__(

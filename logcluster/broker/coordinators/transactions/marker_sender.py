@@ -1,10 +1,11 @@
-"""Ended transactions whose participants have to be told: markers for partitions, `EndOffsets` for groups,
-`EndSettlements` for queues.
+"""Sends the outcome of a transaction to its participants.
 
-The decision is committed, so nothing here can fail, only take long: whoever does not answer is asked again, after a
-pause, wherever it is then, until the transaction's shard has another leader, who does the same. A broker is told of
-many transactions in one request: while one is under way, others gather. A partition that cannot commit its marker is
-told alone from then on, so that it holds up its own transactions only.
+Partitions receive markers, groups `EndOffsets`, and queues `EndSettlements`. The decision is already committed, so this
+step can be delayed but cannot fail. A participant that does not respond is located again and retried after a pause. If
+the transaction's shard moves, its new leader continues the work.
+
+One request to a broker covers many transactions: while it is in flight, further markers accumulate. A partition that
+cannot commit its marker gets separate requests from then on, so that it delays only its own transactions.
 """
 
 from __future__ import annotations
@@ -46,14 +47,16 @@ Told = Literal["told", "moved", "late"]
 
 
 class Marker(NamedTuple):
-    """One partition has to be told of one transaction."""
+    """The marker of one transaction for one partition."""
 
     ending: PendingMarkers
     partition: TopicIdPartition
 
 
 class PendingMarkers:
-    """One ended transaction; what is in `partitions`, `groups` and `queues` has not been told yet."""
+    """One decided transaction. `partitions`, `groups` and `queues` hold the participants that have not been notified
+    yet.
+    """
 
     __slots__ = ("began_ms", "continues", "coordinator_epoch", "groups", "is_long", "keeps_epoch", "outcome",
                  "partitions", "pause_ms", "queues", "shard", "transaction", "waiters")  # fmt: skip
@@ -88,7 +91,7 @@ class PendingMarkers:
 
 
 class Participants(Protocol):
-    """How participants are reached."""
+    """The transport to the participants of transactions."""
 
     async def write_markers(
         self, broker_id: int, markers: Sequence[Marker], *, timeout_ms: int
@@ -114,7 +117,7 @@ _Address = tuple[int, TopicIdPartition | None]
 
 
 class _Broker:
-    """What waits for one broker, or for one partition that is told alone."""
+    """The markers that wait for one broker, or for one partition that gets separate requests."""
 
     __slots__ = ("has_timer", "under_way_count", "waiting")
 
@@ -125,10 +128,10 @@ class _Broker:
 
 
 class MarkerSender:
-    """See the top of the file.
+    """Notifies the participants of decided transactions until each has confirmed.
 
     Args:
-        on_told: everybody has been told of a transaction.
+        on_notified: called when all participants of a transaction have been notified.
     """
 
     def __init__(

@@ -1,6 +1,7 @@
-"""Carries the end of transactions to the brokers that lead their partitions and queues, and coordinate their groups.
+"""Carries transaction outcomes to the brokers that lead the participating partitions and queues, or coordinate the
+groups.
 
-What is on this broker is told without a call.
+Participants on this broker are notified without an RPC.
 """
 
 from __future__ import annotations
@@ -48,11 +49,11 @@ class Queues(Protocol):
 
 
 class ClusterParticipants:
-    """Participants wherever they are; see `endings.Participants`.
+    """Reaches participants on any broker; see `marker_sender.Participants`.
 
     Args:
-        markers: of the partitions that this broker leads.
-        coordinator_of: where a group is; raises CoordinatorNotAvailable.
+        markers: writes markers to the partitions that this broker leads.
+        coordinator_of: returns the coordinator of a group, or raises CoordinatorNotAvailable.
         offsets: the groups that this broker coordinates.
         queues: the queues of the partitions that this broker leads.
     """

@@ -1,4 +1,4 @@
-"""Prepared transactions on one broker: what the API calls, carried to the shard that has the token, and back."""
+"""Routes requests about prepared transactions on one broker to the shard that owns the token."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ from logcluster.wire.transaction_records import TransactionRecordCodec
 
 
 class LocalPreparedHost:
-    """See the top of the file.
+    """The prepared transactions that this broker coordinates.
 
     Attributes:
-        questions: what is undecided here, and whom to ask.
+        check_backs: the undecided transactions, and the clients that can resolve them.
     """
 
     def __init__(

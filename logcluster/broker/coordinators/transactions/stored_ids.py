@@ -1,4 +1,4 @@
-"""Reads through all transactional ids of a shard, of which there may be millions, a page at a time."""
+"""Scans the transactional ids of a shard page by page, because there may be millions."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PAGE_SIZE_BYTES_MAX: Final = MIB
 
 
 class StoredIds:
-    """Ids as they were when their newest records came to the store: those at rest are as they are now."""
+    """Transactional ids as of their newest records in the store. For idle ids, this is their current state."""
 
     def __init__(self, store: StateStore, codec: TransactionRecordCodec) -> None:
         self._store = store

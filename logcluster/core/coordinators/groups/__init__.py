@@ -1,1 +1,1 @@
-"""Consumer groups: who reads which partitions, and how far they are. Rules: docs/protocol/groups.md, KIP-848."""
+"""Consumer groups: partition assignments and committed offsets. See docs/protocol/groups.md and KIP-848."""

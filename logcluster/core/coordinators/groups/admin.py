@@ -1,4 +1,4 @@
-"""What people and tools ask of a group: describe it, list it, delete it, tell what happened in it."""
+"""Administrative requests on a group: describe, list, delete, and read its events."""
 
 from __future__ import annotations
 

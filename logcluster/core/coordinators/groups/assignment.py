@@ -1,23 +1,24 @@
-"""Who reads which partitions: what members subscribe to, the target for all of them, and how each is led to its target.
+"""Partition assignment: the members' subscriptions, the group's target, and how each member converges on its target.
 
-When members, subscriptions or topics have changed, a new group epoch begins, and an assignor makes a new target
-(`rebalance`). That is all that changes then: each member is led to its target by its own heartbeats, without a barrier
+When members, subscriptions or topics change, a new group epoch starts, and an assignor computes a new target
+(`rebalance`). Nothing else changes at that point. Each member converges through its own heartbeats, without a barrier
 (`reconcile`). The table is in docs/protocol/groups.md.
 
-    keep   = assigned that the target has
-    revoke = assigned that the target has not, and what it was told to give up and still has
-    add    = target that it does not keep and nobody else holds
+    keep   = assigned partitions that are in the target
+    revoke = assigned partitions that are not in the target, and revoked ones that the member still owns
+    add    = target partitions that the member does not keep and no other member holds
 
-A partition leaves its holder in two steps. First the member is told: the partition goes from assigned to revoking.
-Then a heartbeat whose `owned` is without it frees it. An `owned` without a partition that the member was not told to
-give up frees nothing: it may be a heartbeat from before the partition was given, held up on its way, and its sender
-may read the partition by now. For the same reason `owned` counts only when its sender has heard of the newest version
-of what it has (`lead`): between two answers with the same member epoch a partition may come and be called back.
+A partition leaves its owner in two steps. First the member is notified, and the partition moves from assigned to
+revoking. Then a heartbeat whose `owned` omits the partition frees it. Omitting a partition that was not revoked frees
+nothing: the heartbeat may have been sent before the assignment and delayed, and its sender may be reading the partition
+by now. For the same reason, `owned` counts only if its sender has seen the newest version of its assignment (`lead`). A
+partition can be assigned and revoked between two responses with the same member epoch.
 
-Members that are away are the exception: they read nothing, so what a new target takes from them is free at once.
+Members that have left temporarily are the exception. They read nothing, so a partition that a new target takes from
+them is free at once.
 
-Source: KIP-848, Kafka's CurrentAssignmentBuilder; there a member must have given up everything before anything is
-free, here each partition is free as soon as it is let go.
+Source: KIP-848 and Kafka's CurrentAssignmentBuilder. In Kafka, a member must release all revoked partitions before any
+is free. Here, each partition is free as soon as it is released.
 """
 
 from __future__ import annotations
@@ -51,14 +52,14 @@ TOPICS_NAMED_MAX = 5
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Subscriptions:
-    """What a whole group reads: by name, by regular expression, or both.
+    """The topics that a whole group subscribes to, by name, by regular expression, or both.
 
-    Names that no topic has are no error: their topics may be created later, and the group hears of that through
-    `on_metadata_changed`. Topics are told apart by id, so one that is created again under its name is another one.
+    A name without a topic is not an error. The topic may be created later, and `on_metadata_changed` then notifies the
+    group. Topics are identified by ID, so a topic that is recreated with the same name is a different one.
 
     Args:
-        by_member: topics of each member.
-        topics: all of them with their sizes, in the order of their names.
+        by_member: the topics of each member.
+        topics: all topics with their sizes, ordered by name.
     """
 
     by_member: Mapping[str, frozenset[TopicId]]

@@ -1,11 +1,11 @@
-"""Members of a classic group after they have joined: they wait for the leader's assignment, stay, commit, and leave.
+"""Members of a classic group after they have joined: sync, heartbeat, commit and leave.
 
-What the leader assigns is recorded before anybody hears of it, so a generation has one assignment, whoever coordinates.
-A member that goes leaves a generation that is over: that is recorded with it, and a round begins in which the others
-join again. They learn of it by `RebalanceInProgress`.
+The leader's assignment is recorded before any member receives it, so a generation has one assignment even if the
+coordinator changes. When a member leaves, its generation ends. Both facts are recorded together, and a round starts in
+which the others rejoin. They learn of it through `RebalanceInProgress`.
 
-Some refusals change something all the same (a member that is told to join again was heard from). They are responses,
-which the host raises.
+Some rejections still change state: a member that must rejoin has nevertheless sent a heartbeat. They are returned as
+responses, and the host raises them.
 """
 
 from __future__ import annotations

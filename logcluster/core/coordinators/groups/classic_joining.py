@@ -1,16 +1,16 @@
-"""Members join a classic group, and a round of joining ends with a new generation.
+"""How members join a classic group. Each round of joining ends with a new generation.
 
-A newcomer without a member id is told one first, so that one whose answer was lost does not leave a ghost behind
-(KIP-394). Whoever joins while nothing has changed hears what the present generation is. Everything else begins a round,
-in which all members have to join again: it ends when they have, or when the time of the slowest is over; who is missing
-then is evicted, but for static members, which have their session.
+A new member first receives a member ID, so that a lost response does not leave a phantom member behind (KIP-394). A
+member that joins while nothing has changed receives the current generation. Any other join starts a round in which all
+members must rejoin. The round ends when they have, or when the longest rebalance timeout expires. Missing members are
+then evicted, except for static members, which remain until their session expires.
 
-**Static members** (KIP-345). One that comes back has a new member id. It takes the place of the old one, which is
-fenced, also while that lives. If it wants what it wanted before, and the others are not just waiting for an
-assignment, nobody else notices (KIP-814).
+**Static members** (KIP-345). A returning static member has a new member ID. It replaces the old member, which is fenced
+even if it is still alive. If its subscription is unchanged and the others are not waiting for an assignment, no
+rebalance occurs (KIP-814).
 
-`joined` is recorded at the end of a round only. So a coordinator that takes over knows the last generation, and asks
-its members to come together again if that one was over.
+`joined` is recorded only at the end of a round. A new coordinator therefore knows the last generation, and makes its
+members rejoin if that generation had ended.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""What members of a classic group ask, and what they are answered; values without behaviour.
+"""The requests and responses of classic group members, as plain values.
 
-In Kafka's classic protocol the members agree on who reads what: the coordinator brings them together in generations,
-and passes on what they say to one another, which are bytes to it. Such a group has the same offsets, events and name as
-one whose members the coordinator assigns.
+In Kafka's classic protocol, the members assign partitions themselves. The coordinator groups them into generations and
+relays their messages as opaque bytes. Such a group has the same offsets, events and name as one with server-side
+assignment.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ ClassicState = Literal["empty", "preparing-rebalance", "completing-rebalance", "
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JoinGroup:
-    """A member joins, or joins again because there is a rebalance or it wants one.
+    """A request to join a group, or to rejoin it during a rebalance or to trigger one.
 
     Attributes:
-        member_id: empty for a newcomer.
-        instance_id: of a static member; None: a dynamic one.
-        protocols: by name, with the member's metadata, in its order of preference.
-        must_know_member_id: a newcomer is told its member id first, and joins with that (KIP-394).
-        can_skip_assignment: the member understands that it leads without assigning anything (KIP-814).
+        member_id: empty for a new member.
+        instance_id: identifies a static member; None for a dynamic one.
+        protocols: names with the member's metadata, in its order of preference.
+        must_know_member_id: a new member first receives its member ID, and then joins with it (KIP-394).
+        can_skip_assignment: the member supports being the leader without computing an assignment (KIP-814).
     """
 
     group: str
@@ -47,7 +47,7 @@ class JoinGroup:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JoinedMember:
-    """What the leader learns of a member."""
+    """A member, as it is described to the group leader."""
 
     member_id: str
     instance_id: str | None
@@ -56,7 +56,7 @@ class JoinedMember:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JoinResult:
-    """Everybody has joined, or had the time to. `members` only for the leader."""
+    """The result of a completed round of joining. Only the leader receives `members`."""
 
     generation: int
     protocol_type: str
@@ -69,7 +69,7 @@ class JoinResult:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SyncGroup:
-    """A member wants its assignment; the leader brings those of all, by member id."""
+    """A member's request for its assignment. The leader's request contains all assignments, by member ID."""
 
     group: str
     member_id: str
@@ -82,7 +82,7 @@ class SyncGroup:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SyncResult:
-    """What a member is to do."""
+    """A member's assignment."""
 
     protocol_type: str
     protocol: str
@@ -91,7 +91,7 @@ class SyncResult:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClassicHeartbeat:
-    """A member is there. `RebalanceInProgress` tells it to join again."""
+    """The heartbeat of a classic member. `RebalanceInProgress` means that it must rejoin."""
 
     group: str
     member_id: str
@@ -101,7 +101,7 @@ class ClassicHeartbeat:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeavingMember:
-    """Named by its member id, or a static one by its instance id with an empty member id."""
+    """A member that leaves, identified by its member ID, or by its instance ID with an empty member ID."""
 
     member_id: str
     instance_id: str | None = None
@@ -110,7 +110,7 @@ class LeavingMember:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaveGroup:
-    """Members leave; perhaps somebody else says so."""
+    """A request to remove members, sent by the members themselves or by a tool."""
 
     group: str
     members: tuple[LeavingMember, ...]
@@ -118,17 +118,17 @@ class LeaveGroup:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaveResult:
-    """What became of the members, in their order: None has left."""
+    """The result for each member, in order. None means that it has left."""
 
     errors: tuple[LogClusterError | None, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClassicMemberDescription:
-    """A member as it is shown; `metadata` and `assignment` are its protocol's.
+    """The description of a classic member. The format of `metadata` and `assignment` depends on its protocol.
 
     Attributes:
-        topics, partitions: what these say if they are a consumer's; None: they are something else.
+        topics, partitions: decoded from those fields for the consumer protocol; None for other protocols.
     """
 
     member_id: str
@@ -144,7 +144,7 @@ class ClassicMemberDescription:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClassicDescription:
-    """What is particular to a classic group as it is shown."""
+    """The part of a group's description that is specific to classic groups."""
 
     state: ClassicState
     generation: int

@@ -1,7 +1,8 @@
-"""How members of a classic group come together: a round of joining, and then everybody waits for the assignment.
+"""The rebalance of a classic group: a round of joining, after which all members wait for the assignment.
 
-Never recorded, never replicated: it belongs to one leadership of the shard, like `sessions`. What a round ends with is
-recorded. Who waits here for an answer is alive as long as the connection is, and has no session meanwhile.
+This state is neither recorded nor replicated. Like `sessions`, it belongs to one leadership of the shard. Only the
+result of a round is recorded. A member that waits for a response counts as alive while its connection is open, and has
+no session meanwhile.
 """
 
 from __future__ import annotations
@@ -20,13 +21,13 @@ def allowed_timeout_ms(request: JoinGroup) -> int:
 
 @dataclass(slots=True, kw_only=True)
 class Round:
-    """Members join; times of the monotonic clock.
+    """A round of joining. Times are monotonic.
 
     Attributes:
-        reason: for people.
-        not_before_ms: it does not end earlier, so that members that start together come together.
-        deadline_ms: who has not joined by then is evicted.
-        joined: requests that wait, by member id, in the order in which they came.
+        reason: a human-readable reason for the rebalance.
+        not_before_ms: the earliest end, so that members that start together join the same generation.
+        deadline_ms: members that have not joined by then are evicted.
+        joined: the pending requests by member ID, in order of arrival.
     """
 
     reason: str
@@ -42,13 +43,13 @@ class Round:
 
 
 class Rounds:
-    """The present round, if there is one, and who waits for the assignment after the last one.
+    """The current round, if any, and the members that wait for the assignment of the last one.
 
     Attributes:
-        promised: member ids that newcomers were told to join with, and until when a round waits for them.
-        syncing: requests that wait for the assignment, by member id.
-        unsynced: members that have not asked for it yet.
-        owners: who was given a partition last, by topic and number, as far as this leadership has seen.
+        promised: member IDs that were issued to new members, and until when a round waits for them.
+        syncing: requests that wait for the assignment, by member ID.
+        unsynced: members that have not requested the assignment yet.
+        owners: the last owner of each partition, by topic and number, as far as this leadership has seen.
     """
 
     def __init__(self) -> None:

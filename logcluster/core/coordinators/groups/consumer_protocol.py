@@ -1,8 +1,8 @@
-"""What consumers of classic groups say to one another, as far as a coordinator has to know it.
+"""Decodes the parts of Kafka's consumer protocol that a coordinator needs.
 
-Members of protocol type "consumer" send a subscription when they join, and the leader an assignment for each. Both
-begin with a version and topics, whatever the version; what comes after that is theirs. Bytes that cannot be read say
-nothing here, and are passed on all the same.
+Members of protocol type "consumer" send a subscription when they join, and the leader sends an assignment for each. In
+every version, both start with a version number and topics. The rest is opaque. Bytes that cannot be decoded yield no
+information here, but are still relayed.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _INT: Final = Struct(">i")
 
 
 class _Reader:
-    """Reads from the beginning of a message; raises ValueError or `struct.error` where it is cut off."""
+    """Reads a message from its start. It raises ValueError or `struct.error` if the message is truncated."""
 
     def __init__(self, data: bytes) -> None:
         self._data = data

@@ -1,11 +1,11 @@
-"""The group coordinator: all that can be asked of a group, in the shape that the runtime of coordinators knows.
+"""The group coordinator: all group requests, in the form that the coordinator runtime expects.
 
-It has no state of its own. Every method reads the group and returns records and a response; what a method raises has
-changed nothing. Rules: docs/protocol/groups.md. Runtime: docs/protocol/coordinators.md.
+It has no state of its own. Every method reads the group and returns records and a response. A method that raises has
+changed nothing. See docs/protocol/groups.md for the rules, and docs/protocol/coordinators.md for the runtime.
 
-    heartbeat, expire   `members`, and `assignment`: who is to have which partitions, and how they get there
-    join, sync, leave   `classic_joining` and `classic`: members of Kafka's classic protocol agree on it
-    commit, fetch       `offsets`; those of transactions: `pending`
+    heartbeat, expire   `members` and `assignment`: target assignments, and how members converge on them
+    join, sync, leave   `classic_joining` and `classic`: Kafka's classic protocol, with client-side assignment
+    commit, fetch       `offsets`, and `pending` for transactional offsets
     describe, delete    `admin`
 """
 
@@ -51,11 +51,11 @@ GROUP_TOPIC = "__consumer_offsets"
 
 
 class GroupCoordinator(Coordinator[Group, GroupStateRecord]):
-    """Decides about groups.
+    """The request handlers for groups.
 
     Args:
-        topics: gives what the broker knows of topics now; asked once per decision. It must know at least what the
-            broker knew when it learned that it leads the group's shard.
+        topics: returns the broker's current view of topics, and is called once per decision. The view must be at
+            least as new as the metadata that made this broker the leader of the group's shard.
     """
 
     topic = GROUP_TOPIC

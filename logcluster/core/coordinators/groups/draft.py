@@ -1,7 +1,7 @@
-"""A decision in the making: the records so far, and the group as it will be once they are replayed.
+"""A decision in progress: the records so far, and the group as it will be after they are replayed.
 
-A handler changes nothing. So it works on a copy, which is made with the first record and replays each record as the
-real group will. What follows from all records together is worked out at the end: events, and who is to be told.
+A handler must not change the group, so it works on a copy. The copy is created with the first record, and replays each
+record as the real group will. Events and the members to notify depend on all records, and are computed at the end.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""One consumer group: what its records make of it, and the sessions of its members.
+"""One consumer group: the state built from its records, and the sessions of its members.
 
-Recorded state changes in `replay` only. Beside it stand indexes that follow from it (who holds a partition, who is
-not at its target), kept up by the same `replay`, whatever the order of the records; `check` makes them anew and
-compares. What records mean is in `records`, what may follow in the handlers: `members`, `offsets`, `admin`.
+Recorded state changes only in `replay`. The same method maintains derived indexes (the owner of each partition, and the
+members that are not at their target), for any order of records. `check` rebuilds the indexes and compares them.
+`records` defines the records, and the handlers are in `members`, `offsets` and `admin`.
 """
 
 from __future__ import annotations
@@ -45,16 +45,16 @@ class Group(Entity[GroupStateRecord]):
     """The entity of the group coordinator.
 
     Attributes:
-        value: None: the group does not exist.
-        members: those whom the coordinator assigns partitions.
-        classic_members: those that agree among themselves; a group has one kind at a time.
-        holders: who has a partition, assigned or not given up yet.
-        instances: member ids by instance id.
+        value: None if the group does not exist.
+        members: members with server-side assignment.
+        classic_members: members with client-side assignment. A group has only one kind at a time.
+        holders: the owner of each partition that is assigned or not yet released.
+        instances: member IDs by instance ID.
         unsettled: members that are not at their target.
-        pending: offsets of open transactions, by producer id.
-        unstable: the producer id whose transaction a partition waits for.
-        sessions: not recorded; they begin anew with every leadership.
-        rounds: how classic members come together; not recorded either.
+        pending: offsets of open transactions, by producer ID.
+        unstable: for each partition with a pending offset, the producer ID of the transaction.
+        sessions: not recorded. They restart with every leadership.
+        rounds: the rebalance state of classic members; not recorded.
         must_look_at_topics: topics may have changed since the last leadership; not recorded.
     """
 

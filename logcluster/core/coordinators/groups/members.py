@@ -1,24 +1,25 @@
-"""Members: they join, stay, leave, leave for a while, or are evicted. The first four are one call, the heartbeat.
+"""Group membership: members join, stay, leave, leave temporarily, or are evicted. The heartbeat covers the first four.
 
-**Staying.** Fencing keeps a member that missed something from acting on what it believes:
+**Staying.** Fencing keeps a member with outdated state from acting on it:
 
-- not known: `UnknownMemberId`; it was evicted, left, or was replaced.
-- an epoch that is not the member's, a member that left for a while, or `owned` with a partition that is not the
-  member's: `FencedMemberEpoch`.
-- the epoch before, with nothing in `owned` that is not the member's: its last answer was lost, and is given again.
-  Nothing else happens then: a member that goes on losing answers is not led away from the epoch it knows, and an
-  `owned` from before the answer frees no partition that the answer gave.
+- An unknown member gets `UnknownMemberId`. It was evicted, has left, or was replaced.
+- A wrong epoch, a member that has left temporarily, or an `owned` with another member's partition gets
+  `FencedMemberEpoch`.
+- The previous epoch with a valid `owned` means that the last response was lost, so it is sent again. Nothing else
+  changes. A member that keeps losing responses thus stays within one epoch of the one it knows, and an `owned` from
+  before the response does not free a partition that the response assigned.
 
-**Joining.** A static member that comes back is a new member with the instance id of another one. If that one is away or
-its connection is lost, the newcomer takes its place: the target is handed over as it is, and nobody else is moved. As
-long as that one may live, the newcomer is refused. A member that joins although it is known (the answer to its join was
-lost, or it was fenced) gets its assignment again. Nothing of what it has is freed by that: the request may be one that
-was held up on its way.
+**Joining.** A returning static member is a new member with the instance ID of an existing one. If the existing member
+has left temporarily or lost its connection, the new one replaces it and inherits its target, and no other member is
+affected. While the existing member may be alive, the new one is rejected. A known member that joins again (its join
+response was lost, or it was fenced) receives its assignment again. This frees none of its partitions, because the
+request may be a delayed one.
 
-**Leaving.** What a member had is free at once: it gave it up, or counts as gone, and can commit nothing more. A static
-member that leaves for a while keeps what it is to have, up to its session timeout; what it was giving up is free.
+**Leaving.** A member's partitions are free at once: it has released them or counts as dead, and can no longer commit. A
+static member that leaves temporarily keeps its target for up to its session timeout. The partitions that it was
+revoking are freed.
 
-A request that is refused has changed nothing. Sessions change only when the records were appended.
+A rejected request changes nothing. Sessions change only after the records have been appended.
 """
 
 from __future__ import annotations

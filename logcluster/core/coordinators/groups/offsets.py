@@ -1,10 +1,11 @@
-"""Committed offsets: keep, read, forget, and let grow old.
+"""Committed offsets: commit, fetch, delete and expire.
 
-Who may commit. A member, what it has or is giving up, with an epoch between the one in which it was given the
-partition and its own (KIP-1251): so an epoch that grew while a commit was on its way refuses nothing, and a member
-that lost a partition, even if it got it back since, can commit nothing that it read before. A caller without a member
-id or with a negative epoch, only while the group has no members. An error belongs to one partition; the others of the
-request are committed.
+A member may commit a partition that it owns or is revoking. Its epoch must lie between the epoch in which it received
+the partition and its current one (KIP-1251). An epoch that grows while a commit is in flight therefore causes no
+rejection. A member that lost a partition cannot commit what it read before, even if it has the partition again.
+
+A caller without a member ID, or with a negative epoch, may commit only while the group has no members. An error applies
+to one partition, and the other partitions of the request are committed.
 """
 
 from __future__ import annotations

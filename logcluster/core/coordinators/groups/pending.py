@@ -1,7 +1,7 @@
-"""Offsets of open transactions: held back until the transaction ends, then committed or forgotten.
+"""Offsets of open transactions. They are pending until the transaction ends, and are then committed or discarded.
 
-While a transaction holds an offset of a partition back, the partition takes no other offset, and whoever wants to read
-on from it has to wait: nobody begins at a place that is about to change.
+While a partition has a pending offset, it accepts no other offset, and a consumer that wants to resume from it must
+wait. No consumer starts at a position that is about to change.
 """
 
 from __future__ import annotations

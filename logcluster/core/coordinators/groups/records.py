@@ -1,7 +1,7 @@
-"""What a group's state is made of: values without behaviour, one per key. `value=None` removes the key.
+"""The records of a group's state, as plain values with one per key. `value=None` removes the key.
 
-Partitions are named by topic id, so that a topic that is created again under its name is another one; names travel
-along for people, and for answers.
+Partitions are identified by topic ID, so a topic that is recreated with the same name is a different one. Names are
+included for display and for responses.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ MEMBER_STATES: Final[tuple[MemberState, ...]] = ("stable", "revoking", "waiting"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopicSize:
-    """A topic as an assignment was made for it."""
+    """A topic and its size at the time of an assignment."""
 
     topic: str
     topic_id: TopicId
@@ -40,13 +40,13 @@ class TopicSize:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Generation:
-    """What the members of a classic group agreed on when they came together last; its number is the group epoch.
+    """The result of the last rebalance of a classic group. Its number is the group epoch.
 
     Args:
-        protocol_type: stays when the last member goes.
-        leader_id: who assigns; empty without members.
-        reason: why they came together, for people.
-        is_over: they have to do so again, whoever coordinates them then.
+        protocol_type: retained when the last member leaves.
+        leader_id: the member that computes the assignment; empty without members.
+        reason: a human-readable reason for the rebalance.
+        is_over: the members must rejoin, even if the coordinator changes.
     """
 
     protocol_type: str
@@ -58,15 +58,15 @@ class Generation:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupValue:
-    """The group as a whole.
+    """The state of the group as a whole.
 
     Args:
         group_epoch: grows whenever members, subscriptions or topics change.
-        assignor: of the group; members may ask for another one.
-        assignment_epoch: the group epoch for which the target assignment, or that of the members, was made.
-        empty_since_ms: wall clock; None while there are members.
-        topics: what the target assignment was made for, by topic id.
-        generation: of a classic group; None: the coordinator assigns.
+        assignor: the group's assignor. Members may request another one.
+        assignment_epoch: the group epoch for which the target assignment, or the classic leader's, was computed.
+        empty_since_ms: a wall-clock time; None while there are members.
+        topics: the topics for which the target assignment was computed, by topic ID.
+        generation: set for a classic group; None with server-side assignment.
     """
 
     group_epoch: int = 0
@@ -80,7 +80,7 @@ class GroupValue:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberValue:
-    """What a member said when it joined, or changed its mind. Times in milliseconds."""
+    """The settings that a member sent when it joined or last changed them. Times are in milliseconds."""
 
     instance_id: str | None
     rack_id: str
@@ -101,12 +101,12 @@ class MemberValue:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClassicMemberValue:
-    """What a member of a classic group said when it joined, and what its leader gave it.
+    """The settings that a classic member sent when it joined, and the assignment from its leader.
 
     Args:
-        protocols: by name, with the member's metadata, in its order of preference.
-        assignment: counts once it was made for this generation; see `GroupValue.assignment_epoch`.
-        joined_ms: wall clock.
+        protocols: names with the member's metadata, in its order of preference.
+        assignment: valid once it was computed for this generation; see `GroupValue.assignment_epoch`.
+        joined_ms: a wall-clock time.
     """
 
     instance_id: str | None
@@ -121,7 +121,7 @@ class ClassicMemberValue:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TargetValue:
-    """What a member is to have in the end; topic names by id."""
+    """A member's target assignment, with topic names by ID."""
 
     partitions: frozenset[TopicIdPartition]
     topic_names: Mapping[TopicId, str]
@@ -129,15 +129,15 @@ class TargetValue:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CurrentValue:
-    """What a member has, as far as it and the coordinator agree.
+    """A member's current assignment, as agreed between the member and the coordinator.
 
     Args:
-        member_epoch: of the last answer to the member.
-        previous_member_epoch: the one before; a member whose answer was lost still has it.
-        assigned: partitions it may read, each with the member epoch in which it was given.
-        revoking: partitions it was told to give up and has not; still its own.
-        is_away: a static member that left and said it would be back.
-        version: grows with every change, so that a heartbeat can say which one its sender has heard of.
+        member_epoch: the epoch in the last response to the member.
+        previous_member_epoch: the epoch before that, which a member still has if the response was lost.
+        assigned: partitions that it may read, each with the member epoch in which it was assigned.
+        revoking: partitions that it must release and still owns.
+        is_away: it is a static member that has left temporarily.
+        version: grows with every change, so that a heartbeat can state which version its sender has seen.
     """
 
     member_epoch: int
@@ -152,7 +152,7 @@ class CurrentValue:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OffsetValue:
-    """A committed offset: the next one to read. `commit_time_ms` is of the wall clock."""
+    """A committed offset, which is the next one to read. `commit_time_ms` is a wall-clock time."""
 
     offset: int
     leader_epoch: int | None
@@ -163,7 +163,7 @@ class OffsetValue:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PendingOffsetValue:
-    """An offset that is committed with its transaction, or never. The producer id is in the key."""
+    """An offset that is committed only if its transaction commits. The producer ID is in the key."""
 
     producer_epoch: int
     transactional_id: str
@@ -174,7 +174,7 @@ class PendingOffsetValue:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EventValue:
-    """Something that happened, for people; see GroupEvent in groups.proto."""
+    """An entry in the group's history; see GroupEvent in groups.proto."""
 
     time_ms: int
     kind: EventKind

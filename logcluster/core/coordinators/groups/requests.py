@@ -1,6 +1,6 @@
-"""What a group coordinator can be asked, and what it answers; values without behaviour.
+"""The requests and responses of the group coordinator, as plain values.
 
-An error of one partition travels in that partition's result; an error of the whole request is raised by its handler.
+An error of one partition is part of that partition's result. An error of the whole request is raised by its handler.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ GroupKind = Literal["consumer", "classic"]
 
 
 class Topics(Protocol):
-    """What a group coordinator knows of the cluster's topics, at one time."""
+    """A group coordinator's snapshot of the cluster's topics."""
 
     def size(self, name: str) -> tuple[TopicId, int] | None:
         """Topic id and number of partitions; None: there is no such topic."""
@@ -59,7 +59,7 @@ class Topics(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Subscription:
-    """What a member wants to read: topics by name, those that an expression matches, or both."""
+    """A member's subscription: topic names, a regular expression, or both."""
 
     topics: tuple[str, ...] = ()
     topic_regex: str | None = None
@@ -67,7 +67,7 @@ class Subscription:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SubscriptionChange:
-    """As Kafka's clients say it: None is as before, and in the end there may be nothing that the member reads."""
+    """A subscription as Kafka clients send it: None means unchanged, and the result may be empty."""
 
     topics: tuple[str, ...] | None = None
     topic_regex: str | None = None
@@ -113,7 +113,7 @@ class HeartbeatResult:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CommitItem:
-    """One offset to commit; `end_offset` is where its log is known to end, None when that was not to be found out."""
+    """One offset to commit. `end_offset` is the known end of its log, or None if that could not be determined."""
 
     topic: str
     topic_id: TopicId | None
@@ -126,7 +126,7 @@ class CommitItem:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CommitOffsets:
-    """`member_id` None: a tool, or a consumer outside of the group."""
+    """An offset commit. `member_id` is None for a tool or a consumer outside the group."""
 
     group: str
     member_id: str | None
@@ -149,16 +149,16 @@ class CommitOffsets:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CommitResult:
-    """What became of the items, in their order: None is committed."""
+    """The result for each item, in order. None means that it was committed."""
 
     errors: tuple[LogClusterError | None, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FetchOffsets:
-    """`partitions` None: all. `member_id` None: nobody is checked.
+    """A request for committed offsets: of all partitions if `partitions` is None, and unchecked if `member_id` is None.
 
-    `require_stable`: an error stands for each offset that a transaction may change.
+    With `require_stable`, each offset that an open transaction may change is replaced by an error.
     """
 
     group: str
@@ -170,7 +170,7 @@ class FetchOffsets:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FetchedOffset:
-    """One partition's committed offset, if there is one, or why it cannot be told."""
+    """One partition's committed offset, if it has one, or an error."""
 
     topic: str
     topic_id: TopicId | None
@@ -181,7 +181,7 @@ class FetchedOffset:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeleteOffsets:
-    """Forget offsets; an error of each partition that a member reads."""
+    """A request to delete offsets. It fails for each partition that a member subscribes to."""
 
     group: str
     partitions: tuple[tuple[str, TopicId | None, int], ...]
@@ -189,7 +189,7 @@ class DeleteOffsets:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberDescription:
-    """A member as it is shown."""
+    """The description of a member."""
 
     member_id: str
     value: MemberValue
@@ -206,7 +206,7 @@ class MemberDescription:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupDescription:
-    """A group as it is shown."""
+    """The description of a group."""
 
     group: str
     state: GroupState
@@ -245,7 +245,7 @@ class GroupEvents:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupSettings:
-    """How groups are run; times in milliseconds."""
+    """The settings of the group coordinator. Times are in milliseconds."""
 
     session_timeout_ms: int = 10_000
     session_timeout_ms_min: int = 1_000
@@ -265,11 +265,11 @@ class GroupSettings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Context:
-    """One decision's surroundings; the topics are those of one moment.
+    """The inputs of one decision, with a snapshot of the topics.
 
     Args:
-        now_ms: monotonic, for deadlines.
-        wall_ms: wall clock, for people and for the age of offsets.
+        now_ms: monotonic time, for deadlines.
+        wall_ms: wall-clock time, for display and for the age of offsets.
     """
 
     settings: GroupSettings

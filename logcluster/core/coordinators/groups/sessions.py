@@ -1,11 +1,12 @@
-"""Who was heard from when: what a coordinator knows of a group's members beside their records.
+"""The liveness of a group's members, which the coordinator tracks outside their records.
 
-Never recorded, never replicated: it belongs to one leadership of the shard, and the next one starts with every member
-given a whole session. Three deadlines end a membership: the session's, the one for giving partitions up, and a short
-one that begins when the connection of a dynamic member is lost and ends when it is heard from or connects again.
+This state is neither recorded nor replicated. It belongs to one leadership of the shard, and the next leadership gives
+every member a full session timeout. Three deadlines end a membership: the session timeout, the deadline for releasing
+partitions, and a short grace period. That period starts when a dynamic member loses its connection, and ends when the
+member sends a request or reconnects.
 
-A connection is `unknown` until the member opens its first stream in this leadership; only one that was open and is
-not any more counts as lost.
+A connection is `unknown` until the member opens its first stream in this leadership. It counts as lost only if it was
+open before.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ Lapse = Literal["silent", "disconnected", "revoking"]
 
 @dataclass(slots=True, kw_only=True)
 class Session:
-    """One member's; times of the monotonic clock."""
+    """The session of one member. Times are monotonic."""
 
     heard_ms: int
     deadline_ms: int
@@ -61,10 +62,10 @@ class Session:
 
 
 class Sessions:
-    """Sessions by member id.
+    """Sessions by member ID.
 
-    The heap has one valid entry for each session, which is not later than its deadline. One that has come too early
-    is put back where it belongs, so that a heartbeat, which only moves a deadline on, costs nothing here.
+    The heap has one valid entry for each session, at or before its deadline. An entry that comes due too early is
+    reinserted at the right time. A heartbeat only extends a deadline, so it does not touch the heap.
     """
 
     def __init__(self) -> None:

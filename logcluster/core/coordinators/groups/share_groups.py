@@ -1,8 +1,8 @@
-"""Members of share groups: Kafka's consumers that take records from queues.
+"""Members of share groups, which are Kafka consumers that take records from queues.
 
-Leaders of partitions hand out the records (ADR 0015), so there is nothing to divide: every member may take from every
-partition of its topics. What is left is to tell members which partitions there are, and to know who is there. That ends
-with the coordinator's leadership; members that the next one does not know join it anew (ADR 0019).
+Partition leaders deliver the records (ADR 0015), so there is nothing to assign: every member may consume every
+partition of its topics. The coordinator only sends members the list of partitions and tracks who is present. This state
+ends with the coordinator's leadership, and members rejoin at the next coordinator (ADR 0019).
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ MEMBER_ID_LENGTH_MAX: Final = 64
 
 
 class ShareHeartbeat(NamedTuple):
-    """What a member says.
+    """The heartbeat of a share group member.
 
     Attributes:
         member_id: chosen by the member.
-        member_epoch: the last one that it was told; 0: it joins; -1: it leaves.
-        topics: None: as before.
+        member_epoch: the last epoch that it received; 0 to join, and -1 to leave.
+        topics: None if unchanged.
     """
 
     group: str
@@ -58,7 +58,7 @@ class ShareMember(NamedTuple):
 
 
 class ShareHeartbeatResult(NamedTuple):
-    """What a member is told; `assignment` None: as before."""
+    """The response to a heartbeat. `assignment` is None if unchanged."""
 
     member_epoch: int
     assignment: tuple[ShareTopic, ...] | None
@@ -68,8 +68,8 @@ class ShareGroups:
     """The members of all share groups that one broker coordinates.
 
     Args:
-        session_timeout_ms: a member that says nothing for so long is gone.
-        members_max: of one group.
+        session_timeout_ms: a member without a heartbeat for this long is removed.
+        members_max: the maximum size of one group.
     """
 
     def __init__(self, *, session_timeout_ms: int, members_max: int) -> None:

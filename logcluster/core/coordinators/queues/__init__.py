@@ -1,1 +1,1 @@
-"""Decisions about the state of queues: who may read and write it, and when it is forgotten."""
+"""Decisions about stored queue state: which leader may read and write it, and when it is removed."""

@@ -1,7 +1,8 @@
-"""The coordinator of queues keeps what the leader of a partition says, and nobody else. Rules: docs/protocol/queues.md.
+"""The queue coordinator stores state only for the current leader of a partition. See docs/protocol/queues.md.
 
-A read makes a version of its own. So whatever was written before it, and has not come yet, comes too late: no leader
-can read, go on from there, and then be told that a write of its own is done when an older one took its number.
+Every read creates a new version, so a write that was sent before the read and arrives after it is rejected. Without
+this, a leader could read, continue from there, and receive a confirmation for its own write although an older write had
+taken that version.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ QUEUE_TOPIC: Final = "__queue_state"
 
 
 class QueueCoordinator(Coordinator[QueueState, QueueRecord]):
-    """See the top of the file. Handlers are given the entity and the time, monotonic and wall.
+    """The request handlers for queue state. Each receives the entity, the monotonic time and the wall-clock time.
 
     Args:
         retention_ms: a queue that was read and never written is removed after this time.

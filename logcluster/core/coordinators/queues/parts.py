@@ -1,8 +1,8 @@
-"""Cuts what is too large for one batch, or one answer.
+"""Splits a change that is too large for one batch, or a state that is too large for one response.
 
-A change goes ahead in parts, and its progress comes last: until then the queue is as it was. What a leader that dies
-leaves of such a change is no lie: a record whose history is there is unfinished in the old state, too, and one whose
-history is gone was settled, which nobody has been told.
+The parts of a change are written first and its progress last, so the queue's progress is unchanged until the end. A
+partial change from a leader that crashed is still consistent. A record with a stored history is also unfinished in the
+old state. A record whose history was removed had been settled, but no worker has received a confirmation of that.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The state of one queue in one partition, as its records make it, and what it is called."""
+"""The stored state of one queue partition, built from its records, and its entity name."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from logcluster.model.queues import QueuePartitionKey, QueueRecordState
 
 
 class QueueState(Entity[QueueRecord]):
-    """The entity of the coordinator of queues. It has no life of its own, so that it is always at rest.
+    """The entity of the queue coordinator. It has no deadlines, so it is always at rest.
 
     Attributes:
-        value: None: no leader has asked for the queue, or it was forgotten.
-        records: unfinished ones with a history, by offset.
+        value: None if no leader has requested the queue, or if it was removed.
+        records: the unfinished records that have a history, by offset.
     """
 
     __slots__ = ("name", "records", "value")

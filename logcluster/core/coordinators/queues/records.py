@@ -1,4 +1,4 @@
-"""What the state of a queue is made of: values without behaviour. `value=None` removes the key."""
+"""The records of a queue's state, as plain values. `value=None` removes the key."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from logcluster.model.queues import QueueProgress, QueueRecordState
 
 
 class StateValue(NamedTuple):
-    """How far a queue has come, and who may say more.
+    """The progress of a queue, and the leader that may change it.
 
     Attributes:
         version: grows with every read and write.
-        leader_epoch: of the leader that read or wrote last.
-        is_written: the last one was a write.
-        changed_ms: wall clock of the last read or write.
-        progress: None: nothing was written yet.
+        leader_epoch: the epoch of the leader that last read or wrote.
+        is_written: the last access was a write.
+        changed_ms: the wall-clock time of the last read or write.
+        progress: None if nothing was written yet.
     """
 
     version: int
@@ -26,14 +26,14 @@ class StateValue(NamedTuple):
 
 
 class StateRecord(NamedTuple):
-    """A queue as it is from now on."""
+    """The new state of a queue."""
 
     queue: str
     value: StateValue | None
 
 
 class HistoryRecord(NamedTuple):
-    """What became of one unfinished record of the queue until now; None: it is finished."""
+    """The delivery history of one unfinished record. None means that the record is finished."""
 
     queue: str
     offset: int

@@ -1,1 +1,1 @@
-"""Records that come into their partition at a time: what is kept of them, and what may be sent."""
+"""Scheduled records as pure decisions: what is stored, and what may be delivered."""

@@ -1,10 +1,11 @@
-"""What the schedule coordinator decides: records are kept, cancelled, put together to batches, and removed.
+"""The decisions of the schedule coordinator: store, cancel, batch and remove records.
 
-A record is delivered once. Which records are in a batch, and its producer id and sequence, are committed before it is
-sent. So whoever sends it after a crash sends the same, and the partition takes it once. Only then its records go.
+A record is delivered exactly once. A batch's records, producer ID and sequence number are committed before it is sent.
+After a crash, the next coordinator sends the same batch, and the partition deduplicates it. Its records are removed
+only after delivery.
 
-Handlers that need to know what became of single records are given a `Look` at the state store, and refuse one that is
-too old by answering None: look again.
+A handler that needs the state of individual records receives a `Look` at the state store. If that is outdated, the
+handler returns None, and the caller reads the store again.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ RECORD_OVERHEAD_BYTES: Final = 16
 
 
 class Room(NamedTuple):
-    """What a partition takes now; other records stay."""
+    """The limits of what a partition currently accepts. Other records keep waiting."""
 
     size_bytes_max: int
     """Of the records of a batch."""
@@ -50,7 +51,7 @@ class Room(NamedTuple):
 
 
 class Terms(NamedTuple):
-    """On which a batch is put together."""
+    """The conditions under which a batch is assembled."""
 
     due_ms: int
     """What has to come by then; stands in the records."""
@@ -60,7 +61,7 @@ class Terms(NamedTuple):
 
 
 class Look(NamedTuple):
-    """What the state store has of some keys, and when it was asked."""
+    """The values of some keys in the state store, and when they were read."""
 
     token: object
     """Of `Timeline.recent` before that; None: the timeline was not in memory."""
@@ -68,7 +69,7 @@ class Look(NamedTuple):
 
 
 class ScheduleCoordinator(Coordinator[Timeline, TimelineRecord]):
-    """Handlers of timelines; without state."""
+    """The stateless request handlers for timelines."""
 
     topic = SCHEDULE_TOPIC
 

@@ -1,6 +1,7 @@
-"""What has become of records lately: the state store hears of it late, so whoever reads there asks here.
+"""Recent changes of scheduled records. The state store lags behind, so its readers also check here.
 
-Two generations: the older one is forgotten when the store has all of it, while the younger one goes on.
+There are two generations. The older one is dropped when the store has caught up with it, while the newer one keeps
+growing.
 """
 
 from __future__ import annotations
@@ -15,18 +16,18 @@ State = bytes | End | None
 
 
 class Unknown:
-    """Nothing has changed lately: the store is right."""
+    """The key has not changed recently, so the store is up to date."""
 
 
 UNKNOWN: Final = Unknown()
 
 
 class RecentStates:
-    """The newest state of each key that changed lately.
+    """The newest state of each key that changed recently.
 
     Attributes:
-        token: another object whenever something was forgotten. Who has read the store since it is this one, and asks
-            here first, knows how things are.
+        token: replaced by a new object whenever a generation is dropped. A caller has the current state if it read the
+            store under the current token and checks here first.
     """
 
     __slots__ = ("_older", "_older_offset", "_younger", "token")

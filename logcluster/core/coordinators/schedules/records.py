@@ -1,4 +1,4 @@
-"""Records of the schedule coordinator. What belongs to one partition is one timeline; in it, keys are in order of time.
+"""The records of the schedule coordinator. Each partition has one timeline, whose keys are ordered by time.
 
 key: time (8 bytes, milliseconds since 1970) id (16 bytes)
 """
@@ -55,7 +55,7 @@ def partition_of_timeline(name: str) -> TopicIdPartition:
 
 
 class Flight(NamedTuple):
-    """A batch on its way; producer id, sequence and number of records make it the same one whenever it is sent."""
+    """A batch in flight. Its producer ID, sequence number and record count stay the same on every retry."""
 
     producer_id: int
     base_sequence: int
@@ -64,7 +64,7 @@ class Flight(NamedTuple):
 
 
 class Counts(NamedTuple):
-    """How much a timeline has."""
+    """The totals of a timeline."""
 
     pending: int = 0
     over: int = 0
@@ -79,7 +79,7 @@ class Counts(NamedTuple):
 
 
 class End(NamedTuple):
-    """How a record ended. Remembered for a while, so that a request that comes again late does not begin it anew."""
+    """The outcome of a record. It is retained for a while, so that a late retry does not schedule the record again."""
 
     is_cancelled: bool
     forget_at_ms: int
@@ -94,7 +94,7 @@ class ScheduledRecord(NamedTuple):
 
 
 class EndRecord(NamedTuple):
-    """What became of one; None forgets it."""
+    """The outcome of a scheduled record; None removes it."""
 
     timeline: str
     key: bytes
@@ -102,14 +102,14 @@ class EndRecord(NamedTuple):
 
 
 class FlightRecord(NamedTuple):
-    """The batch on its way; None: there is none."""
+    """The batch in flight; None if there is none."""
 
     timeline: str
     flight: Flight | None
 
 
 class CountsRecord(NamedTuple):
-    """None: there is nothing."""
+    """The totals of a timeline; None if it is empty."""
 
     timeline: str
     counts: Counts | None

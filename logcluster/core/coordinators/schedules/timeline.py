@@ -1,7 +1,9 @@
-"""What waits for one partition. Millions of records may: in memory are those that come next, and what changed lately.
+"""The scheduled records of one partition. There may be millions, so only the next ones and recent changes are in
+memory.
 
-`contents` has every record up to `read_to` that waits, in `order` by their keys; what comes behind is in the state
-store, and is read in pages. A new record goes where it belongs. So what is due is always at the beginning of `order`.
+`contents` has every waiting record up to `read_to`, and `order` has their keys in sorted order. Later records are in
+the state store, and are read in pages. A new record is inserted at its sorted position, so due records are always at
+the start of `order`.
 """
 
 from __future__ import annotations
@@ -34,12 +36,12 @@ READ_AHEAD_MS: Final = 10_000
 
 
 class Timeline(Entity[TimelineRecord]):
-    """See the top of the file.
+    """The entity of the schedule coordinator: the scheduled records of one partition.
 
     Attributes:
-        flight: the batch that is on its way; its records are not in `order` any more.
-        producer: id and next sequence of the batches that this object makes; None: none yet.
-        size_bytes: about what `contents` takes in memory.
+        flight: the batch in flight. Its records are no longer in `order`.
+        producer: the producer ID and next sequence number for this object's batches; None until it has one.
+        size_bytes: the approximate memory use of `contents`.
     """
 
     def __init__(self, name: str) -> None:

@@ -1,1 +1,1 @@
-"""Decisions of the transaction coordinator: who may use a transactional id, and how its transactions end."""
+"""Decisions of the transaction coordinator: which producer may use a transactional id, and how its transactions end."""

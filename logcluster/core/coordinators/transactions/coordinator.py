@@ -1,7 +1,7 @@
-"""The transaction coordinator: every change of a transactional id, as records. Rules: docs/protocol/transactions.md.
+"""The transaction coordinator: every change of a transactional id, as records. See docs/protocol/transactions.md.
 
-What keeps transactions apart is here: only exactly the current producer epoch begins or ends anything, every end makes
-the next one, and a transaction waits until nothing of the one before it is left.
+Three rules keep transactions apart. Only the current producer epoch can start or end a transaction. Every end creates
+the next epoch. A transaction waits until the previous one has fully completed.
 """
 
 from __future__ import annotations
@@ -65,7 +65,10 @@ Item = TypeVar("Item", str, TopicIdPartition, QueuePartitionKey)
 
 
 class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
-    """See the top of the file. Handlers are given the entity and the time, monotonic and wall."""
+    """The request handlers for transactional ids.
+
+    Each receives the entity, the monotonic time and the wall-clock time.
+    """
 
     topic = TRANSACTION_TOPIC
 

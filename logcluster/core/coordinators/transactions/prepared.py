@@ -1,8 +1,8 @@
-"""Prepared transactions: records wait beside their coordinator until somebody decides whether they exist.
+"""Prepared transactions: their records are stored with the coordinator until the outcome is decided.
 
-They are no part of any topic, so they hold up no reader. Whoever commits one appends its records in an ordinary
-transaction whose transactional id is the token; the record that commits that transaction ends this one as well
-(`TransactionCoordinator.end`). So nothing is appended twice, and of two who commit at once one is fenced.
+These records are not in any topic, so they block no consumer. To commit, a client appends them in an ordinary
+transaction whose transactional id is the token. The record that commits that transaction also ends the prepared one
+(`TransactionCoordinator.end`). Nothing is appended twice, and if two clients commit at once, one of them is fenced.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ TOPIC_SIZES_MAX: Final = 64
 
 
 class PreparedContent(NamedTuple):
-    """One prepared transaction as it is, with what it holds."""
+    """One prepared transaction with its records."""
 
     value: PreparedValue
     content: bytes
@@ -61,7 +61,7 @@ def next_question_ms(value: PreparedValue, settings: TransactionSettings) -> int
 
 
 class PreparedTransactions:
-    """Handlers of what is asked about tokens; without state."""
+    """The stateless request handlers for prepared transactions."""
 
     def __init__(self, coordinator: TransactionCoordinator) -> None:
         self.settings = coordinator.settings

@@ -1,8 +1,8 @@
-"""What the state of a transactional id is made of: values without behaviour. `value=None` removes the key.
+"""The records of a transactional id's state, as plain values. `value=None` removes the key.
 
-The first stays: who uses the id, and how its last transaction ended. The second is there only while a transaction is
-open or being ended, so that ids at rest cost a new leadership nothing. The others are of ids that are the token of a
-prepared transaction.
+`IdRecord` is permanent, and holds the current producer and the outcome of its last transaction. `OpenRecord` exists
+only while a transaction is open or completing, so idle ids cost a new leader nothing. The other records belong to ids
+that are the token of a prepared transaction.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ ENDING: Final[dict[Outcome, OpenState]] = {"commit": "committing", "abort": "abo
 
 
 class ProducerKey(NamedTuple):
-    """What a transaction is called; no two are called the same.
+    """The unique identity of a transaction.
 
     Attributes:
-        number: see `TransactionIdentity`; begins at 0 with every producer epoch.
+        number: see `TransactionIdentity`. It starts at 0 in every producer epoch.
     """
 
     producer_id: int
@@ -39,7 +39,7 @@ class ProducerKey(NamedTuple):
 
 
 class EndedTransaction(NamedTuple):
-    """How a transaction ended; a repeated request is answered from it."""
+    """The outcome of a transaction, which is used to respond to a retried request."""
 
     producer: ProducerKey
     outcome: Outcome
@@ -49,14 +49,14 @@ class EndedTransaction(NamedTuple):
 
 
 class IdValue(NamedTuple):
-    """Who uses a transactional id. Times in milliseconds.
+    """The producer that uses a transactional id. Times are in milliseconds.
 
     Attributes:
-        producer: of the transaction that is open, or comes next; nothing else is accepted.
-        first_epoch: the first one that this instance was given, under this producer id; what is below is fenced.
-        instance_id: chosen by the producer, a new one for every life.
-        previous_instance_id: whom it took over from; a request of that one which comes late takes nothing back.
-        used_ms: wall clock.
+        producer: identifies the open or next transaction. No other is accepted.
+        first_epoch: the first epoch of this instance under this producer ID. Lower epochs are fenced.
+        instance_id: chosen by the producer, and new for each of its lifetimes.
+        previous_instance_id: the instance that it replaced. A late request from that instance has no effect.
+        used_ms: the wall-clock time of the last use.
     """
 
     producer: ProducerKey
@@ -69,14 +69,13 @@ class IdValue(NamedTuple):
 
 
 class OpenValue(NamedTuple):
-    """A transaction with participants, until each of them has been told how it ended.
+    """A transaction with participants. It exists until each of them has been notified of the outcome.
 
     Attributes:
-        partitions, groups, queues: sorted.
-        began_ms: wall clock.
-        continues: it is ended, and the next one may have begun in its partitions without the coordinator's hearing of
-            it.
-        keeps_epoch: it is ended, and its producer goes on with the same epoch.
+        partitions, groups, queues: the participants, sorted.
+        began_ms: the wall-clock time of its start.
+        continues: it has ended, and the next one may have started in its partitions without the coordinator's
+        knowledge. keeps_epoch: it has ended, and its producer continues with the same epoch.
     """
 
     state: OpenState
@@ -95,27 +94,27 @@ class OpenValue(NamedTuple):
 
 
 class IdRecord(NamedTuple):
-    """A transactional id as it is from now on."""
+    """The new state of a transactional id."""
 
     transactional_id: str
     value: IdValue | None
 
 
 class OpenRecord(NamedTuple):
-    """The transaction of an id as it is from now on; None: none is open, and the last one is ended everywhere."""
+    """The new state of an id's transaction. None means that none is open and the last one has completed everywhere."""
 
     transactional_id: str
     value: OpenValue | None
 
 
 class PreparedValue(NamedTuple):
-    """Records that were put aside, and what became of them. Times of the wall clock.
+    """The state of a prepared transaction. Times are wall-clock times.
 
     Attributes:
-        outcome: None: nobody has decided yet.
-        size_bytes: of the records.
-        asked_count: how often a client was asked.
-        changed_ms: when it was prepared, asked about or decided last.
+        outcome: None while it is undecided.
+        size_bytes: the size of its records.
+        asked_count: the number of check-backs so far.
+        changed_ms: when it was last prepared, checked back or decided.
         topic_sizes: bytes by topic, for storage quotas; empty if release 0.2.0 wrote the value.
     """
 
@@ -129,14 +128,14 @@ class PreparedValue(NamedTuple):
 
 
 class PreparedRecord(NamedTuple):
-    """A prepared transaction as it is from now on."""
+    """The new state of a prepared transaction."""
 
     transactional_id: str
     value: PreparedValue | None
 
 
 class ContentRecord(NamedTuple):
-    """The records that were put aside, as the client gave them; None: it is decided."""
+    """The records of a prepared transaction, as the client sent them; None once it is decided."""
 
     transactional_id: str
     value: bytes | None

@@ -1,4 +1,4 @@
-"""What the transaction coordinator is asked, and what it answers; values without behaviour."""
+"""The requests and responses of the transaction coordinator, as plain values."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ TransactionState = Literal["empty"] | OpenState
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TransactionSettings:
-    """What an operator may change. Times in milliseconds."""
+    """The settings of the transaction coordinator. Times are in milliseconds."""
 
     timeout_ms: int = 60_000
     timeout_ms_max: int = 900_000
@@ -28,13 +28,13 @@ class TransactionSettings:
 
 
 class InitTransactions(NamedTuple):
-    """An instance begins to use a transactional id, or goes on with it.
+    """A producer instance's request to start or resume using a transactional id.
 
     Attributes:
-        timeout_ms: 0: the default.
-        instance_id: empty if it `resumes` and has none: then `latest` says which instance it is.
-        resumes: it has begun before, and goes on after an error.
-        latest: with `resumes`, the newest that it was given; None: it does not say.
+        timeout_ms: the transaction timeout; 0 selects the default.
+        instance_id: may be empty with `resumes`. `latest` then identifies the instance.
+        resumes: the instance has initialized before, and continues after an error.
+        latest: with `resumes`, the newest identity that it received; None if it sends none.
         is_prepared: the id must be the token of an undecided transaction.
     """
 
@@ -47,9 +47,11 @@ class InitTransactions(NamedTuple):
 
 
 class InitResult(NamedTuple):
-    """Attributes:
-    producer: of the first transaction; None: the id needs a new producer id, with which to ask again.
-    is_ending: some participants do not know yet how the transaction before ended.
+    """The response to `InitTransactions`.
+
+    Attributes:
+        producer: identifies the first transaction. None means that the caller must retry with a new producer ID.
+        is_ending: some participants have not been notified of the previous transaction's outcome yet.
     """
 
     producer: ProducerKey | None
@@ -70,7 +72,7 @@ class TransactionListing(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TransactionDescription:
-    """One transactional id as people see it."""
+    """The description of a transactional id."""
 
     listing: TransactionListing
     timeout_ms: int

@@ -1,4 +1,4 @@
-"""One transactional id: what its records make of it, and until when it waits for something."""
+"""One transactional id: the state built from its records, and its next deadline."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ class TransactionalId(Entity[TransactionRecord]):
     """The entity of the transaction coordinator.
 
     Attributes:
-        value: None: nobody has used the id, or not for long.
-        open: None: no transaction is open.
-        is_told: every participant of `open` knows how it ended. Not recorded: the next transaction takes the place of
-            `open`, so that a busy producer costs no record for that; a new leadership tells them again.
-        deadline_ms: monotonic; see `TransactionCoordinator.expire`.
-        prepared: None: the id is no token of a prepared transaction.
-        content: what was put aside, until it is decided.
+        value: None if the id was never used or has expired.
+        open: None if no transaction is open.
+        is_notified: every participant of `open` knows its outcome. This is not recorded: the next transaction replaces
+            `open`, so a busy producer needs no extra record. A new leader notifies the participants again.
+        deadline_ms: a monotonic time; see `TransactionCoordinator.expire`.
+        prepared: None if the id is not the token of a prepared transaction.
+        content: the prepared records, until the outcome is decided.
     """
 
     __slots__ = ("content", "deadline_ms", "is_told", "name", "open", "prepared", "value")

@@ -1,1 +1,4 @@
-"""Assignors: pure functions from subscriptions, topics and what members have to a target; start at `registry`."""
+"""Assignors: pure functions from subscriptions, topics and current assignments to a target.
+
+Start reading at `registry`.
+"""

@@ -1,14 +1,14 @@
-"""How many partitions of each topic go to members with different subscriptions: as even as the subscriptions allow.
+"""Computes how many partitions of each topic go to members with different subscriptions, as evenly as possible.
 
-Members with equal subscriptions form a class. A class is as even inside as can be, so only counts matter here: how
-many partitions of each topic a class has. The result has the least sum of squares of the members' loads, which is
-also the lexicographically most even one. It is reached when no chain of moves leads from a loaded member to one with
-at least two fewer: the optimal semi-matching of Harvey, Ladner, Lovasz and Tamir (2003), with whole classes as nodes
-and many partitions moved at once.
+Members with equal subscriptions form a class. A class is balanced internally, so only its number of partitions of each
+topic matters here. The result minimizes the sum of squares of the members' loads, which also makes it lexicographically
+the most even. It is reached when no chain of moves leads from a member to one with at least two fewer partitions. This
+is the optimal semi-matching of Harvey, Ladner, Lovasz and Tamir (2003), with whole classes as nodes and many partitions
+moved at once.
 
-Partitions without a class go to the least loaded one that may have them. Then the most loaded class gives along the
-shortest such chain, until it has none. Whatever can be reached from it then is finished: its loads are within one of
-the highest, so no chain of a class that is left would end there, and nothing of it is looked at again.
+Unassigned partitions go to the least loaded class that subscribes to them. The most loaded class then gives away
+partitions along the shortest such chain until no chain remains. All classes reachable from it are then final: their
+loads are within one of the highest, so no chain from a remaining class can end there, and they are not examined again.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ def _place(classes: Sequence[ReaderClass], takers: list[int], topic_id: TopicId,
 
 @dataclass(frozen=True, slots=True)
 class _Step:
-    """How a class is reached: from which one, by a partition of which topic, and in how many steps."""
+    """How a class is reached: from which class, through a partition of which topic, and in how many steps."""
 
     source: int
     topic_id: TopicId

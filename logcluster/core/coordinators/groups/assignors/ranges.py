@@ -1,8 +1,8 @@
-"""The range assignor: per topic, contiguous ranges of partitions, the members in the same order for every topic.
+"""The range assignor: contiguous ranges of partitions per topic, with the members in the same order for every topic.
 
-So equally numbered partitions of several topics go to the same member, which can join them. The order is the one in
-which the members' ranges lie already, and members without one come last, by id: who joins or leaves shifts the
-borders of the others, not their order.
+Partitions with the same number in different topics therefore go to the same member, which can join them. Members are
+ordered by their existing ranges, and members without a range come last, by ID. A member that joins or leaves shifts the
+boundaries of the other ranges, but not their order.
 """
 
 from __future__ import annotations

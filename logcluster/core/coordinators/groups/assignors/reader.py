@@ -1,4 +1,4 @@
-"""What an assignor is given and what it returns."""
+"""The input and output types of an assignor."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ class Reader:
     """A member, as an assignor sees it.
 
     Args:
-        topics: what it reads; topics without a size are left out.
-        has: its partitions in the assignment before; any that it may not have are left out.
+        topics: its subscribed topics, without those of unknown size.
+        has: its partitions in the previous assignment, without those that it may no longer have.
     """
 
     topics: frozenset[TopicId]

@@ -1,12 +1,11 @@
-"""The uniform assignor: even counts, and under that nothing moves that need not.
+"""The uniform assignor: it balances partition counts first, and moves as few partitions as possible second.
 
-Members with equal subscriptions share what is theirs: counts differ by at most one, and whoever has most already is
-among those with one more, so that the number of partitions that leave a member is the least possible. What a member
-gives up, it gives from the topics of which it has most; what is free is dealt like cards, so that the partitions of a
-topic are spread.
+Members with equal subscriptions share their partitions so that counts differ by at most one. The members that already
+have the most get the extra ones, which minimizes the number of moves. A member gives up partitions of the topics of
+which it has the most. Free partitions are distributed round-robin, which spreads each topic over the members.
 
-With different subscriptions, `balance` says how many partitions of a topic each class of equal members is to have;
-whoever is loaded most gives first.
+With different subscriptions, `balance` decides how many partitions of a topic each class of equal members gets. The
+most loaded member gives up partitions first.
 """
 
 from __future__ import annotations
