@@ -20,12 +20,12 @@ class TransactionSource:
         shards: Callable[[], Iterable[Shard]],
         *,
         host: LocalTransactionHost,
-        questions: CheckBacks,
+        check_backs: CheckBacks,
         clock: Clock,
     ) -> None:
         self._shards = shards
         self._host = host
-        self._questions = questions
+        self._check_backs = check_backs
         self._clock = clock
 
     def collect(self, sink: Sink) -> None:
@@ -36,7 +36,7 @@ class TransactionSource:
         for shard in self._shards():
             for held in shard.held.values() if shard.state == "active" else ():
                 entity = held.entity
-                if entity.open is None or entity.is_told:
+                if entity.open is None or entity.is_notified:
                     continue
                 counts[entity.open.state] += 1
                 age_ms = now_ms - entity.open.began_ms
@@ -46,8 +46,8 @@ class TransactionSource:
             sink.put("logcluster_transactions_open", count, state)
         sink.put("logcluster_transaction_oldest_seconds", oldest_ms / 1000)
         sink.put("logcluster_transaction_overdue_seconds", overdue_ms / 1000)
-        sink.put("logcluster_transaction_participants_waiting", self._host.endings.waiting_count)
-        undecided = self._questions.undecided.values()
+        sink.put("logcluster_transaction_participants_waiting", self._host.marker_sender.waiting_count)
+        undecided = self._check_backs.undecided.values()
         oldest_ms = max((now_ms - value.prepared_ms for value in undecided), default=0)
         sink.put("logcluster_transactions_undecided", len(undecided))
         sink.put("logcluster_transaction_undecided_oldest_seconds", oldest_ms / 1000)

@@ -119,7 +119,10 @@ class Transactions(Component):
 
     def add_metrics(self, metrics: NodeMetrics) -> None:
         source = TransactionSource(
-            lambda: self.runtime.shards, host=self.host, questions=self.prepared.questions, clock=self._context.clock
+            lambda: self.runtime.shards,
+            host=self.host,
+            check_backs=self.prepared.check_backs,
+            clock=self._context.clock,
         )
         metrics.add(source.collect)
 

@@ -41,7 +41,7 @@ class _Decided(NamedTuple):
     result: Result[Any, Any]
 
 
-class _Question(NamedTuple):
+class _Query(NamedTuple):
     """A request without records whose response or rejection waits for the next append."""
 
     request: Request
@@ -81,7 +81,7 @@ class RequestBatch:
         self._decided: list[_Decided] = []
         self._records: list[tuple[bytes, bytes | None]] = []
         self._entities: set[str] = set()
-        self._questions: list[_Question] = []
+        self._queries: list[_Query] = []
         self._size_bytes = 0
 
     def handle(self, request: Request, held: Held[Any]) -> None:
@@ -92,7 +92,7 @@ class RequestBatch:
             result = request.handler(held.entity, self._times.now_ms, self._times.wall_ms)
         except LogClusterError as error:
             if request.is_linearizable:
-                self._questions.append(_Question(request, partial(_refuse_when_proved, request, error)))
+                self._queries.append(_Query(request, partial(_refuse_when_proved, request, error)))
             else:
                 self._when_committed(request, held.last_offset, partial(_refuse, request, error))
             return
@@ -108,13 +108,13 @@ class RequestBatch:
             result.on_appended()
             self._host.on_changed(request, held)
         if request.is_linearizable:
-            self._questions.append(_Question(request, partial(self._settle, request, result)))
+            self._queries.append(_Query(request, partial(self._settle, request, result)))
         else:
-            self._answer_later(request, result, held.last_offset)
+            self._respond_later(request, result, held.last_offset)
 
     def finish(self) -> None:
         """Append what is left."""
-        if self._questions and not self._records:
+        if self._queries and not self._records:
             self._records.append((BARRIER_KEY, None))
         self._append()
 
@@ -131,17 +131,17 @@ class RequestBatch:
 
     def _append(self) -> None:
         """Append the open batch, if there is one, and what it decided."""
-        records, decided, questions = self._records, self._decided, self._questions
+        records, decided, queries = self._records, self._decided, self._queries
         if not records:
             return
-        self._records, self._decided, self._questions = [], [], []
+        self._records, self._decided, self._queries = [], [], []
         self._entities.clear()
         self._size_bytes = 0
         try:
             next_offset = append_records(self._host.leadership, records, self._times.wall_ms)
         except LogClusterError as error:
             probe("coordinator.append.refused")
-            for request in (*(item.request for item in decided), *(item.request for item in questions)):
+            for request in (*(item.request for item in decided), *(item.request for item in queries)):
                 _refuse(request, error, None)
                 if request.future is None:
                     self._host.on_append_refused(request)
@@ -156,15 +156,15 @@ class RequestBatch:
             if item.result.on_appended is not None:
                 item.result.on_appended()
             self._host.on_changed(item.request, held)
-            self._answer_later(item.request, item.result, next_offset)
-        for question in questions:
-            self._when_committed(question.request, next_offset, question.settle)
+            self._respond_later(item.request, item.result, next_offset)
+        for query in queries:
+            self._when_committed(query.request, next_offset, query.settle)
 
-    def _answer_later(self, request: Request, result: Result[Any, Any], next_offset: int) -> None:
+    def _respond_later(self, request: Request, result: Result[Any, Any], next_offset: int) -> None:
         def settle(error: LogClusterError | None) -> None:
             self._settle(request, result, error)
             if error is not None and (result.records or result.wake):
-                self._tell_when_committed(request.key, result, next_offset)
+                self._notify_when_committed(request.key, result, next_offset)
 
         self._when_committed(request, next_offset, settle)
 
@@ -173,9 +173,9 @@ class RequestBatch:
             _fail(request, error)
             return
         self._host.on_committed(request.key, result)
-        request.answer(result.response)
+        request.respond(result.response)
 
-    def _tell_when_committed(self, key: str, result: Result[Any, Any], next_offset: int) -> None:
+    def _notify_when_committed(self, key: str, result: Result[Any, Any], next_offset: int) -> None:
         """The caller's time is over, and the decision stands in the log: whoever acts on it still has to hear of it."""
         leadership = self._host.leadership
         if leadership.is_over:
@@ -185,7 +185,7 @@ class RequestBatch:
             if error is None:
                 self._host.on_committed(key, result)
             else:
-                self._tell_when_committed(key, result, next_offset)
+                self._notify_when_committed(key, result, next_offset)
 
         if not leadership.when_committed(next_offset, _NEVER_MS, notify):
             notify(None)

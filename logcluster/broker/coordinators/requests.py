@@ -45,7 +45,7 @@ class Request:
         """Has the caller given up, or been answered?"""
         return self.future is not None and self.future.done()
 
-    def answer(self, response: object) -> None:
+    def respond(self, response: object) -> None:
         """Give the response to the caller, if it still waits."""
         if self.future is not None and not self.future.done():
             self.future.set_result(response)

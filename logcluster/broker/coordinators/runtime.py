@@ -36,7 +36,7 @@ from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.scope import FaultHandler, TaskScope
 from logcluster.storage.shard_store import ShardStore
 
-Answer = TypeVar("Answer")
+Response = TypeVar("Response")
 Item = TypeVar("Item")
 HOSTING_PAUSE_MS: Final = 200
 GRACE_MS: Final = 100
@@ -209,11 +209,11 @@ class CoordinatorRuntime:
     async def submit(
         self,
         key: str,
-        handler: Callable[[Any, int, int], Result[Any, Answer]],
+        handler: Callable[[Any, int, int], Result[Any, Response]],
         *,
         timeout_ms: int,
         is_linearizable: bool = False,
-    ) -> Answer:
+    ) -> Response:
         """Let the entity `key` handle a request; returns the handler's response when it is committed.
 
         Args:
@@ -229,7 +229,7 @@ class CoordinatorRuntime:
         if "\x00" in key:
             raise InvalidRequest(f"the name {key!r} must not contain a NUL character")
         shard = self.shard_of(key)
-        future: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
         request = Request(
             key,
             handler,

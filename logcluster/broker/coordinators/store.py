@@ -21,7 +21,7 @@ from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.scope import FaultHandler, TaskScope
 from logcluster.storage.shard_store import ShardStore
 
-Answer = TypeVar("Answer")
+Response = TypeVar("Response")
 
 WRITES_AT_ONCE_MAX: Final = 16
 """What one visit to a thread may carry out; the event loop competes with it for the interpreter."""
@@ -30,12 +30,12 @@ WRITES_AT_ONCE_MAX: Final = 16
 class _Write:
     """A change that is waiting to be written to the store; compared by identity."""
 
-    __slots__ = ("answer", "error", "is_done", "shard", "work")
+    __slots__ = ("error", "is_done", "result", "shard", "work")
 
     def __init__(self, shard: TopicIdPartition, work: Callable[[ShardStore], Any]) -> None:
         self.shard = shard
         self.work = work
-        self.answer: Any = None
+        self.result: Any = None
         self.error: Exception | None = None
         self.is_done = False
 
@@ -83,7 +83,7 @@ class StateStore:
 
     # -- reading and writing ---------------------------------------------------------------------------------------
 
-    async def read(self, work: Callable[[ShardStore], Answer]) -> Answer:
+    async def read(self, work: Callable[[ShardStore], Response]) -> Response:
         """Read, off the event loop. Cancellation: atomic.
 
         Raises:
@@ -91,7 +91,7 @@ class StateStore:
         """
         return await self._disk.run(lambda: work(self.shard_store))
 
-    async def write(self, shard: TopicIdPartition, work: Callable[[ShardStore], Answer]) -> Answer:
+    async def write(self, shard: TopicIdPartition, work: Callable[[ShardStore], Response]) -> Response:
         """Change what is kept of a shard, while nobody else writes: the store takes one writer at a time.
 
         Whose turn it is carries out what waits behind it, too: going to a thread and back costs more than a write.
@@ -115,22 +115,22 @@ class StateStore:
             self._waiting.pop(mine, None)
         if mine.error is not None:
             raise mine.error
-        answer: Answer = mine.answer
-        return answer
+        result: Response = mine.result
+        return result
 
     def _write_all(self, writes: list[_Write]) -> None:
         """Carry out one after the other; each has its own outcome. Blocks."""
         for write in writes:
             try:
-                write.answer = write.work(self.shard_store)
+                write.result = write.work(self.shard_store)
             except Exception as error:  # noqa: BLE001 - raised where it was asked for
                 write.error = error
             write.is_done = True
 
-    async def _carry_out(self, work: Callable[[], Answer]) -> Answer:
+    async def _carry_out(self, work: Callable[[], Response]) -> Response:
         is_done = asyncio.Event()
 
-        async def run() -> Answer:
+        async def run() -> Response:
             try:
                 return await self._disk.run(work)
             finally:

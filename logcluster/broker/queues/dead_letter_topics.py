@@ -77,12 +77,12 @@ class DeadLetterTopics:
                 ),
                 topic=topic,
             )
-        return _place(found, origin_partition)
+        return _target(found, origin_partition)
 
-    def known_place(self, topic: str, origin_partition: int) -> DeadLetterTarget | None:
+    def known_target(self, topic: str, origin_partition: int) -> DeadLetterTarget | None:
         """What `find` returns for a topic that exists; None for any other."""
         found = self._metadata.image.topic_by_name(topic)
-        return None if found is None else _place(found, origin_partition)
+        return None if found is None else _target(found, origin_partition)
 
     def is_deleted(self, topic: str, topic_id: TopicId) -> bool:
         """Whether that very topic is gone; one that is not known here yet is not."""
@@ -112,6 +112,6 @@ class DeadLetterTopics:
         return topic
 
 
-def _place(topic: TopicImage, origin_partition: int) -> DeadLetterTarget:
+def _target(topic: TopicImage, origin_partition: int) -> DeadLetterTarget:
     size_bytes_max = TopicConfig.from_overrides(topic.config).max_message_bytes
     return DeadLetterTarget(topic.name, topic.topic_id, origin_partition % len(topic.partitions), size_bytes_max)

@@ -103,23 +103,23 @@ class DeadLetterCopier:
         """Why some or all dead letters cannot be written at present."""
         if self.is_running and self.failure is not None:
             return self.failure
-        place, count = self._too_small, self._core.postponed_count
-        if place is None or not count:
+        target, count = self._too_small, self._core.postponed_count
+        if target is None or not count:
             return None
         return MessageTooLarge(
-            f"max.message.bytes={place.size_bytes_max} of topic {place.topic!r} is too small for {count} of the "
+            f"max.message.bytes={target.size_bytes_max} of topic {target.topic!r} is too small for {count} of the "
             "waiting records",
-            hint=f"raise max.message.bytes of topic {place.topic!r}, or remove them with `logcluster queue drop`",
+            hint=f"raise max.message.bytes of topic {target.topic!r}, or remove them with `logcluster queue drop`",
         )
 
     def retry_postponed(self) -> None:
         """Try the records that were too large again, if their destination or the log has changed since."""
-        place = self._too_small
-        if place is None or not self._core.postponed_count:
+        target = self._too_small
+        if target is None or not self._core.postponed_count:
             return
         name = dead_letter_topic(self._queue.group, self._core.policy)
-        is_same_place = self._topics.known_place(name, self._queue.partition) == place
-        if not is_same_place or self._postponed_at_offset != self._reader.log_start_offset:
+        is_same_target = self._topics.known_target(name, self._queue.partition) == target
+        if not is_same_target or self._postponed_at_offset != self._reader.log_start_offset:
             self._postponed_at_offset = self._reader.log_start_offset
             self._core.resume_archiving()
             self._on_change()
@@ -186,16 +186,16 @@ class DeadLetterCopier:
             # First, since the dead-letter topic may be the reason why they have waited.
             self._drop_lost(self._core.archiving_offsets(LETTERS_PER_BATCH_MAX, below_offset=log_start_offset))
             return
-        place = await self._topics.find(name, self._queue.partition)
-        if place != self._too_small:
+        target = await self._topics.find(name, self._queue.partition)
+        if target != self._too_small:
             self._core.resume_archiving()
         states = self._core.archiving(LETTERS_PER_BATCH_MAX)
         if not states:
             return
         portions, gone = await self._reader.look([state.offset for state in states], BATCH_SIZE_BYTES_MAX)
         self._drop_lost(gone)
-        offsets = await self._fitting(portions, {state.offset: state for state in states}, place)
-        await self._begin(place, offsets)
+        offsets = await self._fitting(portions, {state.offset: state for state in states}, target)
+        await self._begin(target, offsets)
 
     def _drop_lost(self, offsets: Sequence[int]) -> None:
         """Finish records that were deleted before they could be copied."""
@@ -217,7 +217,7 @@ class DeadLetterCopier:
         self._on_change()
 
     async def _fitting(
-        self, portions: Sequence[Portion], states: Mapping[int, QueueRecordState], place: DeadLetterTarget
+        self, portions: Sequence[Portion], states: Mapping[int, QueueRecordState], target: DeadLetterTarget
     ) -> list[int]:
         """As many records as fit into one batch; a large one is tried alone."""
         sizes = [
@@ -227,7 +227,7 @@ class DeadLetterCopier:
         ]
         if not sizes:
             return []
-        size_bytes_max = min(BATCH_SIZE_BYTES_MAX, place.size_bytes_max)
+        size_bytes_max = min(BATCH_SIZE_BYTES_MAX, target.size_bytes_max)
         count = sum(total <= size_bytes_max for total in accumulate(size_bytes for _, size_bytes in sizes))
         if count:
             return [offset for offset, _ in sizes[:count]]
@@ -235,8 +235,8 @@ class DeadLetterCopier:
         try:
             letters = await self._letters([states[offset]])
             batch = await self._disk.run(lambda: build_batch(letters, compression=Compression.LZ4))
-            if len(batch) > place.size_bytes_max:
-                raise MessageTooLarge(size_bytes=len(batch), size_bytes_max=place.size_bytes_max)
+            if len(batch) > target.size_bytes_max:
+                raise MessageTooLarge(size_bytes=len(batch), size_bytes_max=target.size_bytes_max)
         except MessageTooLarge as error:
             probe("queue.dead_letters.too_large")
             log.warning(
@@ -244,20 +244,20 @@ class DeadLetterCopier:
                 group=self._queue.group,
                 partition=f"{self._topic}-{self._queue.partition}",
                 offset=offset,
-                topic=place.topic,
+                topic=target.topic,
                 error=error.message,
             )
-            self._too_small = place
+            self._too_small = target
             self._core.postpone_archiving(offset)
             return []
         return [offset]
 
-    async def _begin(self, place: DeadLetterTarget, offsets: Sequence[int]) -> None:
+    async def _begin(self, target: DeadLetterTarget, offsets: Sequence[int]) -> None:
         """Write down how these records are copied, as far as nothing else has become of them meanwhile."""
         last = self._core.dead_letters
-        if last is None or (last.topic_id, last.partition) != (place.topic_id, place.partition):
+        if last is None or (last.topic_id, last.partition) != (target.topic_id, target.partition):
             # Each partition of the dead letters counts on its own.
-            last = _batch(place, await self._topics.ids.take())
+            last = _batch(target, await self._topics.ids.take())
         offsets = tuple(filter(self._core.is_waiting_for_archive, offsets))
         if offsets and self._may_go_on():
             self._core.begin_archiving(replace(last, offsets=offsets))
@@ -301,8 +301,8 @@ class DeadLetterCopier:
         failpoint("queue.dead_letters.finished")
 
     async def _send_elsewhere(self, batch: DeadLetterBatch) -> None:
-        place = await self._topics.find(dead_letter_topic(self._queue.group, self._core.policy), self._queue.partition)
-        new = _batch(place, await self._topics.ids.take())
+        target = await self._topics.find(dead_letter_topic(self._queue.group, self._core.policy), self._queue.partition)
+        new = _batch(target, await self._topics.ids.take())
         if self._may_go_on():
             self._core.begin_archiving(replace(new, offsets=batch.offsets))
             self._on_change()
@@ -333,15 +333,15 @@ class DeadLetterCopier:
         return wall_ms, key, value, letter_headers(headers, history)
 
 
-def _batch(place: DeadLetterTarget, producer_id: int) -> DeadLetterBatch:
+def _batch(target: DeadLetterTarget, producer_id: int) -> DeadLetterBatch:
     """Without records; a new producer begins with it."""
     return DeadLetterBatch(
         producer_id=producer_id,
         producer_epoch=0,
         base_sequence=0,
-        topic=place.topic,
-        topic_id=place.topic_id,
-        partition=place.partition,
+        topic=target.topic,
+        topic_id=target.topic_id,
+        partition=target.partition,
     )
 
 

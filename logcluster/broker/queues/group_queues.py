@@ -163,7 +163,7 @@ class GroupQueues:
                 self.open(leadership)
                 is_new = True
         if is_new:
-            self.sessions.tell_all()
+            self.sessions.notify_all()
 
     def _refresh_soon(self, delay_ms: int) -> None:
         loop = asyncio.get_running_loop()
@@ -370,7 +370,7 @@ class GroupQueues:
             if count <= 0 or size_bytes <= 0:
                 break
         if taken:
-            poll.session.answered_ms = self._environment.clock.monotonic_ms()
+            poll.session.served_ms = self._environment.clock.monotonic_ms()
         return taken
 
     def on_settled(self, session_id: str, count: int) -> None:
@@ -382,7 +382,7 @@ class GroupQueues:
         """
         session = self.sessions.by_id.get(session_id)
         if session is not None:
-            is_quick = self._environment.clock.monotonic_ms() - session.answered_ms <= QUICK_MS
+            is_quick = self._environment.clock.monotonic_ms() - session.served_ms <= QUICK_MS
             session.least = min(2 * count, LEAST_MAX) if is_quick else 1
 
 

@@ -12,14 +12,14 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from logcluster.broker.queues.beginnings import Beginning, beginning_of
-from logcluster.broker.queues.cut_logs import cut_to, known_end_offset
 from logcluster.broker.queues.dead_letters import DeadLetterCopier
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.events import QueueEvents
 from logcluster.broker.queues.log_reader import LogReader
 from logcluster.broker.queues.sessions import HeldRange
+from logcluster.broker.queues.start_offsets import Beginning, beginning_of
 from logcluster.broker.queues.state_writer import RETRY_PAUSE_MS, STATE_TIMEOUT_MS, StateWriter
+from logcluster.broker.queues.truncation import cut_to, known_end_offset
 from logcluster.broker.queues.window import Portion
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.queues.deliveries import Acquired, Refusal, Settlement, by_delivery_count

@@ -53,7 +53,7 @@ class Limits(NamedTuple):
     as_records: bool
 
 
-class AnswerMaker:
+class ResponseBuilder:
     """Encodes acquired records within the limits of a response."""
 
     def __init__(self, unpacker: Unpacker) -> None:

@@ -59,7 +59,7 @@ class Connection:
     def __init__(self, sessions: GroupSessions, session: QueueSession) -> None:
         self._sessions = sessions
         self.session = session
-        self._told_version = -1
+        self._sent_version = -1
         self._changed: asyncio.Future[None] | None = None
 
     async def next_state(self) -> SessionState | None:
@@ -71,8 +71,8 @@ class Connection:
         while True:
             if self.session.connection is not self:
                 return None
-            if self._told_version != self._sessions.version:
-                self._told_version = self._sessions.version
+            if self._sent_version != self._sessions.version:
+                self._sent_version = self._sessions.version
                 return self._sessions.state
             self._changed = asyncio.get_running_loop().create_future()
             await self._changed
@@ -97,7 +97,7 @@ class QueueSession:
         least: the number of available records that it receives regardless of its share.
     """
 
-    __slots__ = ("answered_ms", "caller", "connection", "grace", "held", "least", "session_id", "topics")
+    __slots__ = ("caller", "connection", "grace", "held", "least", "served_ms", "session_id", "topics")
 
     def __init__(self, session_id: str, caller: Caller, topics: tuple[str, ...]) -> None:
         self.session_id = session_id
@@ -106,7 +106,7 @@ class QueueSession:
         self.connection: Connection | None = None
         self.grace: asyncio.TimerHandle | None = None
         self.held: dict[TopicIdPartition, Sequence[HeldRange]] = {}
-        self.answered_ms = -DEADLINE_MS_MAX
+        self.served_ms = -DEADLINE_MS_MAX
         self.least = 1
 
 
@@ -214,9 +214,9 @@ class GroupSessions:
         """Tell every worker, if it is something new."""
         if state != self.state:
             self.state = state
-            self.tell_all()
+            self.notify_all()
 
-    def tell_all(self) -> None:
+    def notify_all(self) -> None:
         """Have every worker look again: what it is told has changed, or where partitions are led."""
         self.version += 1
         for session in self.by_id.values():

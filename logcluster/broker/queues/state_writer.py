@@ -93,7 +93,7 @@ class StateWriter:
         self._is_writing = False
         self._is_over = False
         self._waiting: deque[tuple[int, Notify]] = deque()
-        self._answered_count = 0
+        self._responded_count = 0
         """Who waited for the last write."""
         self._write_ms = 0
         """How long it took."""
@@ -115,7 +115,7 @@ class StateWriter:
             notify(None)
         else:
             self._waiting.append((change, notify))
-            if len(self._waiting) >= self._answered_count:
+            if len(self._waiting) >= self._responded_count:
                 self._end_gathering()
             self.changed()
 
@@ -123,7 +123,7 @@ class StateWriter:
         """Write no more, and tell who waits."""
         self._is_over = True
         self._end_gathering()
-        self._tell_all(error)
+        self._notify_all(error)
         self._release_if_over()
 
     def _release_if_over(self) -> None:
@@ -135,7 +135,7 @@ class StateWriter:
         """Looked at again after every wait."""
         return not self._is_over
 
-    def _tell_all(self, error: LogClusterError) -> None:
+    def _notify_all(self, error: LogClusterError) -> None:
         waiting, self._waiting = self._waiting, deque()
         for _, notify in waiting:
             notify(Disconnected(f"the queue state may or may not have been stored: {error.message}"))
@@ -165,7 +165,7 @@ class StateWriter:
                 if is_written:
                     self._has_progress, self._gone, self.failure = True, (), None
                     self._core.on_written()
-                    self._answer()
+                    self._respond()
                     self._on_kept()
                 else:
                     self._core.on_not_written()
@@ -178,7 +178,7 @@ class StateWriter:
 
         The first of them would begin a write of its own, and all others would wait for that one, too.
         """
-        if self._answered_count < 2 or len(self._waiting) >= self._answered_count:
+        if self._responded_count < 2 or len(self._waiting) >= self._responded_count:
             return
         loop = asyncio.get_running_loop()
         self._gathered = loop.create_future()
@@ -194,12 +194,12 @@ class StateWriter:
         if self._gathered is not None and not self._gathered.done():
             self._gathered.set_result(None)
 
-    def _answer(self) -> None:
+    def _respond(self) -> None:
         written, waiting = self._core.written_change, self._waiting
-        self._answered_count = 0
+        self._responded_count = 0
         while waiting and waiting[0][0] <= written:
             _, notify = waiting.popleft()
-            self._answered_count += 1
+            self._responded_count += 1
             notify(None)
 
     async def _find_out(self, change: QueueStateChange, error: LogClusterError) -> bool | None:
@@ -213,7 +213,7 @@ class StateWriter:
             error=repr(error),
         )
         if not error.retriable and not isinstance(error, FencedQueueState):
-            self._tell_all(error)  # another try comes, but it may take people
+            self._notify_all(error)  # another try comes, but it may take people
         while self._may_write():
             try:
                 stored = await self._states.read(self._queue, self._leader_epoch, timeout_ms=STATE_TIMEOUT_MS)

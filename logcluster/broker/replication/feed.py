@@ -173,7 +173,7 @@ class ReplicaFeed:
         """There is data for them, and no credit."""
         self._room = DiskSpaceLevel.PLENTY
         self._subscriptions: dict[int, FeedSubscription] = {}
-        self._answers: list[pb.PartitionData] = []
+        self._responses: list[pb.PartitionData] = []
         self._read_news: list[PartitionNews] = []
         """What was read from disk, to be sent."""
         self._cold: dict[FeedSubscription, None] = {}
@@ -287,7 +287,7 @@ class ReplicaFeed:
                 )
         except LogClusterError as error:
             probe("replication.feed.subscription_refused")
-            self._answer(pb.PartitionData(handle=handle, error=error_detail(error)))
+            self._respond(pb.PartitionData(handle=handle, error=error_detail(error)))
             return
         log = partition.log
         fetch_offset = request.fetch_offset
@@ -299,11 +299,11 @@ class ReplicaFeed:
         if diverging is not None:
             probe("replication.feed.diverging_epoch_found")
             point = pb.DivergingEpoch(leader_epoch=diverging.leader_epoch, end_offset=diverging.end_offset)
-            self._answer(pb.PartitionData(handle=handle, diverging_epoch=point))
+            self._respond(pb.PartitionData(handle=handle, diverging_epoch=point))
             return
         if not log.log_start_offset <= fetch_offset <= log.log_end_offset:
             probe("replication.feed.follower_out_of_range")
-            self._answer(_refusal(handle, leadership.replica, OffsetOutOfRange(fetch_offset=fetch_offset)))
+            self._respond(_refusal(handle, leadership.replica, OffsetOutOfRange(fetch_offset=fetch_offset)))
             return
         previous = leadership.subscriptions.get(self.follower_id)
         if previous is not None:
@@ -358,7 +358,7 @@ class ReplicaFeed:
     def end(self, subscription: FeedSubscription, error: LogClusterError) -> None:
         """End a subscription because the partition says so."""
         self._forget(subscription)
-        self._answer(_refusal(subscription.handle, subscription.replica, error))
+        self._respond(_refusal(subscription.handle, subscription.replica, error))
 
     def close(self) -> None:
         """The stream is over: nobody reports for these subscriptions any more."""
@@ -381,8 +381,8 @@ class ReplicaFeed:
         if self.follower_id not in leadership.subscriptions:
             leadership.on_replica_gone(self.follower_id)
 
-    def _answer(self, data: pb.PartitionData) -> None:
-        self._answers.append(data)
+    def _respond(self, data: pb.PartitionData) -> None:
+        self._responses.append(data)
         self.stream.write_soon()
 
     # -- to the follower -----------------------------------------------------------------------------------------
@@ -390,19 +390,19 @@ class ReplicaFeed:
     def _fill(self) -> None:
         """Send one message of what is ready; what is left goes in the next turn."""
         news = self.collect()
-        answers = self._answers
-        if news or answers or self._hello:
+        responses = self._responses
+        if news or responses or self._hello:
             failpoint("replication.feed.before_message")
-            if self._reads_fixed_fields and not answers and not self._hello:
+            if self._reads_fixed_fields and not responses and not self._hello:
                 self.stream.send_now(encode_data(news))
             else:
                 # What was read for a subscription comes before its end.
                 message = pb.ReplicateResponse(
-                    partitions=[*map(news_to_pb, news), *answers],
+                    partitions=[*map(news_to_pb, news), *responses],
                     broker_epoch=self._hello,
                     reads_fixed_fields=bool(self._hello),
                 )
-                self._answers, self._hello = [], 0
+                self._responses, self._hello = [], 0
                 self.stream.send_now((message.SerializeToString(),))
         if self.ready:
             self.stream.write_soon()

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from logcluster.broker.replication.leadership import Leadership
-from logcluster.broker.replication.role_events import tell_in_sync_change
+from logcluster.broker.replication.role_events import log_in_sync_change
 from logcluster.core.replication.in_sync import AlterReaction, IsrProposal
 from logcluster.model.errors import LogClusterError, StaleBrokerEpoch, UnknownServerError
 from logcluster.runtime.clock import Clock
@@ -146,7 +146,7 @@ class IsrUpdates:
         )
         if reaction is AlterReaction.APPLIED:
             failpoint("replication.isr.before_release")
-            tell_in_sync_change(leadership, in_sync_before, of=of, why_out=lambda _: "lagging")
+            log_in_sync_change(leadership, in_sync_before, of=of, why_out=lambda _: "lagging")
             leadership.on_isr_committed()
         return reaction
 

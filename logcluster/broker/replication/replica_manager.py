@@ -24,7 +24,7 @@ from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.ports import DirectStream
 from logcluster.broker.replication.role_changes import RoleChanges
-from logcluster.broker.replication.role_events import tell_directory_failed, tell_disk_room
+from logcluster.broker.replication.role_events import log_directory_failed, log_disk_room
 from logcluster.broker.replication.streams import LeaderStreams
 from logcluster.broker.replication.upkeep import ReplicaUpkeep, UpkeepSettings
 from logcluster.config import NodeConfig
@@ -325,13 +325,13 @@ class ReplicaManager:
         if self.failure is not None:
             return
         self.failure = error
-        tell_directory_failed(self.log_manager.directory, error)
+        log_directory_failed(self.log_manager.directory, error)
         self.flusher.stop_failed()
         self._roles.stop(error)
         self._on_failure(error)
 
     def _on_disk_room(self, before: DiskSpaceLevel) -> None:
         """The disk takes more, or less, than before: leaders and the controller go by it."""
-        tell_disk_room(self.log_manager.directory, self.log_manager.space, before)
+        log_disk_room(self.log_manager.directory, self.log_manager.space, before)
         self._streams.on_disk_room()
         self._on_news()

@@ -90,7 +90,7 @@ class RoleEvents:
         if earlier is not None and earlier.in_sync_replicas != leader.in_sync_replicas:
             # Whoever is active and out with a new leadership has found its copy damaged.
             self._in_sync_changed += 1
-            tell_in_sync_change(
+            log_in_sync_change(
                 leadership,
                 earlier.in_sync_replicas,
                 of=self._of,
@@ -101,7 +101,7 @@ class RoleEvents:
         """A leadership goes on, perhaps with another in-sync set."""
         if leadership.state.in_sync_replicas != in_sync_before:
             self._in_sync_changed += 1
-            tell_in_sync_change(
+            log_in_sync_change(
                 leadership, in_sync_before, of=self._of, why_out=lambda member: self._why_out(member, "lagging")
             )
 
@@ -154,7 +154,7 @@ class RoleEvents:
         return "fenced" if broker.is_fenced else otherwise
 
 
-def tell_in_sync_change(
+def log_in_sync_change(
     leadership: Leadership, before: Sequence[int], *, of: int, why_out: Callable[[int], str]
 ) -> None:
     """Tell who has left or joined the in-sync set of a partition that is led here.
@@ -191,7 +191,7 @@ def tell_in_sync_change(
         )
 
 
-def tell_directory_failed(path: str, error: LogClusterError) -> None:
+def log_directory_failed(path: str, error: LogClusterError) -> None:
     """The log directory has stopped, and this broker with it."""
     is_full = error.facts.get("errno") in {errno.ENOSPC, errno.EDQUOT}
     log.error(
@@ -203,7 +203,7 @@ def tell_directory_failed(path: str, error: LogClusterError) -> None:
     )
 
 
-def tell_disk_room(path: str, space: DiskSpace, before: DiskSpaceLevel) -> None:
+def log_disk_room(path: str, space: DiskSpace, before: DiskSpaceLevel) -> None:
     """A disk has become full, or is so no longer."""
     free_bytes, reserve_bytes = space.free_bytes, space.reserve_bytes
     if before < DiskSpaceLevel.FULL <= space.room:

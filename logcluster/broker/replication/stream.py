@@ -140,7 +140,7 @@ class ReplicaStream:
         self._new_log_count = 0
         """Logs whose files this message has made."""
         self._credit_to_give = 0
-        self._is_room_told = False
+        self._is_room_reported = False
         self._call: ReplicateCall | None = None
         self._leader_broker_epoch: int | None = None
         self._leader_reads_fixed_fields = False
@@ -180,7 +180,7 @@ class ReplicaStream:
 
     def on_disk_room(self) -> None:
         """There is room for more, or less, than the leader was told."""
-        self._is_room_told = False
+        self._is_room_reported = False
         self._wake()
 
     def on_leader_registration(self, broker_epoch: int | None) -> None:
@@ -275,7 +275,7 @@ class ReplicaStream:
         self._to_report.clear()
         self._put_off.clear()
         self._credit_to_give = 0
-        self._is_room_told = False
+        self._is_room_reported = False
         self._leader_reads_fixed_fields = False
         for timer in self._retry_timers.values():
             timer.cancel()
@@ -299,7 +299,7 @@ class ReplicaStream:
             or self._to_subscribe
             or self._to_unsubscribe
             or self._credit_to_give >= CREDIT_BYTES // 4
-            or not self._is_room_told
+            or not self._is_room_reported
         )
 
     def _fill(self) -> None:
@@ -315,7 +315,7 @@ class ReplicaStream:
         credit_bytes, self._credit_to_give = self._credit_to_give, 0
         if (
             self._leader_reads_fixed_fields
-            and self._is_room_told
+            and self._is_room_reported
             and not self._to_subscribe
             and not self._to_unsubscribe
         ):
@@ -335,8 +335,8 @@ class ReplicaStream:
                 log_end_offset=log_end_offset,
                 log_start_offset=log_start_offset,
             )
-        if not self._is_room_told:
-            self._is_room_told = True
+        if not self._is_room_reported:
+            self._is_room_reported = True
             request.disk_room = self._identity.disk_room
         if self._to_unsubscribe:
             request.unsubscribe.extend(self._to_unsubscribe)
@@ -530,7 +530,7 @@ class ReplicaStream:
         try:
             match decision:
                 case Truncate():
-                    self._tell_cut(following, decision)
+                    self._log_truncation(following, decision)
                     failpoint("replication.follower.before_truncate")
                     following.truncate_to(decision.offset)
                 case Restart():
@@ -556,7 +556,7 @@ class ReplicaStream:
         failpoint("replication.follower.after_cut")
         self._to_subscribe[following] = None
 
-    def _tell_cut(self, following: Following, decision: Truncate) -> None:
+    def _log_truncation(self, following: Following, decision: Truncate) -> None:
         """Tell what is cut before it is, while the log still knows its end."""
         log.info(
             "log_truncated",

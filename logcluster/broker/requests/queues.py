@@ -14,7 +14,7 @@ from logcluster.broker.queues.group_queues import Taken
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.inspection import DescribedPartition, DescribedSession, PeekedRecord, QueueInspector
 from logcluster.broker.queues.partition_driver import Notify
-from logcluster.broker.queues.responses import AcquiredPart, AnswerMaker, Limits
+from logcluster.broker.queues.responses import AcquiredPart, Limits, ResponseBuilder
 from logcluster.broker.queues.sessions import Connection, HeldRange, OpenSession
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
@@ -87,7 +87,7 @@ class QueueRequests:
         self._queues = queues
         self._kept = kept
         self._locate_states = locate_states
-        self._answers = AnswerMaker(unpacker)
+        self._answers = ResponseBuilder(unpacker)
         self._inspector = QueueInspector(queues, unpacker)
         self._access = access
         self._quotas = quotas
@@ -275,7 +275,7 @@ class QueueWorker:
     __slots__ = ("_access", "_answers", "_queues", "_quotas", "_transaction", "caller", "group", "session_id")
 
     def __init__(
-        self, queues: LocalQueues, answers: AnswerMaker, access: Access, quotas: Quotas, asker: _Asker
+        self, queues: LocalQueues, answers: ResponseBuilder, access: Access, quotas: Quotas, asker: _Asker
     ) -> None:
         self._queues = queues
         self._answers = answers
@@ -359,7 +359,7 @@ class QueueWorker:
             only: partitions that passed `check_partition`; None: all of the session, whose topics must be readable.
 
         Raises:
-            LogClusterError: as `Access.check`, `LocalQueues.acquire` and `AnswerMaker.make`.
+            LogClusterError: as `Access.check`, `LocalQueues.acquire` and `ResponseBuilder.make`.
         Cancellation: atomic.
         """
         caller, quotas = self.caller, self._quotas

@@ -52,7 +52,7 @@ _SNAPSHOT_TRANSACTIONS: Final = struct.Struct(">qIII")
 _SNAPSHOT_MARKER: Final = struct.Struct(">qiq")
 """Producer id, coordinator epoch and offset of its last marker."""
 _SNAPSHOT_NUMBERED_MARKER: Final = struct.Struct(">qiqq")
-"""The same and `ProducerEntry.marker_number`."""
+"""The fields of `_SNAPSHOT_MARKER`, followed by `ProducerEntry.marker_number`."""
 _SNAPSHOT_OPEN: Final = struct.Struct(">qhq")
 _SNAPSHOT_ENDED: Final = struct.Struct(">qq")
 

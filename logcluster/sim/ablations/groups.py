@@ -81,7 +81,7 @@ ABLATIONS: Final = (
             Edit(
                 RequestBatch.handle,
                 "self._questions.append(_Question(request, partial(self._settle, request, result)))",
-                "self._answer_later(request, result, held.last_offset)",
+                "self._respond_later(request, result, held.last_offset)",
             )
         ),
     ),

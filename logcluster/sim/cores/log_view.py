@@ -16,7 +16,7 @@ _READ_SIZE_BYTES_MAX = 1 << 20
 
 
 class LogView:
-    """See the top of the file.
+    """The batch headers of one replica's log.
 
     Args:
         log: one that was just opened; None while there is none.

@@ -28,7 +28,7 @@ _EMPTY: Final = Context()
 
 
 class ProcessLoop(asyncio.AbstractEventLoop):
-    """See the top of the file.
+    """A minimal event loop that the simulator's schedule drives.
 
     Args:
         after_callback: called after each callback of the process.

@@ -517,7 +517,7 @@ def test_the_next_coordinator_asks_where_the_last_one_stopped() -> None:
 async def questions_of(scene: Scene) -> CheckBacks:
     """Those of the broker that coordinates `billing`."""
     (place,) = await coordinators(scene.client, "billing#")
-    questions = scene.world.nodes[place].node.components.require(Transactions).prepared.questions  # type: ignore[union-attr]
+    questions = scene.world.nodes[place].node.components.require(Transactions).prepared.check_backs  # type: ignore[union-attr]
     assert isinstance(questions, CheckBacks)
     return questions
 

@@ -62,7 +62,7 @@ class Coordinators:
         self.away: Any = None
         """A node that nobody asks any more."""
         for machine in scene.world.nodes.values():
-            self.host(machine).endings._participants = self.participants  # type: ignore[assignment]
+            self.host(machine).marker_sender._participants = self.participants  # type: ignore[assignment]
 
     @staticmethod
     def host(machine: Any) -> LocalTransactionHost:

@@ -15,7 +15,7 @@ from typing import Any, Self, cast
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTarget, DeadLetterTopics
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
-from logcluster.broker.queues.responses import AcquiredPart, AnswerMaker, Limits
+from logcluster.broker.queues.responses import AcquiredPart, Limits, ResponseBuilder
 from logcluster.broker.queues.sessions import Connection, HeldRange, OpenSession
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.requests.typed_records import Unpacker
@@ -364,7 +364,7 @@ class QueueBroker:
         taken = await self.queues.acquire(
             group, session_id, count_max=count_max, size_bytes_max=size_bytes_max, wait_ms=wait_ms
         )
-        maker = AnswerMaker(Unpacker(disk=self.disk, turns=self.turns))
+        maker = ResponseBuilder(Unpacker(disk=self.disk, turns=self.turns))
         return await maker.make(session_id, taken, Limits(size_bytes_max, MIB, as_records))
 
     async def values(self, session_id: str = "w1", count_max: int = 100, **options: Any) -> list[bytes | None]:

@@ -72,7 +72,7 @@ def test_the_next_one_waits_until_everybody_knows_of_the_last(bench: Bench) -> N
     bench.tell()
     bench.add(producer, 1)
     assert last is not None
-    bench.accept(bench.coordinator.told(bench.entity, last.producer, bench.now_ms, bench.wall_ms))
+    bench.accept(bench.coordinator.on_notified(bench.entity, last.producer, bench.now_ms, bench.wall_ms))
     assert bench.entity.is_ongoing, "a late word about the last one"
 
 
@@ -87,7 +87,7 @@ def test_an_end_may_be_repeated_until_the_next_one_begins(bench: Bench, outcome:
         with pytest.raises(InvalidTransactionState):
             bench.end(producer, other, keeps_epoch=True)
         assert len(bench.batches) == count
-        if not bench.entity.is_told:
+        if not bench.entity.is_notified:
             bench.tell()
     bench.add(producer, 1)
     bench.end(producer, other, keeps_epoch=True)

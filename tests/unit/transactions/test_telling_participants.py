@@ -47,12 +47,12 @@ class Scene:
         self.queues: list[QueuePartitionKey] = []
         self.queue_error: LogClusterError | None = None
         self.told: list[str] = []
-        self.endings = MarkerSender(
+        self.sender = MarkerSender(
             self,
             image=lambda: self,
             clock=self.clock,
             scope=scope,
-            on_told=self.on_told,  # type: ignore[arg-type, return-value]
+            on_notified=self.on_notified,  # type: ignore[arg-type, return-value]
         )
 
     # The metadata.
@@ -73,7 +73,7 @@ class Scene:
         self.requests.append(
             (
                 broker_id,
-                [(marker.ending.transaction.transactional_id, marker.partition.partition) for marker in markers],
+                [(marker.pending.transaction.transactional_id, marker.partition.partition) for marker in markers],
             )
         )
         if broker_id in self.dead:
@@ -104,7 +104,7 @@ class Scene:
 
     # The coordinator.
 
-    def on_told(self, ending: PendingMarkers) -> None:
+    def on_notified(self, ending: PendingMarkers) -> None:
         self.told.append(ending.transaction.transactional_id)
 
     def end(
@@ -118,7 +118,7 @@ class Scene:
     ) -> None:
         producer = ProducerKey(7, producer_epoch)
         value = OpenValue("committing", producer, parts(*indexes), tuple(groups), 0, queues=tuple(queues))
-        self.endings.begin(SHARD, name, value, coordinator_epoch=epoch)
+        self.sender.begin(SHARD, name, value, coordinator_epoch=epoch)
 
     async def pass_time(self, delay_ms: int) -> None:
         await self.clock.sleep_ms(delay_ms)
@@ -138,7 +138,7 @@ async def test_a_broker_is_told_of_many_transactions_in_one_request() -> None:
         await scene.pass_time(1)
         scene.end("c", 2)
         scene.end("d", 3)  # these gather while the first request is under way
-        assert scene.endings.waiting_count == 5
+        assert scene.sender.waiting_count == 5
         await scene.pass_time(20)
         assert scene.requests == [(1, [("a", 0), ("a", 1), ("b", 0)]), (1, [("c", 2), ("d", 3)])]
         assert sorted(scene.told) == ["a", "b", "c", "d"]
@@ -206,7 +206,7 @@ async def test_only_what_was_deleted_need_not_be_told() -> None:
     async with playing() as scene:
         unknown = parts(9, topic="new")[0]
         value = OpenValue("aborting", ProducerKey(7, 0), (unknown,), (), 0)
-        scene.endings.begin(SHARD, "a", value, coordinator_epoch=1)
+        scene.sender.begin(SHARD, "a", value, coordinator_epoch=1)
         await scene.pass_time(10_000)
         assert not scene.told, "this broker's metadata may be behind"
         scene.deleted[unknown.topic_id] = None
@@ -222,7 +222,7 @@ async def test_leaders_of_queues_are_asked_until_they_answer_or_the_topic_is_del
         scene.queue_error = NotLeaderOrFollower()
         scene.end("a", queues=[queue])
         await scene.pass_time(500)
-        assert scene.queues[:2] == [queue, queue] and not scene.told and scene.endings.waiting_count == 1
+        assert scene.queues[:2] == [queue, queue] and not scene.told and scene.sender.waiting_count == 1
         scene.queue_error = None
         await scene.pass_time(500)
         assert scene.told == ["a"]
@@ -256,9 +256,9 @@ async def test_the_next_leader_goes_on_alone() -> None:
     async with playing() as scene:
         scene.leaders[parts(0)[0]] = None
         scene.end("a", 0, groups=["billing"])
-        waiting = asyncio.ensure_future(scene.endings.wait("a", timeout_ms=10_000))
+        waiting = asyncio.ensure_future(scene.sender.wait("a", timeout_ms=10_000))
         await scene.pass_time(100)
-        scene.endings.leave(SHARD)
+        scene.sender.leave(SHARD)
         assert await waiting == "moved"
         scene.leaders[parts(0)[0]] = 1
         await scene.pass_time(1_000)
@@ -269,12 +269,12 @@ async def test_the_next_leader_goes_on_alone() -> None:
 @in_virtual_time
 async def test_whoever_waits_learns_how_it_ended() -> None:
     async with playing() as scene:
-        assert await scene.endings.wait("a", timeout_ms=10) == "told"
+        assert await scene.sender.wait("a", timeout_ms=10) == "notified"
         scene.leaders[parts(0)[0]] = None
         scene.end("a", 0)
-        assert await scene.endings.wait("a", timeout_ms=10) == "late"
+        assert await scene.sender.wait("a", timeout_ms=10) == "late"
         scene.leaders[parts(0)[0]] = 1
-        assert await scene.endings.wait("a", timeout_ms=10_000) == "told"
+        assert await scene.sender.wait("a", timeout_ms=10_000) == "notified"
 
 
 @in_virtual_time

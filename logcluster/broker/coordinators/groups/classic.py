@@ -33,8 +33,8 @@ from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicPartition
 from logcluster.runtime.entropy import uuid_of
 
-Answer = TypeVar("Answer")
-GroupHandler = Callable[[Group, int, int], Result[GroupStateRecord, Answer]]
+Response = TypeVar("Response")
+GroupHandler = Callable[[Group, int, int], Result[GroupStateRecord, Response]]
 
 
 class ClassicMembers(Listener):

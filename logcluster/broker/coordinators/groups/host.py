@@ -52,8 +52,8 @@ from logcluster.runtime.clock import Clock
 CONNECT_TIMEOUT_MS: Final = 5_000
 LIST_TIMEOUT_MS: Final = 10_000
 SWEEP_INTERVAL_MS: Final = 600_000
-Answer = TypeVar("Answer")
-GroupHandler = Callable[[Group, int, int], Result[GroupStateRecord, Answer]]
+Response = TypeVar("Response")
+GroupHandler = Callable[[Group, int, int], Result[GroupStateRecord, Response]]
 
 
 class LocalGroupHost(Listener):
@@ -110,8 +110,8 @@ class LocalGroupHost(Listener):
         return group
 
     async def _ask(
-        self, group: str, handler: GroupHandler[Answer], *, timeout_ms: int, is_linearizable: bool = False
-    ) -> Answer:
+        self, group: str, handler: GroupHandler[Response], *, timeout_ms: int, is_linearizable: bool = False
+    ) -> Response:
         """Let a group handle a request.
 
         Raises:

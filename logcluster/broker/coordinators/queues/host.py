@@ -22,8 +22,8 @@ from logcluster.runtime.clock import Clock
 
 SWEEP_TIMEOUT_MS: Final = 10_000
 
-Answer = TypeVar("Answer")
-StateHandler = Callable[[QueueState, int, int], Result[QueueRecord, Answer]]
+Response = TypeVar("Response")
+StateHandler = Callable[[QueueState, int, int], Result[QueueRecord, Response]]
 
 
 class QueueListing(NamedTuple):
@@ -104,7 +104,7 @@ class LocalQueueStates:
         """A queue's progress; fences no leader. Raises: as `CoordinatorRuntime.submit`."""
         return await self._ask(queue, self._coordinator.progress_of, timeout_ms=timeout_ms)
 
-    async def _ask(self, queue: QueuePartitionKey, handler: StateHandler[Answer], *, timeout_ms: int) -> Answer:
+    async def _ask(self, queue: QueuePartitionKey, handler: StateHandler[Response], *, timeout_ms: int) -> Response:
         """Let a queue handle a request. No answer, and no refusal, comes from a leader that was deposed unawares."""
         return await self._runtime.submit(name_of(queue), handler, timeout_ms=timeout_ms, is_linearizable=True)
 

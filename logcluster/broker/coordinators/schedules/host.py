@@ -30,7 +30,7 @@ from logcluster.model.limits import KIB, SCHEDULE_AHEAD_MS_MAX, SCHEDULED_SIZE_B
 from logcluster.runtime.clock import Clock
 from logcluster.wire.gen.logcluster.v1 import record_pb2
 
-Answer = TypeVar("Answer")
+Response = TypeVar("Response")
 LIST_SIZE_BYTES_MAX: Final = 960 * KIB
 
 
@@ -191,10 +191,10 @@ class LocalScheduleHost:
         self,
         name: str,
         keys: Sequence[bytes],
-        handler: Callable[[Timeline, Look, int, int], Result[TimelineRecord, Answer | None]],
+        handler: Callable[[Timeline, Look, int, int], Result[TimelineRecord, Response | None]],
         *,
         timeout_ms: int,
-    ) -> Answer:
+    ) -> Response:
         """Look in the store what is known of these records, and let the timeline decide; again if that was too late."""
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
         while True:
@@ -206,7 +206,7 @@ class LocalScheduleHost:
                 look = Look(token, await self._stored.look_up(shard.partition.topic_id_partition, name, keys))
             remaining_ms = max(1, deadline_ms - self._clock.monotonic_ms())
 
-            def decide(timeline: Timeline, *now: int, look: Look = look) -> Result[Any, Answer | None]:
+            def decide(timeline: Timeline, *now: int, look: Look = look) -> Result[Any, Response | None]:
                 return handler(timeline, look, *now)
 
             answer = await self._runtime.submit(name, decide, timeout_ms=remaining_ms, is_linearizable=True)

@@ -15,15 +15,15 @@ from logcluster.model.transactions import AddToTransaction, TransactionIdentity
 from logcluster.runtime.scope import TaskScope
 
 
-class _Gathered:
-    __slots__ = ("answers", "groups", "partitions", "queues", "timeout_ms")
+class _Batch:
+    __slots__ = ("groups", "partitions", "queues", "timeout_ms", "waiters")
 
     def __init__(self) -> None:
         self.partitions: dict[TopicIdPartition, None] = {}
         self.groups: dict[str, None] = {}
         self.queues: dict[QueuePartitionKey, None] = {}
         self.timeout_ms = 0
-        self.answers: list[asyncio.Future[int | LogClusterError]] = []
+        self.waiters: list[asyncio.Future[int | LogClusterError]] = []
         """One for each caller."""
 
 
@@ -39,7 +39,7 @@ class AddBatcher:
     def __init__(self, add: AddToTransaction, *, scope: TaskScope) -> None:
         self._add = add
         self._scope = scope
-        self._gathering: dict[TransactionIdentity, _Gathered] = {}
+        self._batches: dict[TransactionIdentity, _Batch] = {}
 
     async def __call__(
         self,
@@ -61,39 +61,39 @@ class AddBatcher:
                 is_announced=True,
                 timeout_ms=timeout_ms,
             )
-        gathered = self._gathering.get(transaction)
-        if gathered is None:
-            gathered = self._gathering[transaction] = _Gathered()
-            self._scope.spawn(self._ask(transaction, gathered), name="add")
-        gathered.partitions.update(dict.fromkeys(partitions))
-        gathered.groups.update(dict.fromkeys(groups))
-        gathered.queues.update(dict.fromkeys(queues))
-        gathered.timeout_ms = max(gathered.timeout_ms, timeout_ms)
+        batch = self._batches.get(transaction)
+        if batch is None:
+            batch = self._batches[transaction] = _Batch()
+            self._scope.spawn(self._send(transaction, batch), name="add")
+        batch.partitions.update(dict.fromkeys(partitions))
+        batch.groups.update(dict.fromkeys(groups))
+        batch.queues.update(dict.fromkeys(queues))
+        batch.timeout_ms = max(batch.timeout_ms, timeout_ms)
         waiting: asyncio.Future[int | LogClusterError] = asyncio.get_running_loop().create_future()
-        gathered.answers.append(waiting)
-        answer = await waiting
-        if isinstance(answer, LogClusterError):
-            raise answer
-        return answer
+        batch.waiters.append(waiting)
+        result = await waiting
+        if isinstance(result, LogClusterError):
+            raise result
+        return result
 
-    async def _ask(self, transaction: TransactionIdentity, gathered: _Gathered) -> None:
+    async def _send(self, transaction: TransactionIdentity, batch: _Batch) -> None:
         """Ask for what was gathered until this task began."""
-        del self._gathering[transaction]
-        answer: int | LogClusterError = 0
+        del self._batches[transaction]
+        result: int | LogClusterError = 0
         try:
-            answer = await self._add(
+            result = await self._add(
                 transaction,
-                partitions=tuple(gathered.partitions),
-                groups=tuple(gathered.groups),
-                queues=tuple(gathered.queues),
-                timeout_ms=gathered.timeout_ms,
+                partitions=tuple(batch.partitions),
+                groups=tuple(batch.groups),
+                queues=tuple(batch.queues),
+                timeout_ms=batch.timeout_ms,
             )
         except LogClusterError as error:
-            answer = error
+            result = error
         except BaseException:
-            answer = Disconnected("the broker is shutting down")
+            result = Disconnected("the broker is shutting down")
             raise
         finally:
-            for waiting in gathered.answers:
+            for waiting in batch.waiters:
                 if not waiting.done():
-                    waiting.set_result(answer)
+                    waiting.set_result(result)

@@ -54,8 +54,8 @@ log = get_logger("transactions")
 LIST_TIMEOUT_MS: Final = 10_000
 RETRY_PAUSE_MS: Final = 5
 
-Answer = TypeVar("Answer")
-IdHandler = Callable[[TransactionalId, int, int], Result[TransactionRecord, Answer]]
+Response = TypeVar("Response")
+IdHandler = Callable[[TransactionalId, int, int], Result[TransactionRecord, Response]]
 
 
 class LocalTransactionHost(Listener):
@@ -91,7 +91,9 @@ class LocalTransactionHost(Listener):
         self._clock = clock
         self._stored = stored
         self._sweep_interval_ms = sweep_interval_ms
-        self.endings = MarkerSender(participants, image=image, clock=clock, scope=scope, on_told=self._on_told)
+        self.marker_sender = MarkerSender(
+            participants, image=image, clock=clock, scope=scope, on_notified=self._on_notified
+        )
         self.ended_counts: Counter[tuple[str, str]] = Counter()
         """Transactions with participants, by outcome and cause."""
         self._gathered = AddBatcher(self._add, scope=scope)
@@ -110,7 +112,7 @@ class LocalTransactionHost(Listener):
         self._image().check_feature_level(TRANSACTIONS_LEVEL, "transactions")
         return await self._topic.locate(transactional_ids, _checked_id)
 
-    async def _ask(self, transactional_id: str, handler: IdHandler[Answer], *, timeout_ms: int) -> Answer:
+    async def _ask(self, transactional_id: str, handler: IdHandler[Response], *, timeout_ms: int) -> Response:
         """Let an id handle a request. No answer, and no refusal, comes from a leader that was deposed unawares.
 
         Raises:
@@ -138,10 +140,12 @@ class LocalTransactionHost(Listener):
             new_producer_id = await self._new_producer_id(deadline_ms)
             result = await self._init(request, new_producer_id, timeout_ms=self._remaining_ms(deadline_ms))
         if result.is_ending:
-            told = await self.endings.wait(request.transactional_id, timeout_ms=self._remaining_ms(deadline_ms))
-            if told == "moved":
+            outcome = await self.marker_sender.wait(
+                request.transactional_id, timeout_ms=self._remaining_ms(deadline_ms)
+            )
+            if outcome == "moved":
                 raise NotCoordinator("the transactional id has moved to another coordinator")
-            if told == "late":
+            if outcome == "late":
                 raise ConcurrentTransactions("the previous transaction is still completing")
         return result.producer
 
@@ -187,12 +191,12 @@ class LocalTransactionHost(Listener):
             )
 
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
-        must_wait = self.endings.of(transaction.transactional_id) is not None
+        must_wait = self.marker_sender.of(transaction.transactional_id) is not None
         return await self._behind_the_last(transaction.transactional_id, ask, deadline_ms, must_wait=must_wait)
 
     async def _behind_the_last(
-        self, transactional_id: str, ask: Callable[[int], Awaitable[Answer]], deadline_ms: int, *, must_wait: bool
-    ) -> Answer:
+        self, transactional_id: str, ask: Callable[[int], Awaitable[Response]], deadline_ms: int, *, must_wait: bool
+    ) -> Response:
         """Ask for what the coordinator refuses while the last transaction is being ended.
 
         Args:
@@ -201,7 +205,7 @@ class LocalTransactionHost(Listener):
         """
         while True:
             if must_wait:
-                await self.endings.wait(transactional_id, timeout_ms=self._remaining_ms(deadline_ms))
+                await self.marker_sender.wait(transactional_id, timeout_ms=self._remaining_ms(deadline_ms))
             try:
                 return await ask(self._remaining_ms(deadline_ms))
             except ConcurrentTransactions:
@@ -212,8 +216,8 @@ class LocalTransactionHost(Listener):
 
     def _is_continued(self, transactional_id: str) -> bool:
         """Is a transaction being ended that the next one continues?"""
-        ending = self.endings.of(transactional_id)
-        return ending is not None and ending.continues
+        pending = self.marker_sender.of(transactional_id)
+        return pending is not None and pending.continues
 
     async def _add(
         self,
@@ -295,14 +299,14 @@ class LocalTransactionHost(Listener):
     async def describe(self, transactional_id: str, *, timeout_ms: int) -> TransactionDescription:
         """Show an id; of a transaction that is being ended, who has not been told yet."""
         description = await self._ask(transactional_id, self._coordinator.describe, timeout_ms=timeout_ms)
-        ending = self.endings.of(transactional_id)
-        if ending is None or description.listing.state in {"empty", "ongoing"}:
+        pending = self.marker_sender.of(transactional_id)
+        if pending is None or description.listing.state in {"empty", "ongoing"}:
             return description
         return replace(
             description,
-            partitions=tuple(ending.partitions),
-            groups=tuple(ending.groups),
-            queues=tuple(ending.queues),
+            partitions=tuple(pending.partitions),
+            groups=tuple(pending.groups),
+            queues=tuple(pending.queues),
         )
 
     async def list_transactions(self, states: Sequence[str] = ()) -> tuple[list[TransactionListing], list[int]]:
@@ -367,12 +371,12 @@ class LocalTransactionHost(Listener):
         except LogClusterError:
             epoch = None
         if epoch is not None:  # otherwise the next leader tells them
-            self.endings.begin(shard, key, value, coordinator_epoch=epoch)
+            self.marker_sender.begin(shard, key, value, coordinator_epoch=epoch)
 
     def on_state(self, shard: TopicPartition, state: ShardState) -> None:
         """Go on with what an earlier leader decided; leave what the next one goes on with."""
         if state == "standby":
-            self.endings.leave(shard)
+            self.marker_sender.leave(shard)
         elif state == "active":
             for served in self._runtime.shards:
                 if served.index == shard.partition:
@@ -380,9 +384,9 @@ class LocalTransactionHost(Listener):
                         if held.entity.is_ending:
                             self._begin(shard, key, held.entity.open)
 
-    def _on_told(self, ending: PendingMarkers) -> None:
-        producer, decide = ProducerKey(*ending.transaction[1:]), self._coordinator.told
-        self._runtime.post(ending.transaction.transactional_id, lambda entity, *now: decide(entity, producer, *now))
+    def _on_notified(self, pending: PendingMarkers) -> None:
+        producer, decide = ProducerKey(*pending.transaction[1:]), self._coordinator.on_notified
+        self._runtime.post(pending.transaction.transactional_id, lambda entity, *now: decide(entity, producer, *now))
 
     # -- ids that nobody uses ----------------------------------------------------------------------------------------
 

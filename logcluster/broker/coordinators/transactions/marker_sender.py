@@ -42,14 +42,14 @@ MARKERS_PER_REQUEST_MAX: Final = 10_000
 LONG_MS: Final = 30_000
 """Who cannot be told for so long is named in the log."""
 
-Told = Literal["told", "moved", "late"]
+WaitResult = Literal["notified", "moved", "late"]
 """How a wait ended: everybody is told; the shard has another leader; the time is over."""
 
 
 class Marker(NamedTuple):
     """The marker of one transaction for one partition."""
 
-    ending: PendingMarkers
+    pending: PendingMarkers
     partition: TopicIdPartition
 
 
@@ -76,18 +76,18 @@ class PendingMarkers:
         self.began_ms = now_ms
         self.is_long = False
         self.pause_ms = PAUSE_MS_MIN
-        self.waiters: list[asyncio.Future[Told]] = []
+        self.waiters: list[asyncio.Future[WaitResult]] = []
 
     @property
     def waiting_count(self) -> int:
         """How many have not been told yet."""
         return len(self.partitions) + len(self.groups) + len(self.queues)
 
-    def settle(self, told: Told) -> None:
+    def settle(self, wait_result: WaitResult) -> None:
         """Let everybody go on who waits for it."""
         for waiter in self.waiters:
             if not waiter.done():
-                waiter.set_result(told)
+                waiter.set_result(wait_result)
 
 
 class Participants(Protocol):
@@ -141,94 +141,94 @@ class MarkerSender:
         image: Callable[[], MetadataImage],
         clock: Clock,
         scope: TaskScope,
-        on_told: Callable[[PendingMarkers], None],
+        on_notified: Callable[[PendingMarkers], None],
     ) -> None:
         self._participants = participants
         self._image = image
         self._clock = clock
         self._scope = scope
-        self._on_told = on_told
-        self._endings: dict[str, PendingMarkers] = {}
+        self._on_notified = on_notified
+        self._pending: dict[str, PendingMarkers] = {}
         self._brokers: dict[_Address, _Broker] = {}
         self._slow: set[TopicIdPartition] = set()
 
     @property
     def waiting_count(self) -> int:
         """Participants that have not been told yet."""
-        return sum(ending.waiting_count for ending in self._endings.values())
+        return sum(pending.waiting_count for pending in self._pending.values())
 
     def of(self, transactional_id: str) -> PendingMarkers | None:
         """The transaction of an id that is being ended."""
-        return self._endings.get(transactional_id)
+        return self._pending.get(transactional_id)
 
     def begin(self, shard: TopicPartition, transactional_id: str, value: OpenValue, *, coordinator_epoch: int) -> None:
         """Tell the participants of a transaction whose end is committed."""
-        before = self._endings.get(transactional_id)
+        before = self._pending.get(transactional_id)
         if before is not None:
             if before.coordinator_epoch >= coordinator_epoch and before.transaction[1:] == value.producer:
                 return
             before.settle("moved")
-        ending = PendingMarkers(
+        pending = PendingMarkers(
             shard, transactional_id, value, coordinator_epoch=coordinator_epoch, now_ms=self._clock.monotonic_ms()
         )
-        self._endings[transactional_id] = ending
-        self._send(ending, list(ending.partitions))
-        for group in ending.groups:
-            self._scope.spawn(self._tell_group(ending, group), name="group")
-        for queue in ending.queues:
-            self._scope.spawn(self._tell_queue(ending, queue), name="queue")
+        self._pending[transactional_id] = pending
+        self._send(pending, list(pending.partitions))
+        for group in pending.groups:
+            self._scope.spawn(self._notify_group(pending, group), name="group")
+        for queue in pending.queues:
+            self._scope.spawn(self._notify_queue(pending, queue), name="queue")
 
     def leave(self, shard: TopicPartition) -> None:
         """The shard has another leader, who goes on."""
-        for transactional_id in [key for key, ending in self._endings.items() if ending.shard == shard]:
-            self._endings.pop(transactional_id).settle("moved")
+        for transactional_id in [key for key, pending in self._pending.items() if pending.shard == shard]:
+            self._pending.pop(transactional_id).settle("moved")
 
-    async def wait(self, transactional_id: str, *, timeout_ms: int) -> Told:
+    async def wait(self, transactional_id: str, *, timeout_ms: int) -> WaitResult:
         """Wait until every participant of the id's last transaction knows how it ended. Cancellation: atomic."""
-        ending = self._endings.get(transactional_id)
-        if ending is None:
-            return "told"
-        waiter: asyncio.Future[Told] = asyncio.get_running_loop().create_future()
-        ending.waiters.append(waiter)
+        pending = self._pending.get(transactional_id)
+        if pending is None:
+            return "notified"
+        waiter: asyncio.Future[WaitResult] = asyncio.get_running_loop().create_future()
+        pending.waiters.append(waiter)
         try:
             async with asyncio.timeout(timeout_ms / 1000):
                 return await waiter
         except TimeoutError:
             return "late"
         finally:
-            ending.waiters.remove(waiter)
+            pending.waiters.remove(waiter)
 
     # -- partitions ------------------------------------------------------------------------------------------------
 
-    def _send(self, ending: PendingMarkers, partitions: Sequence[TopicIdPartition]) -> None:
+    def _send(self, pending: PendingMarkers, partitions: Sequence[TopicIdPartition]) -> None:
         """Queue a marker for each leader that there is now; where there is none, look again after a pause."""
         image = self._image()
         again: list[TopicIdPartition] = []
         for partition in partitions:
-            marker = Marker(ending, partition)
+            marker = Marker(pending, partition)
             registration = image.partition(*partition)
             if registration is None and partition.topic_id in image.deleted_topic_ids:
                 probe("transactions.participant.deleted")
-                self._told(marker)
+                self._on_marker_written(marker)
             elif registration is None or registration.leader_id is None:
                 again.append(partition)
             else:
                 self._queue(registration.leader_id, marker)
         if again:
-            self._scope.spawn(self._send_again(ending, again), name="again")
+            self._scope.spawn(self._send_again(pending, again), name="again")
 
-    async def _send_again(self, ending: PendingMarkers, partitions: Sequence[TopicIdPartition]) -> None:
-        await self._pause(ending)
-        if self._is_current(ending):
-            self._send(ending, partitions)
+    async def _send_again(self, pending: PendingMarkers, partitions: Sequence[TopicIdPartition]) -> None:
+        await self._pause(pending)
+        if self._is_current(pending):
+            self._send(pending, partitions)
 
-    async def _pause(self, ending: PendingMarkers) -> None:
-        pause_ms = ending.pause_ms
-        ending.pause_ms = min(2 * pause_ms, PAUSE_MS_MAX)
+    async def _pause(self, pending: PendingMarkers) -> None:
+        pause_ms = pending.pause_ms
+        pending.pause_ms = min(2 * pause_ms, PAUSE_MS_MAX)
         await self._clock.sleep_ms(pause_ms)
 
-    def _is_current(self, ending: PendingMarkers) -> bool:
-        return self._endings.get(ending.transaction.transactional_id) is ending
+    def _is_current(self, pending: PendingMarkers) -> bool:
+        return self._pending.get(pending.transaction.transactional_id) is pending
 
     def _queue(self, broker_id: int, marker: Marker) -> None:
         key = (broker_id, marker.partition if marker.partition in self._slow else None)
@@ -257,12 +257,12 @@ class MarkerSender:
         while broker.waiting:
             markers = broker.waiting[:MARKERS_PER_REQUEST_MAX]
             del broker.waiting[:MARKERS_PER_REQUEST_MAX]
-            await self._tell(key[0], markers)
+            await self._send_markers(key[0], markers)
         broker.under_way_count -= 1
         if not broker.under_way_count and self._brokers.get(key) is broker:
             del self._brokers[key]
 
-    async def _tell(self, broker_id: int, markers: list[Marker]) -> None:
+    async def _send_markers(self, broker_id: int, markers: list[Marker]) -> None:
         """Ask one broker for markers; what it did not write is sent again."""
         results: Sequence[LogClusterError | None]
         try:
@@ -273,85 +273,85 @@ class MarkerSender:
         for marker, refusal in zip(markers, results, strict=True):
             if refusal is None:
                 self._slow.discard(marker.partition)
-                self._told(marker)
+                self._on_marker_written(marker)
                 continue
             if isinstance(refusal, RequestTimedOut | NotEnoughReplicasAfterAppend):
                 self._slow.add(marker.partition)
-            again.setdefault(marker.ending, []).append(marker.partition)
-            self._complain(marker.ending, str(marker.partition), refusal)
-        for ending, partitions in again.items():
+            again.setdefault(marker.pending, []).append(marker.partition)
+            self._warn(marker.pending, str(marker.partition), refusal)
+        for pending, partitions in again.items():
             probe("transactions.participant.told_again")
-            self._scope.spawn(self._send_again(ending, partitions), name="again")
+            self._scope.spawn(self._send_again(pending, partitions), name="again")
 
-    def _told(self, marker: Marker) -> None:
-        marker.ending.partitions.pop(marker.partition, None)
-        self._finish(marker.ending)
+    def _on_marker_written(self, marker: Marker) -> None:
+        marker.pending.partitions.pop(marker.partition, None)
+        self._finish(marker.pending)
 
     # -- groups ----------------------------------------------------------------------------------------------------
 
-    async def _tell_group(self, ending: PendingMarkers, group: str) -> None:
+    async def _notify_group(self, pending: PendingMarkers, group: str) -> None:
         """Ask a group's coordinator until it answers."""
-        while self._is_current(ending):
+        while self._is_current(pending):
             try:
-                await self._participants.end_offsets(ending.transaction, ending.outcome, group, timeout_ms=TIMEOUT_MS)
+                await self._participants.end_offsets(pending.transaction, pending.outcome, group, timeout_ms=TIMEOUT_MS)
             except GroupIdNotFound:
                 probe("transactions.participant.deleted")
             except LogClusterError as error:
-                self._complain(ending, group, error)
-                await self._pause(ending)
+                self._warn(pending, group, error)
+                await self._pause(pending)
                 continue
-            ending.groups.pop(group, None)
-            self._finish(ending)
+            pending.groups.pop(group, None)
+            self._finish(pending)
             return
 
     # -- queues ----------------------------------------------------------------------------------------------------
 
-    async def _tell_queue(self, ending: PendingMarkers, queue: QueuePartitionKey) -> None:
+    async def _notify_queue(self, pending: PendingMarkers, queue: QueuePartitionKey) -> None:
         """Ask the leader of a queue's partition until it answers, or the topic is deleted."""
-        while self._is_current(ending):
+        while self._is_current(pending):
             image = self._image()
             if image.partition(queue.topic_id, queue.partition) is None and queue.topic_id in image.deleted_topic_ids:
                 probe("transactions.participant.deleted")
             else:
                 try:
                     await self._participants.end_settlements(
-                        ending.transaction, ending.outcome, queue, timeout_ms=TIMEOUT_MS
+                        pending.transaction, pending.outcome, queue, timeout_ms=TIMEOUT_MS
                     )
                 except LogClusterError as error:
-                    self._complain(ending, f"queue {queue.group}", error)
-                    await self._pause(ending)
+                    self._warn(pending, f"queue {queue.group}", error)
+                    await self._pause(pending)
                     continue
-            ending.queues.pop(queue, None)
-            self._finish(ending)
+            pending.queues.pop(queue, None)
+            self._finish(pending)
             return
 
     # -- ends ------------------------------------------------------------------------------------------------------
 
-    def _finish(self, ending: PendingMarkers) -> None:
+    def _finish(self, pending: PendingMarkers) -> None:
         """Let the next transaction begin, if everybody has been told."""
-        transactional_id = ending.transaction.transactional_id
-        if ending.waiting_count or not self._is_current(ending):
+        transactional_id = pending.transaction.transactional_id
+        if pending.waiting_count or not self._is_current(pending):
             return
-        del self._endings[transactional_id]
-        if ending.is_long:
+        del self._pending[transactional_id]
+        if pending.is_long:
             log.info(
                 "transaction_ended_everywhere",
                 transactional_id=transactional_id,
-                duration_ms=self._clock.monotonic_ms() - ending.began_ms,
+                duration_ms=self._clock.monotonic_ms() - pending.began_ms,
             )
-        self._on_told(ending)
-        ending.settle("told")
+        self._on_notified(pending)
+        pending.settle("notified")
 
-    def _complain(self, ending: PendingMarkers, participant: str, error: LogClusterError) -> None:
+    def _warn(self, pending: PendingMarkers, participant: str, error: LogClusterError) -> None:
         """Name whoever cannot be told for long, once for each transaction."""
-        if ending.is_long or self._clock.monotonic_ms() - ending.began_ms < LONG_MS:
+        if pending.is_long or self._clock.monotonic_ms() - pending.began_ms < LONG_MS:
             return
-        ending.is_long = True
+        pending.is_long = True
         log.warning(
             "transaction_participant_not_told",
-            transactional_id=ending.transaction.transactional_id,
-            outcome=ending.outcome,
+            transactional_id=pending.transaction.transactional_id,
+            outcome=pending.outcome,
             participant=participant,
-            waiting=ending.waiting_count,
+            waiting=pending.waiting_count,
             error=str(error),
         )

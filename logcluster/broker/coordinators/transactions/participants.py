@@ -88,21 +88,21 @@ class ClusterParticipants:
         """
         if broker_id == self._broker_id:
             return await self._markers.write(
-                [(_end(ending), partition) for ending, partition in markers],
+                [(_end(pending), partition) for pending, partition in markers],
                 timeout_ms=timeout_ms,
             )
-        by_ending: dict[PendingMarkers, list[int]] = {}
+        by_transaction: dict[PendingMarkers, list[int]] = {}
         for index, marker in enumerate(markers):
-            by_ending.setdefault(marker.ending, []).append(index)
+            by_transaction.setdefault(marker.pending, []).append(index)
         request = pb.WriteMarkersRequest(
             markers=[
                 pb.TransactionMarker(
-                    producer_id=ending.transaction.producer_id,
-                    producer_epoch=ending.transaction.producer_epoch,
-                    coordinator_epoch=ending.coordinator_epoch,
-                    outcome=OUTCOME_TO_MESSAGE[ending.outcome],
-                    continues=ending.continues,
-                    number=ending.transaction.number if ending.keeps_epoch else None,
+                    producer_id=pending.transaction.producer_id,
+                    producer_epoch=pending.transaction.producer_epoch,
+                    coordinator_epoch=pending.coordinator_epoch,
+                    outcome=OUTCOME_TO_MESSAGE[pending.outcome],
+                    continues=pending.continues,
+                    number=pending.transaction.number if pending.keeps_epoch else None,
                     partitions=[
                         public_pb.TransactionPartition(
                             topic_id=markers[index].partition.topic_id, partition=markers[index].partition.partition
@@ -110,7 +110,7 @@ class ClusterParticipants:
                         for index in indexes
                     ],
                 )
-                for ending, indexes in by_ending.items()
+                for pending, indexes in by_transaction.items()
             ]
         )
         stub = self._stub_of(broker_id)
@@ -119,11 +119,11 @@ class ClusterParticipants:
         except grpc.aio.AioRpcError as error:
             raise error_from_rpc(error) from error
         results: list[LogClusterError | None] = [None] * len(markers)
-        for indexes, result in zip(by_ending.values(), response.markers, strict=False):
+        for indexes, result in zip(by_transaction.values(), response.markers, strict=False):
             for index, detail in zip(indexes, result.errors, strict=False):
                 if detail.code != 0:
                     results[index] = error_from_detail(detail)
-        if [len(indexes) for indexes in by_ending.values()] != [len(result.errors) for result in response.markers]:
+        if [len(indexes) for indexes in by_transaction.values()] != [len(result.errors) for result in response.markers]:
             raise UnknownServerError("the response does not have one result for each requested marker")
         return results
 
@@ -136,8 +136,8 @@ class ClusterParticipants:
             LogClusterError: it did not, or did not answer.
         Cancellation: it may have done it.
         """
-        place = self._coordinator_of(group)
-        if place.broker_id == self._broker_id:
+        coordinator = self._coordinator_of(group)
+        if coordinator.broker_id == self._broker_id:
             await self._offsets.end_offsets(transaction, outcome, group, timeout_ms=timeout_ms)
             return
         request = pb.EndOffsetsRequest(
@@ -147,7 +147,7 @@ class ClusterParticipants:
             number=transaction.number,
         )
         try:
-            await self._stub(place.host, place.lane_port).EndOffsets(request, timeout=timeout_ms / 1000)
+            await self._stub(coordinator.host, coordinator.lane_port).EndOffsets(request, timeout=timeout_ms / 1000)
         except grpc.aio.AioRpcError as error:
             raise error_from_rpc(error) from error
 
@@ -190,13 +190,13 @@ class ClusterParticipants:
         return stub
 
 
-def _end(ending: PendingMarkers) -> TransactionEnd:
-    _, producer_id, producer_epoch, number = ending.transaction
+def _end(pending: PendingMarkers) -> TransactionEnd:
+    _, producer_id, producer_epoch, number = pending.transaction
     return TransactionEnd(
         producer_id,
         producer_epoch,
-        ending.coordinator_epoch,
-        ending.outcome,
-        ending.continues,
-        number if ending.keeps_epoch else None,
+        pending.coordinator_epoch,
+        pending.outcome,
+        pending.continues,
+        number if pending.keeps_epoch else None,
     )

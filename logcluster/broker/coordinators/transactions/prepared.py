@@ -40,7 +40,7 @@ class LocalPreparedHost:
     ) -> None:
         self._prepared = PreparedTransactions(coordinator)
         self._runtime = runtime
-        self.questions = CheckBacks(self._prepared, runtime, codec=codec, clock=clock, scope=scope)
+        self.check_backs = CheckBacks(self._prepared, runtime, codec=codec, clock=clock, scope=scope)
 
     async def prepare(
         self,
@@ -90,12 +90,12 @@ class LocalPreparedHost:
 
     def list_undecided(self) -> tuple[list[tuple[str, PreparedValue]], list[int]]:
         """Undecided ones that this broker coordinates, the oldest first, and shards that cannot answer yet."""
-        found = sorted(self.questions.undecided.items(), key=lambda item: (item[1].prepared_ms, item[0]))
-        return found, self.questions.loading
+        found = sorted(self.check_backs.undecided.items(), key=lambda item: (item[1].prepared_ms, item[0]))
+        return found, self.check_backs.loading
 
     def waiting_sizes(self) -> Iterator[tuple[str, int]]:
         """Topic and size of the undecided records here; for storage quotas."""
-        for value in self.questions.undecided.values():
+        for value in self.check_backs.undecided.values():
             yield from value.topic_sizes
 
     def next_question_ms(self, value: PreparedValue) -> int | None:
@@ -105,4 +105,4 @@ class LocalPreparedHost:
     def watch(self, name: str) -> AsyncIterator[str]:
         """Tokens to ask a client about; see `CheckBacks.watch`."""
         check_transactional_id(name)
-        return self.questions.watch(name)
+        return self.check_backs.watch(name)

@@ -50,7 +50,7 @@ from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity, name_of
 
 TRANSACTION_TOPIC: Final = "__transaction_state"
-TOLD_PAUSE_MS: Final = 1_000
+COMPLETED_RETENTION_MS: Final = 1_000
 """An ended transaction whose producer begins no other one for so long is taken out of the log."""
 REASONS: Final[dict[EndCause, str]] = {
     "producer": "",
@@ -238,7 +238,7 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
             raise InvalidTransactionState("the producer has not added the partition or group to its open transaction")
         return Result(response=producer.number)
 
-    def told(self, entity: TransactionalId, producer: ProducerKey, now_ms: int, _wall_ms: int) -> AnyResult:
+    def on_notified(self, entity: TransactionalId, producer: ProducerKey, now_ms: int, _wall_ms: int) -> AnyResult:
         """Every participant knows how a transaction ended: let the next one begin.
 
         One that continues it may have begun before. It has its whole time, whenever its producer began it.
@@ -247,12 +247,12 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
         if transaction is None or transaction.producer != producer or not entity.is_ending:
             return Result(response=None)
 
-        pause_ms = TOLD_PAUSE_MS
+        pause_ms = COMPLETED_RETENTION_MS
         if transaction.continues and entity.value is not None:
             pause_ms = TRANSACTION_PAUSE_MS_MAX + entity.value.timeout_ms
 
         def note() -> None:
-            entity.is_told = True
+            entity.is_notified = True
             entity.wait_until(now_ms + pause_ms)
 
         return Result(response=None, on_appended=note)
@@ -387,7 +387,7 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
         value, transaction = entity.value, entity.open
         if value is None or transaction is None or entity.deadline_ms is None or entity.deadline_ms > now_ms:
             return Result(response=None)
-        if entity.is_told:
+        if entity.is_notified:
             if transaction.continues:
                 probe("transactions.continued.given_up")
                 return self.abort_because(entity, value, "timeout")
@@ -435,7 +435,7 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
         value = entity.value
         if value is None:
             raise TransactionalIdNotFound(f"transactional id {entity.name!r} does not exist")
-        shown, last = None if entity.is_told else entity.open, value.last
+        shown, last = None if entity.is_notified else entity.open, value.last
         return Result(
             response=TransactionDescription(
                 listing=_listing(entity, value, wall_ms),
@@ -451,7 +451,7 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
 
 def _listing(entity: TransactionalId, value: IdValue, wall_ms: int) -> TransactionListing:
     """The id with the transaction that is open, or being ended."""
-    shown = None if entity.is_told else entity.open
+    shown = None if entity.is_notified else entity.open
     if shown is None:
         return TransactionListing(entity.name, "empty", value.producer)
     open_ms = max(0, wall_ms - shown.began_ms)

@@ -37,13 +37,13 @@ class TransactionalId(Entity[TransactionRecord]):
         content: the prepared records, until the outcome is decided.
     """
 
-    __slots__ = ("content", "deadline_ms", "is_told", "name", "open", "prepared", "value")
+    __slots__ = ("content", "deadline_ms", "is_notified", "name", "open", "prepared", "value")
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.value: IdValue | None = None
         self.open: OpenValue | None = None
-        self.is_told = False
+        self.is_notified = False
         self.deadline_ms: int | None = None
         self.prepared: PreparedValue | None = None
         self.content: bytes | None = None
@@ -79,7 +79,7 @@ class TransactionalId(Entity[TransactionRecord]):
     @property
     def is_ending(self) -> bool:
         """Is there a participant that may not know how the last transaction ended?"""
-        return self.open is not None and self.open.state != "ongoing" and not self.is_told
+        return self.open is not None and self.open.state != "ongoing" and not self.is_notified
 
     def newest(self, transaction: TransactionIdentity) -> ProducerKey:
         """The newest transaction of a producer epoch: those who ask know no more than that."""
@@ -103,7 +103,7 @@ class TransactionalId(Entity[TransactionRecord]):
             self.content = record.value
             return
         self.open = record.value
-        self.is_told = False
+        self.is_notified = False
         if not self.is_ongoing:
             self.deadline_ms = None
 

@@ -12,7 +12,7 @@ from support.broker.partitions import SETTINGS, TOPIC_ID, make_partition, regist
 
 from logcluster.broker.controller.events import Commit, log_commit
 from logcluster.broker.replication.leadership import Leadership
-from logcluster.broker.replication.role_events import RoleEvents, tell_directory_failed
+from logcluster.broker.replication.role_events import RoleEvents, log_directory_failed
 from logcluster.core.controller.requests import CreateTopics, NewTopic
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.records import (
@@ -255,7 +255,7 @@ def test_many_roles_at_once_are_one_line_with_their_sums(told: Told) -> None:
 
 @pytest.mark.parametrize(("number", "reason"), [(28, "disk full"), (122, "disk full"), (5, "disk failed")])
 def test_a_full_disk_is_told_from_a_broken_one(told: Told, number: int, reason: str) -> None:
-    tell_directory_failed("/data", StorageFailure("/data/x: no", hint="free space", path="/data/x", errno=number))
+    log_directory_failed("/data", StorageFailure("/data/x: no", hint="free space", path="/data/x", errno=number))
     ((name, facts),) = told.look(logging.ERROR)
     assert (name, facts["path"], facts["reason"], facts["hint"]) == (
         "log_directory_failed", "/data", reason, "free space",

@@ -23,8 +23,8 @@ async def test_a_request_gets_the_first_answer_and_no_other() -> None:
     future: asyncio.Future[object] = asyncio.get_running_loop().create_future()
     asked = request(future)
     over = [asked.is_over]
-    asked.answer("first")
-    asked.answer("second")
+    asked.respond("first")
+    asked.respond("second")
     asked.fail(NotCoordinator())
     over.append(asked.is_over)
     assert over == [False, True]
@@ -35,7 +35,7 @@ async def test_a_request_that_failed_stays_failed() -> None:
     future: asyncio.Future[object] = asyncio.get_running_loop().create_future()
     asked = request(future)
     asked.fail(NotCoordinator("moved"))
-    asked.answer("late")
+    asked.respond("late")
     asked.fail(UnknownMemberId())
     assert isinstance(future.exception(), NotCoordinator)
 
@@ -45,14 +45,14 @@ async def test_a_request_whose_caller_has_gone_is_over_and_can_be_answered_witho
     asked = request(future)
     future.cancel()
     assert asked.is_over
-    asked.answer("late")
+    asked.respond("late")
     asked.fail(NotCoordinator())
     assert future.cancelled()
 
 
 def test_a_request_of_the_runtime_itself_is_never_over() -> None:
     asked = request(None)
-    asked.answer("nobody hears it")
+    asked.respond("nobody hears it")
     asked.fail(NotCoordinator())
     assert not asked.is_over
     assert not asked.was_appended

@@ -285,7 +285,7 @@ async def test_a_stall_is_shown_only_to_callers_that_may_see_its_topic(monkeypat
         assert list((await anext(stream)).stalls) == [described.stall]
         assert list((await service.ListQueues(listing, CONTEXT)).stalls) == [described.stall]
         monkeypatch.setattr(Access, "may", lambda _self, _caller, _operation, name="": name != "jobs")
-        bench.queues.group("g").sessions.tell_all()
+        bench.queues.group("g").sessions.notify_all()
         assert not (await anext(stream)).stalls
         assert not (await service.ListQueues(listing, CONTEXT)).stalls
         await stream.aclose()
