@@ -10,8 +10,7 @@ from __future__ import annotations
 from logcluster.broker.coordinators.store import StateStore
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.reads import (
-    read_cached,
-    read_from_disk,
+    read_batches,
 )
 from logcluster.model.errors import OffsetOutOfRange
 from logcluster.model.probes import probe
@@ -83,10 +82,7 @@ class Standby:
             await self._begin_anew()
             return True
         try:
-            cached = read_cached(log, start, size_bytes_max=READ_SIZE_BYTES, end_offset=end)
-            read, _ = cached or await read_from_disk(
-                log, start, self._disk, size_bytes_max=READ_SIZE_BYTES, end_offset=end
-            )
+            read, _ = await read_batches(log, start, self._disk, size_bytes_max=READ_SIZE_BYTES, end_offset=end)
         except OffsetOutOfRange:
             # The log has begun later meanwhile, or was made anew: look again.
             await self.open()

@@ -1,6 +1,6 @@
 """Reads a replica's log for consumers, queues and coordinators.
 
-A reader calls `read_cached` first, which is synchronous, and `read_from_disk` only if that returns None. The rest of
+`read_batches` serves any read. Hot paths first try `read_cached`, which is synchronous. The rest of
 `broker` does not read logs directly, so another source of records has to be added only here. The follower feed is the
 exception: it reads up to the log end and schedules its own disk reads (`feed.py`).
 """
@@ -55,7 +55,7 @@ def read_blocking(
     return read, log.transactions.find(offset, read.next_offset)
 
 
-async def read_from_disk(
+async def read_batches(
     log: PartitionLog,
     offset: int,
     disk: DiskExecutor,
@@ -64,12 +64,19 @@ async def read_from_disk(
     end_offset: int,
     finds_aborted: bool = False,
 ) -> ReplicaRead:
-    """Run `read_blocking` on a disk thread. Leadership may change before it returns. Cancellation: atomic."""
-    return await disk.run(
-        lambda: read_blocking(
-            log, offset, size_bytes_max=size_bytes_max, end_offset=end_offset, finds_aborted=finds_aborted
-        )
-    )
+    """Read like `read_cached`, and use a disk thread for whichever part is not in memory.
+
+    Leadership may change before this returns. Cancellation: atomic.
+    """
+    read = log.read_tail(offset, size_bytes_max=size_bytes_max, end_offset=end_offset)
+    if read is None:
+        read = await disk.run(lambda: log.read(offset, size_bytes_max=size_bytes_max, end_offset=end_offset))
+    transactions, next_offset = log.transactions, read.next_offset
+    if not (finds_aborted and read.data and transactions.may_concern(read.data, next_offset)):
+        return read, ()
+    if transactions.is_in_memory(offset):
+        return read, transactions.find(offset, next_offset)
+    return read, await disk.run(lambda: transactions.find(offset, next_offset))
 
 
 async def find_by_timestamp(

@@ -21,8 +21,8 @@ from typing import Final, NamedTuple, TypeVar
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.reads import (
+    read_batches,
     read_cached,
-    read_from_disk,
 )
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.partitions import PartitionFinder, find_partition
@@ -279,7 +279,7 @@ class FetchHandler:
         end_offset = fetched.last_stable_offset if is_committed_only else fetched.high_watermark
         read, fetched.aborted = read_cached(
             log, offset, size_bytes_max=size_bytes_max, end_offset=end_offset, finds_aborted=is_committed_only
-        ) or await read_from_disk(
+        ) or await read_batches(
             log,
             offset,
             self._disk,
