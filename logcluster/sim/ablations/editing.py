@@ -18,6 +18,7 @@ import textwrap
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
+from functools import lru_cache
 from types import CodeType, FunctionType, MappingProxyType
 from typing import Any, Final
 
@@ -141,13 +142,19 @@ class _Source:
         lines = [*self._file[: self._start], textwrap.indent(text, self._indent), *self._file[self._end :]]
         original = self._code
         try:
-            module = compile("".join(lines), original.co_filename, "exec", dont_inherit=True)
+            module = _compile_module("".join(lines), original.co_filename)
         except SyntaxError as error:
             raise AblationDoesNotFit(f"{self._label}: the changed source does not compile: {error}") from error
         for code in _nested(module):
             if code.co_qualname == original.co_qualname and code.co_firstlineno == original.co_firstlineno:
                 return code
         raise AblationDoesNotFit(f"{self._label}: its file has changed since it was loaded")
+
+
+@lru_cache(maxsize=16)
+def _compile_module(source: str, filename: str) -> CodeType:
+    """Cached, because a search applies the same patch for each of hundreds of short seeds."""
+    return compile(source, filename, "exec", dont_inherit=True)
 
 
 def _nested(code: CodeType) -> Iterator[CodeType]:

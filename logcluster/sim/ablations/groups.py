@@ -80,7 +80,7 @@ ABLATIONS: Final = (
         patch=Patch(
             Edit(
                 RequestBatch.handle,
-                "self._questions.append(_Question(request, partial(self._settle, request, result)))",
+                "self._queries.append(_Query(request, partial(self._settle, request, result)))",
                 "self._respond_later(request, result, held.last_offset)",
             )
         ),
