@@ -95,7 +95,7 @@ def test_every_block_of_a_guide_is_executed_or_says_why_not() -> None:
     guides = [path.relative_to(ROOT).as_posix() for path in sorted((ROOT / "docs").glob("*.md"))]
     assert [page for page in guides if runnable(read(page)) and page not in PAGES] == []
     for page, kind in PAGES.items():
-        if kind not in {"shared", "fresh", "own", "pending"}:
+        if kind not in {"shared", "fresh", "own"}:
             assert Path(page).name in Path(__file__).with_name(kind).read_text(encoding="utf-8")
 
 
