@@ -50,7 +50,9 @@ class Sink:
         """
         family, label_count = self._places.get(name, (None, 0))
         if not isinstance(family, GaugeMetricFamily | CounterMetricFamily) or len(labels) != label_count:
-            raise InvariantViolation("the catalogue has the metric and its labels", metric=name, labels=labels)
+            raise InvariantViolation(
+                "the metric and its labels must be defined in the catalogue", metric=name, labels=labels
+            )
         family.add_metric(labels, value)
 
     def put_histogram(self, name: str, histogram: Histogram, *labels: str) -> None:
@@ -61,7 +63,9 @@ class Sink:
         """
         family, label_count = self._places.get(name, (None, 0))
         if not isinstance(family, HistogramMetricFamily) or len(labels) != label_count:
-            raise InvariantViolation("the catalogue has the histogram and its labels", metric=name, labels=labels)
+            raise InvariantViolation(
+                "the histogram and its labels must be defined in the catalogue", metric=name, labels=labels
+            )
         family.add_metric(labels, buckets=list(histogram.buckets()), sum_value=histogram.sum)
 
 

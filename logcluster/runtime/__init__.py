@@ -1,1 +1,1 @@
-"""The event loop tamed: clock, randomness, task scopes, blocking work. The only package that touches them."""
+"""Time, randomness, task scopes and blocking work. Other packages access them only through this one."""

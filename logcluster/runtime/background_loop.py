@@ -1,7 +1,7 @@
-"""A second event loop in a thread of its own, which runs while the one that started it stands still.
+"""An event loop in a separate thread, which keeps running while the application's loop is blocked.
 
-For the little that must go on whatever an application does on its loop. What runs there shares nothing with the first
-loop but values that are replaced as a whole. Code in C that does not let go of the interpreter's lock stops both.
+It is for the few tasks that must run regardless of what the application does. They share only atomically replaced
+values with the application's loop. C code that holds the interpreter lock blocks both loops.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ Work = Callable[[], Coroutine[Any, Any, None]]
 
 
 class BackgroundLoop(Protocol):
-    """Port for work beside an event loop; started once."""
+    """The interface for running work outside the application's event loop. It can be started once."""
 
     def start(self, work: Work) -> None:
         """Run `work` there; to be called on the first loop."""
@@ -36,7 +36,7 @@ class BackgroundLoop(Protocol):
 
 
 class ThreadedLoop:
-    """Implements `BackgroundLoop`. The thread is a daemon, and ends when the first loop is closed without a word."""
+    """Implements `BackgroundLoop` with a daemon thread, which also exits if the application's loop is closed."""
 
     def __init__(self) -> None:
         self._thread: NativeThread | None = None

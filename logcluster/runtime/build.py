@@ -1,6 +1,7 @@
-"""Which build of this package runs: its sources, or a wheel in which the busiest modules are compiled.
+"""Detects whether the pure Python build or the compiled build is running.
 
-`LOGCLUSTER_PURE` chooses the sources of a compiled build (`runtime.sources`). What is said here was looked at.
+`LOGCLUSTER_PURE` selects the sources of a compiled build (`runtime.sources`), so the result is determined by
+inspection.
 """
 
 from __future__ import annotations

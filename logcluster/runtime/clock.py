@@ -1,7 +1,7 @@
-"""The only file that reads time.
+"""The only module that reads the time.
 
-Two clocks: `now_ms` is the wall clock that stamps records and may jump; `monotonic_ms` measures
-waits and never goes back. Both are integers in milliseconds. A simulated loop comes with a clock of its own.
+`now_ms` is the wall clock, which timestamps records and may jump. `monotonic_ms` measures durations and never
+decreases. Both return integer milliseconds. A simulated loop has its own clock.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ monotonic_s: Final = time.monotonic
 
 
 class Clock(Protocol):
-    """Port for time; handed to every component that waits or stamps."""
+    """The interface for time, passed to every component that waits or creates timestamps."""
 
     def now_ms(self) -> int:
         """Wall-clock time in milliseconds since 1970; may jump either way."""

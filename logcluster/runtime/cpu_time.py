@@ -1,4 +1,4 @@
-"""How much processor time a coroutine takes, without what others take while it waits."""
+"""Measures the CPU time of a coroutine, excluding other work that runs while it waits."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ Result = TypeVar("Result")
 
 
 class CpuTimer(Generic[Result]):
-    """To be awaited instead of `work`: the same outcome, and `seconds` of this thread that its steps took."""
+    """An awaitable that wraps `work` and accumulates the thread CPU time of its steps in `seconds`."""
 
     __slots__ = ("_processor", "_work", "seconds")
 

@@ -1,7 +1,7 @@
-"""Blocking work off the event loop: a bounded executor for disk, RocksDB and large compressions.
+"""A bounded executor that runs blocking work (disk, RocksDB, large compressions) off the event loop.
 
-Work that was handed over completes even when the caller is cancelled; cancelling abandons the
-answer only. The simulator hands in `InlineDisk`, which runs the work at once on the loop.
+Submitted work completes even if the caller is cancelled; only the result is discarded. The simulator uses `InlineDisk`,
+which runs the work immediately on the loop.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ MAPPING_THREADS: Final = 16
 
 
 class DiskExecutor(Protocol):
-    """Port for blocking work."""
+    """The interface for running blocking work."""
 
     async def run(self, work: Callable[[], Result]) -> Result:
         """Run `work` elsewhere and return what it returns.
@@ -38,17 +38,17 @@ class DiskExecutor(Protocol):
 
 
 class _Work(NamedTuple):
-    """What a thread is to do, and who waits for the outcome."""
+    """A function to run on a thread, and the future for its result."""
 
     run: Callable[[], object]
     answer: asyncio.Future[Any]
 
 
 class ThreadedDisk:
-    """Up to `threads_max` threads; what is beyond them waits in order. For one event loop at a time.
+    """Runs work on up to `threads_max` threads and queues the rest in order. It serves one event loop at a time.
 
-    The standard library's pool makes a future with a lock for each piece of work, and wakes the event loop for each
-    outcome. Here the loop is woken once for all that have come since: syncs that end together are told of together.
+    The standard library's pool creates a future with a lock for each job, and wakes the event loop for each result.
+    This executor wakes the loop once for all available results, so syncs that complete together are reported together.
     """
 
     def __init__(self, *, threads_max: int = 4, name: str = "disk") -> None:
@@ -69,7 +69,7 @@ class ThreadedDisk:
     def submit(self, work: Callable[[], Result]) -> asyncio.Future[Result]:
         """As `run`, but returns the future of the result."""
         if self._is_closed:
-            raise RuntimeError(f"the threads of {self._name!r} have ended")
+            raise RuntimeError(f"cannot submit work: executor {self._name!r} is closed")
         loop = asyncio.get_running_loop()
         if loop is not self._loop:
             self._loop, self._is_loop_woken = loop, False
@@ -132,7 +132,7 @@ def map_on_threads(work: Callable[[Item], Result], items: Iterable[Item]) -> Ite
 
 
 class InlineDisk:
-    """Runs the work at once on the caller's thread: for tests and the simulator."""
+    """Runs work immediately on the caller's thread, for tests and the simulator."""
 
     async def run(self, work: Callable[[], Result]) -> Result:
         return work()

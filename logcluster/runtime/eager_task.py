@@ -1,4 +1,4 @@
-"""Work that begins at once, without a task of its own: it needs one only if it has to wait."""
+"""Starts a coroutine immediately, so that it needs a task only if it has to wait."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from typing import Any
 
 
 class EagerTask:
-    """Does the first steps of `work` when it is made, up to where that waits.
+    """Runs `work` on construction, up to its first suspension.
 
-    They belong to no task, so nothing in them may ask for the current one, as `asyncio.timeout` does. Whoever finds
-    that the work is not done has a task do the `rest`, once.
+    These first steps run outside any task, so they must not use the current task, as `asyncio.timeout` does. If the
+    work is not done, the caller must run `rest` in a task, exactly once.
 
     Attributes:
-        is_done: nothing is left to do.
+        is_done: whether the work has completed.
     """
 
     __slots__ = ("_awaited", "_work", "is_done")

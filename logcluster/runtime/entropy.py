@@ -1,6 +1,6 @@
-"""The only file that draws randomness: seeded streams and random identifiers.
+"""The only module that generates randomness: seeded streams and random identifiers.
 
-Each concern has a stream of its own, so that one more draw in one place does not reshuffle another.
+Each purpose has its own stream, so that an additional draw in one place does not change the values in another.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Protocol
 
 
 class Entropy(Protocol):
-    """Port for randomness."""
+    """The interface for randomness."""
 
     def stream(self, name: str) -> random.Random:
         """A generator for one concern; the same name gives an independent stream each time it is asked."""
@@ -23,7 +23,7 @@ class Entropy(Protocol):
 
 
 class SystemEntropy:
-    """Randomness of the operating system."""
+    """Randomness from the operating system."""
 
     def stream(self, name: str) -> random.Random:
         return random.Random(os.urandom(16) + name.encode())

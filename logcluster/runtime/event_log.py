@@ -1,14 +1,14 @@
-"""Events: stable names with fields, told through the standard library's logging.
+"""Structured log events with stable names and fields, written through the standard library's logging.
 
     log = get_logger("replicas")
     log.info("partition_led", partition="orders-2", leader_epoch=3, start_offset=1200)
 
-This is below `observability` because task scopes and interceptors tell events as well, and those also run in users'
-processes: there an event is an ordinary record of the logger `logcluster.<area>` with the message
+This module is below `observability` because task scopes and interceptors also log events, and they run in applications
+too. There, an event is an ordinary record of the logger `logcluster.<area>` with the message
 `partition_led partition=orders-2 …`. A node writes it as one JSON object (`observability.logs`).
 
-INFO is a state transition, WARNING needs an action, ERROR a person; nothing is told per record, never a payload. The
-name is a literal, and every event stands in docs/reference/events.md with its fields; a test compares the two.
+Never log per record, and never log payloads. An event's name must be a literal, and the event needs a description in
+scripts/reference/events.toml. docs/reference/events.md is generated from both and explains the levels.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from typing import Final
 from logcluster.model.abbreviation import abbreviated
 
 TEXT_LENGTH_MAX: Final = 2_000
-"""Of each text in a field; fields quote what callers send."""
+"""The maximum length of a text in a field. Fields may quote client input."""
 
 FEW: Final = 20
-"""Of more events of a kind that happen at once, only their sum is told above DEBUG: a failover may move thousands."""
+"""Above this many simultaneous events of a kind, each is logged at DEBUG, because a failover may cause thousands."""
 
 _CALLER: Final = 3
-"""How far up the stack is who tells an event, for handlers that show file and line."""
+"""The stack level of the code that logs an event, for handlers that show the file and line."""
 
 
 class Event:
@@ -42,7 +42,7 @@ class Event:
 
 
 class EventLogger:
-    """Tells the events of one area."""
+    """Logs the events of one area."""
 
     __slots__ = ("_logger",)
 
@@ -50,30 +50,30 @@ class EventLogger:
         self._logger = logging.getLogger(f"logcluster.{area}")
 
     def debug(self, event: str, /, **fields: object) -> None:
-        """Tell what only a developer wants to know."""
-        self._tell(logging.DEBUG, event, fields)
+        """Log a detail for developers."""
+        self._log(logging.DEBUG, event, fields)
 
     def info(self, event: str, /, **fields: object) -> None:
-        """Tell a state transition."""
-        self._tell(logging.INFO, event, fields)
+        """Log a state change."""
+        self._log(logging.INFO, event, fields)
 
     def warning(self, event: str, /, **fields: object) -> None:
-        """Tell what needs an action."""
-        self._tell(logging.WARNING, event, fields)
+        """Log a condition that needs attention."""
+        self._log(logging.WARNING, event, fields)
 
     def error(self, event: str, /, *, exc_info: BaseException | None = None, **fields: object) -> None:
-        """Tell what needs a person; `exc_info` adds a traceback."""
-        self._tell(logging.ERROR, event, fields, exc_info)
+        """Log a failure that an operator must investigate; `exc_info` adds a traceback."""
+        self._log(logging.ERROR, event, fields, exc_info)
 
     def each(self, event: str, /, *, of: int, **fields: object) -> None:
-        """Tell one of `of` events of a kind that happen at once: at INFO while they are few, else at DEBUG."""
-        self._tell(logging.INFO if of <= FEW else logging.DEBUG, event, fields)
+        """Log one of `of` simultaneous events of a kind: at INFO if there are at most `FEW`, otherwise at DEBUG."""
+        self._log(logging.INFO if of <= FEW else logging.DEBUG, event, fields)
 
     def tells_each(self, of: int) -> bool:
-        """Would `each` tell anything? To be asked before the fields of thousands are put together."""
+        """Whether `each` would log anything. Check this before building the fields of many events."""
         return self._logger.isEnabledFor(logging.INFO if of <= FEW else logging.DEBUG)
 
-    def _tell(self, level: int, event: str, fields: dict[str, object], error: BaseException | None = None) -> None:
+    def _log(self, level: int, event: str, fields: dict[str, object], error: BaseException | None = None) -> None:
         if self._logger.isEnabledFor(level):
             fields = {name: _shortened(value) for name, value in fields.items()}
             self._logger.log(level, Event(event, fields), exc_info=error, stacklevel=_CALLER)

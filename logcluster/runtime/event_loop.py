@@ -1,8 +1,8 @@
-"""The event loop of a broker: asyncio's own, asked for I/O less often while there is work at hand, and watched.
+"""A broker's asyncio event loop, which polls for I/O less often while it is busy and measures its blocking time.
 
-asyncio asks the operating system for I/O between any two turns of its ready queue, and a record passes a dozen turns
-on its way through a broker. Each question costs ten to twenty microseconds and nearly always finds nothing. This
-selector answers "nothing" by itself for a few short turns while callbacks are ready; with an idle loop nothing changes.
+asyncio polls the operating system between any two turns, and a record takes about a dozen turns to pass through a
+broker. Each poll costs 10 to 20 microseconds and rarely finds anything. This selector skips the poll for a few short
+turns while callbacks are ready. An idle loop behaves as usual.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ A poll more in so much time costs nothing, even where other programs take most o
 
 
 class PatientSelector(selectors.DefaultSelector):
-    """A selector that skips polls which need not wait, at most `TURNS_WITHOUT_POLL_MAX` short turns in a row.
+    """A selector that skips non-blocking polls for up to `TURNS_WITHOUT_POLL_MAX` consecutive short turns.
 
     Attributes:
-        working_since_s: when the loop began to work, by the monotonic clock; infinite while it waits.
-        longest_work_s: the longest time between two polls since somebody set this to 0.
+        working_since_s: the monotonic time at which the loop became busy; infinite while it waits.
+        longest_work_s: the longest time between two polls since this attribute was reset to 0.
     """
 
     def __init__(self) -> None:
@@ -56,7 +56,7 @@ class PatientSelector(selectors.DefaultSelector):
 
 
 class WatchedEventLoop(asyncio.SelectorEventLoop):
-    """An event loop that says how long it works without looking for I/O."""
+    """An event loop that reports how long it runs without polling for I/O."""
 
     def __init__(self) -> None:
         self.selector = PatientSelector()

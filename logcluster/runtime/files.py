@@ -1,4 +1,4 @@
-"""Files that people see: written whole or not at all, and named when something is wrong with them."""
+"""Writes user-visible files atomically, and includes the file name in errors."""
 
 from __future__ import annotations
 

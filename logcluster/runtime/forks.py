@@ -1,7 +1,7 @@
-"""The only file that is told of forks: in a forked child, it tells what cannot live on there.
+"""The only module that handles forks: it notifies registered objects in the child process.
 
-A child has copies of all objects, none of the parent's threads, and the parent's sockets: whoever holds such things
-registers, and makes its copy harmless before anything else runs in the child.
+A child has copies of all objects and the parent's sockets, but none of its threads. An object that owns threads or
+sockets registers here, and disables its copy before any other code runs in the child.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Protocol
 
 
 class Inheritable(Protocol):
-    """Somebody whose copy in a child must not go on as if it were the parent."""
+    """An object whose copy must be disabled in a forked child."""
 
     def on_forked(self) -> None:
         """Called in the child, by its only thread; must not wait, nor touch what the parent uses."""

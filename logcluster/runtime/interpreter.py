@@ -1,4 +1,4 @@
-"""Which Python runs, and whether it was built to be fast."""
+"""Identifies the Python interpreter and whether it was built with optimizations."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ UNKNOWN: Final = "unknown"
 
 
 class Interpreter(NamedTuple):
-    """What a node and the command line say of their Python."""
+    """A description of the Python interpreter, as reported by nodes and the command line."""
 
     python: str
     """Implementation and version: `CPython 3.13.2`."""

@@ -1,8 +1,8 @@
-"""Long work on the event loop, a bounded piece of it per turn, so that heartbeats and other calls get theirs.
+"""Limits the long-running work in each event loop turn, so that heartbeats and other calls are not delayed.
 
-Threads would not help: work in Python holds the interpreter, and the loop would wait up to 5 ms for it after every
-system call. Work is counted in steps of known size, not timed, so it comes out the same on every machine and in the
-simulator.
+Threads would not help: Python code holds the interpreter lock, and the loop would wait up to 5 ms for it after every
+system call. Work is counted in steps of known cost rather than timed, so the behavior is the same on every machine and
+in the simulator.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ BRIEF_PER_TURN: Final = 32
 
 
 class LoopBudget:
-    """Shares the turns of one event loop among everybody who has long work to do.
+    """Shares the turns of one event loop among all long-running work.
 
-    Whoever does a piece says what it cost. At most one waiting piece is let go on per turn, in order; brief ones do not
-    wait behind it.
+    The caller reports the cost of each step. At most one waiting step resumes per turn, in order. Brief steps have a
+    separate queue and do not wait behind long ones.
     """
 
     __slots__ = ("_brief", "_cost", "_is_armed", "_waiting", "is_full")

@@ -1,8 +1,8 @@
-"""For how long an event loop works at a stretch, whichever loop it is.
+"""Measures how long an asyncio or uvloop event loop runs without interruption.
 
-asyncio's own is seen by its selector (`runtime.event_loop`). uvloop asks for I/O where nobody can watch, so a timer
-ticks there, and how late it is says how long the loop was held. A tick wakes an idle process, which costs 60 to 80 µs;
-while there is little to do it comes less often.
+The asyncio loop is measured by its selector (`runtime.event_loop`). The polls of uvloop cannot be observed, so the
+delay of a periodic timer is used instead. Each tick wakes an idle process and costs 60 to 80 µs, so the timer runs less
+often under low load.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ BUSY_SHARE: Final = 0.1
 
 
 class LoopWork(Protocol):
-    """What can be seen of a loop's work.
+    """The measurements of an event loop's busy time.
 
     Attributes:
-        working_since_s: when the loop began to work, by the monotonic clock; in the future or infinite while it waits.
-        longest_work_s: the longest time that it worked at a stretch since somebody set this to 0.
+        working_since_s: the monotonic time at which the loop became busy; in the future or infinite while it waits.
+        longest_work_s: the longest uninterrupted run since this attribute was reset to 0.
     """
 
     working_since_s: float
@@ -35,7 +35,7 @@ class LoopWork(Protocol):
 
 
 class LoopTicks:
-    """Measures a loop by a timer in it, to some milliseconds; made in the loop's thread, and closed there."""
+    """Measures a loop with a timer, accurate to a few milliseconds. Create and close it on the loop's thread."""
 
     def __init__(
         self,

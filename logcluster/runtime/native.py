@@ -1,4 +1,4 @@
-"""What the compiler of the compiled build has to know of a class; means nothing where the source runs."""
+"""Class annotations for the compiler of the compiled build. They have no effect in the pure build."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""How many files a node may have open, against what it needs: each connection is one, and each replica has one or two.
+"""Compares a node's open file limit with its needs: one file per connection, and one or two per replica.
 
-A node that ran out of them could begin no segment and hear no other node, so clients get what is left.
+A node without file descriptors can neither create segments nor accept other nodes, so clients get only the remainder.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ log = get_logger("node")
 
 @dataclass(frozen=True, slots=True)
 class OpenFiles:
-    """What a node may have open, and what it wants.
+    """A node's open file limit and the number of files that it needs.
 
     Attributes:
-        replicas: directories in its data directory; each has its newest segment open, and others while they are read.
+        replicas: the directories in its data directory. Each keeps its newest segment open, and others during reads.
         connections_max: `listeners.connections_max`, for each of the two ports.
     """
 
@@ -42,7 +42,7 @@ class OpenFiles:
 
     @property
     def connections_left(self) -> int:
-        """How many connections of clients each port can take."""
+        """The number of client connections that each port can accept."""
         left = max(self.limit - 2 * self.replicas - RESERVED, self.limit // 4)
         return max(1, min(self.connections_max, left // 2))
 
@@ -54,17 +54,20 @@ class OpenFiles:
 
     @property
     def shortage(self) -> str:
-        """What to say when that is less than was configured; else nothing."""
+        """A description of the shortage, to follow "the node", or an empty string if there is none."""
         if self.connections_left >= self.connections_max:
             return ""
         return (
-            f"may have {self.limit:,} files open and wants {self.wanted:,}: it will take {self.connections_left:,} "
-            f"connections of clients at each port instead of {self.connections_max:,}"
+            f"has an open file limit of {self.limit:,} but needs {self.wanted:,}: it will accept "
+            f"{self.connections_left:,} client connections per port instead of {self.connections_max:,}"
         )
 
     @property
     def remedy(self) -> str:
-        return f"allow {self.wanted:,}: LimitNOFILE= of its systemd unit, --ulimit nofile= of its container, ulimit -Hn"
+        return (
+            f"raise the limit to {self.wanted:,} with LimitNOFILE= in the systemd unit, "
+            "--ulimit nofile= for a container, or ulimit -Hn in a shell"
+        )
 
 
 def open_files(config: NodeConfig, limit: int | None = None) -> OpenFiles:

@@ -1,8 +1,8 @@
-"""Settings of this process that a broker makes once, at start: memory allocator, garbage collector, event loop.
+"""Process settings that a broker applies at startup: memory allocator, garbage collector and event loop.
 
-glibc maps and unmaps every buffer above 128 KiB afresh, and the page faults cost up to half of the throughput of
-large batches; raising the thresholds keeps such buffers on the heap. The garbage collector's default thresholds
-make it walk the heap thousands of times a second under load; objects made at start need no walk.
+glibc maps and unmaps every buffer above 128 KiB, and the page faults cost up to half of the throughput with large
+batches. Higher thresholds keep such buffers on the heap. With its default thresholds, the garbage collector scans the
+heap thousands of times a second under load. Objects created at startup do not need to be scanned.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def tune_garbage_collector() -> None:
 
 
 class _Replaced:
-    """How many objects took the place of others since the young ones were last looked at; of the process."""
+    """The number of objects in this process that replaced others since the last young-generation collection."""
 
     count = 0
 

@@ -1,4 +1,4 @@
-"""What threads get of the processor: for work that makes room for others."""
+"""The CPU times of a thread, for work that yields the CPU to other work."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _SCHEDULER_FILE: Final = Path("/proc/thread-self/schedstat")
 
 
 class Processor(Protocol):
-    """Port for a thread's own times, both in nanoseconds since it began."""
+    """The interface for the calling thread's times, in nanoseconds since the thread started."""
 
     def used_ns(self) -> int:
         """Processor time that the calling thread has had."""
@@ -24,7 +24,7 @@ class Processor(Protocol):
 
 
 class SystemProcessor:
-    """The machine's."""
+    """Thread times from the operating system."""
 
     def used_ns(self) -> int:
         return thread_time_ns()
@@ -37,7 +37,7 @@ class SystemProcessor:
 
 
 class IdleProcessor:
-    """Nothing takes time on it, and nobody waits: for tests and the simulator."""
+    """A processor that reports no running or waiting time, for tests and the simulator."""
 
     def used_ns(self) -> int:
         return 0

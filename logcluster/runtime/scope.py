@@ -1,9 +1,8 @@
-"""Task scopes: every task has an owner, and leaving the owner's block ends it.
+"""Task scopes: every task has an owner, and is cancelled when the owner's block exits.
 
-`asyncio.create_task` is banned elsewhere. A scope is entered with `async with`; tasks spawned in it
-are cancelled, newest first, when the block is left. A task that fails with an unexpected exception
-reports to the scope's fault handler (default: log, and cancel the whole scope, so that a half-dead
-component never lingers). Cancellation always travels on.
+`asyncio.create_task` is banned elsewhere. Enter a scope with `async with`. Its tasks are cancelled, newest first, when
+the block exits. An unexpected exception in a task goes to the scope's fault handler, which by default logs it and
+cancels the whole scope, so that a partly failed component does not keep running. Cancellation is always propagated.
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ class TaskScope:
         """
         if self._closed:
             work.close()
-            raise RuntimeError(f"scope {self.name} is closed, {name} cannot start")
+            raise RuntimeError(f"cannot start task {name}: scope {self.name} is closed")
         try:
             loop = asyncio.get_running_loop()
         except RuntimeError:

@@ -1,8 +1,8 @@
-"""Imports modules from their sources where compiled ones lie beside them.
+"""Imports modules from source even if compiled versions are installed.
 
-The wheel with compiled modules holds their sources, too. With `LOGCLUSTER_PURE=1` in the environment,
-`logcluster/__init__.py` calls `prefer_sources` before anything else is imported: the pure build, without another
-installation. Imports nothing of the package, because that would be compiled.
+The compiled wheel also contains the sources. With `LOGCLUSTER_PURE=1`, `logcluster/__init__.py` calls `prefer_sources`
+before any other import, which selects the pure build without reinstalling. This module must not import from the
+package, because that would load compiled modules.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from types import ModuleType
 
 
 class SourceFinder(MetaPathFinder):
-    """Finds the sources of one package's modules, and nothing else that lies beside them."""
+    """An import finder that loads only the source files of one package's modules."""
 
     def __init__(self, package: str) -> None:
         self._prefix = f"{package}."

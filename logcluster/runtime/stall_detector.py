@@ -1,7 +1,7 @@
-"""Finding out what an event loop does when it does one thing for too long.
+"""Identifies the function that blocks an event loop.
 
-Heartbeats, votes and every client wait meanwhile, and afterwards nobody can tell what it was. So a thread looks from
-time to time whether the loop is still at it, and notes on which functions it finds it.
+A blocked loop delays heartbeats, votes and all clients, and the cause cannot be determined afterwards. A thread
+therefore checks the loop periodically and samples its stack while it is blocked.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from logcluster.runtime.clock import monotonic_s
 from logcluster.runtime.loop_work import LoopWork
 
 LONG_WORK_S: Final = 0.05
-_LOOK_INTERVAL_S: Final = 0.05
+_CHECK_INTERVAL_S: Final = 0.05
 _PACKAGE: Final = "logcluster."
-_CARRIERS: Final = ("logcluster.runtime.", "logcluster.rpc.")
+_FRAMEWORK_PACKAGES: Final = ("logcluster.runtime.", "logcluster.rpc.")
 """They run what others want done."""
 
 
 class Stall(NamedTuple):
-    """What the loop was found at."""
+    """The functions that were running while the loop was blocked."""
 
     work: str
     """The function that was called to do it, such as `broker.replication.role_changes.RoleChanges.on_metadata`."""
@@ -31,7 +31,7 @@ class Stall(NamedTuple):
 
 
 class StallDetector:
-    """Watches the loop of the thread that makes it; `close` it there."""
+    """Monitors the event loop of the thread that creates it. Call `close` on the same thread."""
 
     def __init__(self, loop_work: LoopWork) -> None:
         self._loop_work = loop_work
@@ -52,7 +52,7 @@ class StallDetector:
         self._thread.join()
 
     def _run(self) -> None:
-        while not self._end.wait(_LOOK_INTERVAL_S):
+        while not self._end.wait(_CHECK_INTERVAL_S):
             if monotonic_s() - self._loop_work.working_since_s > LONG_WORK_S:
                 self._found = self._sample() or self._found
 
@@ -79,5 +79,5 @@ def describe_stall(frame: FrameType) -> Stall | None:
         current = current.f_back
     if not names:
         return None
-    work = next((name for module, name in reversed(names) if not module.startswith(_CARRIERS)), names[-1][1])
+    work = next((name for module, name in reversed(names) if not module.startswith(_FRAMEWORK_PACKAGES)), names[-1][1])
     return Stall(work, names[0][1])

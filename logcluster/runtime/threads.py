@@ -1,7 +1,7 @@
-"""Operating system threads, also in a process that gevent has monkey-patched.
+"""Operating system threads, even in a process that gevent has monkey-patched.
 
-There `threading.Thread` is a greenlet in the caller's thread. asyncio knows one running loop per thread, so an event
-loop in such a greenlet would make all code of the application look asynchronous.
+Under gevent, `threading.Thread` is a greenlet in the caller's thread. asyncio tracks one running loop per thread, so an
+event loop in such a greenlet would make all application code appear asynchronous.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""What is done once at the end of a turn of the event loop, such as writing to each peer what was said in it.
+"""Callbacks that run once at the end of an event loop turn, such as flushing the turn's messages to each peer.
 
-Whoever knows that nothing more will come in this turn has it done at once: that spares a record a turn on its way.
+A caller that knows that no more work will arrive in this turn can run them immediately, which saves one turn of
+latency.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from collections.abc import Callable
 
 
 class TurnEnd:
-    """The end of the present turn, for a part of one node."""
+    """Runs a component's callbacks at the end of the current turn."""
 
     __slots__ = ("_due", "_is_armed")
 
@@ -36,7 +37,7 @@ class TurnEnd:
             try:
                 callback()
             except Exception as error:  # noqa: BLE001 - it concerns neither the others nor the caller
-                what = {"message": "Exception at the end of a turn", "exception": error}
+                what = {"message": "Exception in a callback at the end of an event loop turn", "exception": error}
                 asyncio.get_running_loop().call_exception_handler(what)
 
     def _arm(self) -> None:

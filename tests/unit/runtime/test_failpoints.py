@@ -129,23 +129,23 @@ def test_a_plan_is_read() -> None:
 @pytest.mark.parametrize(
     ("text", "complaint"),
     [
-        (FIRST, "not of the form"),
+        (FIRST, "expected the form"),
         ("storage.log.append.after_writ=crash", "no failpoint"),
-        (f"{FIRST}=explode", "none of"),
+        (f"{FIRST}=explode", "action must be"),
         (f"{FIRST}=crash(1)", "no argument"),
         (f"{FIRST}=sleep", "milliseconds"),
         (f"{FIRST}=sleep(soon)", "milliseconds"),
         (f"{FIRST}=error", "errno"),
         (f"{FIRST}=error(EWHAT)", "errno"),
         (f"{FIRST}=error(errorcode)", "errno"),
-        (f"{FIRST}=crash@0", "counted from 1"),
+        (f"{FIRST}=crash@0", "at least 1"),
         (f"{FIRST}=crash%0", "probability"),
         (f"{FIRST}=crash%1.5", "probability"),
         (f"{FIRST}=crash%1.2.3", "probability"),
         (f"{FIRST}=crash,{FIRST}=crash", "twice"),
         ("seed=1,seed=2", "twice"),
         ("seed=abc", "number"),
-        ("raft.persist.before=error(EIO)", "disk only"),
+        ("raft.persist.before=error(EIO)", "only at disk failpoints"),
     ],
 )
 def test_a_plan_that_cannot_be_meant_is_refused_and_nothing_is_installed(text: str, complaint: str) -> None:

@@ -58,7 +58,9 @@ def test_a_low_hard_limit_leaves_fewer_clients_and_says_what_to_do(
     set_limit(monkeypatch, 1_024, 4_096)
     assert within_open_files(config).listeners.connections_max == 1_023
     told = str(caplog.records[0].msg)
-    assert told.startswith("open_files_limit_low limit=4096 wanted=10242 connections_max=1023 hint=allow 10,242: ")
+    assert told.startswith(
+        "open_files_limit_low limit=4096 wanted=10242 connections_max=1023 hint=raise the limit to 10,242 "
+    )
 
 
 @pytest.mark.parametrize(("limit", "relayed"), [(RESERVED + 4 * 4_096, 4_096), (RESERVED + 2 * 4_096, 1_365)])
