@@ -206,7 +206,7 @@ PROBES: Final[Mapping[str, str]] = {
     "replication.follower.full_disk_refused_batches": "a follower with a full disk rejected its leader's batches",
     "replication.feed.held_back": "a leader withheld records from a follower whose disk is full",
     "replication.append.refused_under_min": "a write was rejected because too few replicas are in sync",
-    "replication.leader.offset_not_available": "a new leader does not know the previous high watermark yet",
+    "replication.leader.offset_not_available": "a new leader's high watermark is still below its epoch start",
     "replication.report.ignored": "a report came from an older process, or from a broker that is no replica",
     "replication.follower.subscribed_again": "a new subscription invalidated an earlier stream's reports",
     "replication.follower.gone": "the subscription of a follower ended",

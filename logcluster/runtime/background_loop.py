@@ -23,15 +23,15 @@ class BackgroundLoop(Protocol):
     """The interface for running work outside the application's event loop. It can be started once."""
 
     def start(self, work: Work) -> None:
-        """Run `work` there; to be called on the first loop."""
+        """Run `work` in the background. Call this on the application's loop."""
         ...
 
     async def close(self) -> None:
-        """Cancel the work and wait for its end; calling again does nothing. Cancellation: it ends by itself."""
+        """Cancel the work and wait for it to stop. Idempotent. If this call is cancelled, the work still stops."""
         ...
 
     def first_loop_is_at(self) -> str:
-        """Which line of code the first loop is busy with, as far as that can be said; for people."""
+        """A human-readable location of the code that the application's loop is running, if it can be determined."""
         ...
 
 
@@ -60,10 +60,10 @@ class ThreadedLoop:
                 if self._owner is not None:
                     self._owner.call_soon_threadsafe(self._ended.set)
             except RuntimeError:
-                pass  # it is closed: nobody waits
+                pass  # the loop is closed, so nothing is waiting
 
     async def _guard(self, work: Work) -> None:
-        """Run the work for as long as the first loop is there, and wanted."""
+        """Run the work until it is closed or the application's loop is closed."""
         self._loop = asyncio.get_running_loop()
         self._task = self._loop.create_task(work())
         while not self._task.done() and not self._is_closed and self._owner is not None and not self._owner.is_closed():
@@ -84,7 +84,7 @@ class ThreadedLoop:
             async with asyncio.timeout(CLOSE_TIMEOUT_S):
                 await self._ended.wait()
         except TimeoutError:
-            return  # a daemon; it has been told
+            return  # the thread is a daemon and has been asked to stop
         thread.join()
 
     def first_loop_is_at(self) -> str:

@@ -40,5 +40,5 @@ class CpuTimer(Generic[Result]):
                 self.seconds += (used_ns() - began_ns) / 1e9
             try:
                 sent = yield awaited
-            except BaseException as error:  # noqa: BLE001  # whatever it is, it is for the work
+            except BaseException as error:  # noqa: BLE001  # every exception is passed to the work
                 thrown, sent = error, None

@@ -33,7 +33,7 @@ class EagerTask:
             try:
                 try:
                     sent = yield awaited
-                except BaseException as error:  # noqa: BLE001 - whatever it is, it is for the work
+                except BaseException as error:  # noqa: BLE001 - every exception is passed to the work
                     awaited = work.throw(error)
                 else:
                     awaited = work.send(sent)
@@ -41,5 +41,5 @@ class EagerTask:
                 return
 
     async def rest(self) -> None:
-        """What is left to do, for a task. Cancellation: that of the work."""
+        """Run the remaining steps; call this in a task. Cancellation is passed to the work."""
         await self

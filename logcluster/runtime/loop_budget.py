@@ -17,11 +17,11 @@ from logcluster.runtime.clock import Clock
 Item = TypeVar("Item")
 
 PARTITIONS_PER_TURN: Final = 256
-"""Of one request, when each is a matter of some ten microseconds."""
+"""The partitions of one request to process per turn, when each takes tens of microseconds."""
 TURN_COST_MAX: Final = 6_000
-"""What one turn may cost, in looks at a record (about half a microsecond each)."""
+"""The budget of one turn. The unit is the inspection of one record, about half a microsecond."""
 BRIEF_PER_TURN: Final = 32
-"""Pieces that go on in one turn without having waited for all others."""
+"""The number of brief steps that may resume in one turn, ahead of long ones."""
 
 
 class LoopBudget:
@@ -35,14 +35,14 @@ class LoopBudget:
 
     def __init__(self) -> None:
         self.is_full = False
-        """No more long work should begin in this turn."""
+        """Whether this turn's budget is exhausted, so that no more long work should start."""
         self._cost = 0
         self._is_armed = False
         self._waiting: deque[asyncio.Future[None]] = deque()
         self._brief: deque[asyncio.Future[None]] = deque()
 
     def spend(self, cost: int) -> None:
-        """Work of this cost was done in this turn."""
+        """Charge completed work to this turn's budget."""
         self._cost += cost
         if self._cost >= TURN_COST_MAX:
             self.is_full = True
@@ -50,7 +50,7 @@ class LoopBudget:
             self._arm()
 
     async def begin(self, cost: int) -> None:
-        """Wait for a turn that is not full, and say what the next piece costs. Cancellation: atomic."""
+        """Wait for a turn with remaining budget, and charge the next step's cost to it. Cancellation: atomic."""
         if self.is_full:
             await self.next()
         self.spend(cost)
@@ -59,7 +59,8 @@ class LoopBudget:
         """Wait for a later turn. Cancellation: atomic.
 
         Args:
-            is_brief: the piece costs a few dozen looks at most. Thousands of long ones may wait, for seconds.
+            is_brief: the step costs at most a few dozen units, and should not wait seconds behind thousands of long
+            ones.
         """
         future = asyncio.get_running_loop().create_future()
         (self._brief if is_brief else self._waiting).append(future)
@@ -75,13 +76,13 @@ class LoopBudget:
         self._is_armed = False
         self._cost = 0
         self.is_full = False
-        _let_go_on(self._waiting, 1)
-        _let_go_on(self._brief, BRIEF_PER_TURN)
+        _resume(self._waiting, 1)
+        _resume(self._brief, BRIEF_PER_TURN)
         if self._waiting or self._brief:
             self._arm()
 
 
-def _let_go_on(waiting: deque[asyncio.Future[None]], count: int) -> None:
+def _resume(waiting: deque[asyncio.Future[None]], count: int) -> None:
     while waiting and count:
         future = waiting.popleft()
         if not future.done():
@@ -92,7 +93,10 @@ def _let_go_on(waiting: deque[asyncio.Future[None]], count: int) -> None:
 async def in_turns(
     items: Sequence[Item], clock: Clock, *, size: int = PARTITIONS_PER_TURN
 ) -> AsyncIterator[Sequence[Item]]:
-    """`items` in parts of at most `size`, each in a turn of its own; a few are given in the present turn."""
+    """Yield `items` in chunks of at most `size`, one per turn.
+
+    A small number of items is yielded in the current turn.
+    """
     if len(items) <= size:
         yield items
         return

@@ -18,16 +18,16 @@ LONG_WORK_S: Final = 0.05
 _CHECK_INTERVAL_S: Final = 0.05
 _PACKAGE: Final = "logcluster."
 _FRAMEWORK_PACKAGES: Final = ("logcluster.runtime.", "logcluster.rpc.")
-"""They run what others want done."""
+"""Packages that only run work for other packages."""
 
 
 class Stall(NamedTuple):
     """The functions that were running while the loop was blocked."""
 
     work: str
-    """The function that was called to do it, such as `broker.replication.role_changes.RoleChanges.on_metadata`."""
+    """The function that started the work, such as `broker.replication.role_changes.RoleChanges.on_metadata`."""
     function: str
-    """The innermost one of this package."""
+    """The innermost function of this package on the stack."""
 
 
 class StallDetector:
@@ -42,12 +42,12 @@ class StallDetector:
         self._thread.start()
 
     def take(self) -> Stall | None:
-        """What was found since the last call."""
+        """The latest stall detected since the last call, if any."""
         found, self._found = self._found, None
         return found
 
     def close(self) -> None:
-        """Watch no more."""
+        """Stop monitoring."""
         self._end.set()
         self._thread.join()
 
@@ -63,17 +63,17 @@ class StallDetector:
 
 
 def describe_stall(frame: FrameType) -> Stall | None:
-    """Name what an event loop's thread is at; None when it is nothing of this package.
+    """Describe the stack of an event loop's thread. Returns None if it contains no work of this package.
 
     Args:
-        frame: the innermost one.
+        frame: the innermost frame.
     """
     names: list[tuple[str, str]] = []
     current: FrameType | None = frame
     while current is not None:
         module = current.f_globals.get("__name__", "")
         if module.startswith("asyncio."):
-            break  # what is further out has called the loop
+            break  # the outer frames started the loop
         if module.startswith(_PACKAGE):
             names.append((module, f"{module.removeprefix(_PACKAGE)}.{current.f_code.co_qualname}"))
         current = current.f_back
