@@ -37,7 +37,7 @@ class CommittedRead(NamedTuple):
 
     batches: list[StoredBatch]
     next_offset: int
-    """Where to go on; what has no batch below it is no record."""
+    """The next offset to read. Lower offsets that are in no batch have no deliverable record."""
 
 
 def log_generation(replica: Replica) -> int:
@@ -52,10 +52,10 @@ def may_be_compacted(replica: Replica) -> bool:
 
 
 def read_tail(replica: Replica, offset: int, size_bytes_max: int) -> CommittedRead | None:
-    """Read from memory; None when the disk must be asked.
+    """Read from memory. Return None if the read needs the disk.
 
     Raises:
-        OffsetOutOfRange: the log begins behind `offset`.
+        OffsetOutOfRange: `offset` is below the log start offset.
         LogClusterError: the log cannot be read.
     """
     found = read_cached(

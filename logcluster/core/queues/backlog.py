@@ -161,12 +161,12 @@ class Backlog:
             self.delayed.pop(offset, None)
 
     def rest(self, history: DeliveryHistory) -> None:
-        """A delivery has ended: the record is in nobody's hands, and goes on when that is written."""
+        """A delivery has ended: no worker holds the record, and it proceeds when that is written."""
         self.delivery_states.change(history)
         self._resting.add(history.offset)
 
     def finish(self, offsets: Sequence[int]) -> None:
-        """Done with records that are in no place and in nobody's hands."""
+        """Finish records that have been withdrawn and that no worker holds."""
         self.window.pass_read(offsets)
         self.window.advance()
         if self.delivery_states.kept:
@@ -242,7 +242,7 @@ class Backlog:
             self._row_of(offset).add_first((offset,))
 
     def take_expired(self, wall_ms: int) -> list[int]:
-        """Unfinished records whose time to live is over since the last call; some may be in somebody's hands."""
+        """Unfinished records whose time to live is over since the last call; workers may hold some of them."""
         times = self._expiry_times
         expired = []
         while times and times[0][0] <= wall_ms:

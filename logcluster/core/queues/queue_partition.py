@@ -43,7 +43,7 @@ from logcluster.model.transactions import Outcome, TransactionIdentity
 Decision = Literal["retry", "dead-letter", "drop"]
 
 RETURN_TIME_MS: Final = 1_000
-"""How long a new leader waits for the sessions that were there, before it hands out what they may still have."""
+"""How long a new leader waits for earlier sessions before it delivers records that they may still hold."""
 SETTLED_AT_ONCE_MAX: Final = 100_000
 REASON_LENGTH_MAX: Final = 1_000
 DELAY_MS_MAX: Final = 100 * 366 * 24 * 3_600 * 1_000
@@ -108,7 +108,9 @@ class QueuePartitionState:
         self._expected_sessions = self._stored_session_count = progress.session_count
         self._return_until_ms = now_ms + RETURN_TIME_MS
         self._emptying: tuple[Session, int] | None = None
-        """A session that gets nothing until it holds nothing, and how long others wait for that."""
+        """A session that receives no records until it holds none, and the deadline after which another one
+        is chosen.
+        """
         self._refused_unread: dict[int, int] = {}
         """Deliveries of a former leader that were released or rejected before this one read the record, by offset."""
         self._is_initialized = stored.progress is not None
@@ -128,7 +130,7 @@ class QueuePartitionState:
 
     @property
     def policy(self) -> QueuePolicy:
-        """May be replaced at any time. What it says of records that have ended holds for those that did before, too."""
+        """The delivery policy. It may be replaced at any time, and also applies to records that have already ended."""
         return self._policy
 
     @policy.setter
@@ -139,7 +141,7 @@ class QueuePartitionState:
         self._track_idleness(0)
 
     def room(self) -> int:
-        """How many more records it wants now."""
+        """The number of further records that the queue can take now."""
         return self._read_ahead.room()
 
     def add(
@@ -150,11 +152,11 @@ class QueuePartitionState:
         next_offset: int,
         expiries: Iterable[tuple[int, int]] = (),
     ) -> None:
-        """Take the records up to `next_offset`; offsets from `read_offset` on that have none are finished.
+        """Add the records up to `next_offset`. Offsets from `read_offset` on that have no record are finished.
 
         Args:
-            offsets: ascending; what lies before `read_offset` is left out.
-            expiries: offset, and until when by the wall clock, of those that do not live for ever.
+            offsets: in ascending order. Those below `read_offset` are ignored.
+            expiries: the offset and wall-clock expiry time of each record that has a time to live.
         """
         read_offset = self.read_offset
         if next_offset <= read_offset:
@@ -203,12 +205,15 @@ class QueuePartitionState:
     # Sessions.
 
     def open_session(self, session_id: str) -> None:
-        """A worker is there. Settling needs no session."""
+        """Register a worker's session. Settling does not require one."""
         self._locks.open(session_id)
         self._track_idleness(0)
 
     def end_session(self, session_id: str, now_ms: int, wall_ms: int) -> None:
-        """A worker is lost, and what it holds has failed. Of one that leaves, `keep_only` nothing before."""
+        """End a session, and fail the records that it holds.
+
+        For a clean exit, first call `keep_only` with no offsets.
+        """
         self._clocks.follow(now_ms, wall_ms)
         for offset in self._locks.held_by(session_id):
             self._fail(offset, self._locks.drop(offset), wall_ms, reason="the worker was lost", is_lost=True)
@@ -216,7 +221,9 @@ class QueuePartitionState:
         self._track_idleness(wall_ms)
 
     def claim(self, session_id: str, first_offset: int, last_offset: int, delivery_count: int, now_ms: int) -> None:
-        """Give a session back what it got of another leader, as far as nobody else has it."""
+        """Restore the locks that a session received from an earlier leader, unless another session holds
+        the records.
+        """
         locks, backlog = self._locks, self._backlog
         session = locks.open(session_id)
         end = min(last_offset + 1, self.end_offset, first_offset + SETTLED_AT_ONCE_MAX)
@@ -242,14 +249,17 @@ class QueuePartitionState:
             locks.claim(self._lock(session, unread, delivery_count, now_ms, 0))
 
     def keep_only(self, session_id: str, offsets: Container[int], now_ms: int, wall_ms: int) -> None:
-        """Take back everything else that a session holds: it never got it, or wants it no more. That is no failure."""
+        """Take back all other records of a session, which never received them or no longer wants them.
+
+        This is not a failure.
+        """
         for offset in self._locks.held_by(session_id):
             if offset not in offsets:
                 self._return(offset, self._locks.drop(offset), wall_ms)
         self._locks.give_up_claims(session_id, offsets)
 
     def _can_resume(self, offset: int, delivery_count: int) -> bool:
-        """Whether a delivery that a former leader began can go on: no other one has begun since."""
+        """Whether a delivery that a former leader started can continue, because no other has started since."""
         backlog = self._backlog
         return (
             offset not in self._locks.held
@@ -274,7 +284,7 @@ class QueuePartitionState:
 
     @property
     def ready_count(self) -> int:
-        """How many records could be handed out now; cheap, since it is asked before each `acquire`."""
+        """The number of records that can be acquired now. This is cheap, because it is called before each `acquire`."""
         if self._is_halted():
             return 0
         backlog = self._backlog
@@ -287,11 +297,11 @@ class QueuePartitionState:
 
     @property
     def is_at_retry_limit(self) -> bool:
-        """Whether new records wait because too many are kept one by one."""
+        """Whether new records wait because too many are tracked individually."""
         return self._read_ahead.is_full and self.read_offset < self.end_offset
 
     def acquire(self, session_id: str, count_max: int, now_ms: int, wall_ms: int) -> Acquired:
-        """Hand out records that are available; nothing to a session that is not open."""
+        """Lock available records for a session. A session that is not open receives none."""
         self._clocks.follow(now_ms, wall_ms)
         if self._locks.is_due(now_ms) or self._backlog.is_due(wall_ms) or self._expected_sessions:
             self.expire(now_ms, wall_ms)
@@ -324,7 +334,7 @@ class QueuePartitionState:
         return False
 
     def _is_emptying(self, session: Session, now_ms: int) -> bool:
-        """Whether this session is to become free for a record that is handed out alone; one at a time is."""
+        """Whether this session is being drained for a record that must be delivered alone. Only one is at a time."""
         if self._emptying is None or self._emptying[0].is_ended or self._emptying[1] <= now_ms:
             self._emptying = (session, now_ms + self._policy.lock_duration_ms)
         return self._emptying[0] is session
@@ -342,7 +352,7 @@ class QueuePartitionState:
     # Settlement.
 
     def settle(self, session_id: str, settlement: Settlement, now_ms: int, wall_ms: int) -> list[Refusal]:
-        """Say how deliveries ended; returns those that could not be settled so, the others are."""
+        """Apply a settlement. Return the records for which it was rejected; all others are settled."""
         self._clocks.follow(now_ms, wall_ms)
         offsets, delivery_count, kind = settlement[:3]
         if len(offsets) > SETTLED_AT_ONCE_MAX:
@@ -385,7 +395,7 @@ class QueuePartitionState:
             self._fail(offset, lock, wall_ms, reason=reason, error=error, delay_ms=settlement.delay_ms)
 
     def _settle_other(self, session_id: str, offset: int, settlement: Settlement, now_ms: int, wall_ms: int) -> str:
-        """Settle a record that the session does not hold: why that is refused, or nothing."""
+        """Settle a record that the session does not hold. Return the reason for a rejection, or an empty string."""
         if settlement.kind in ("release", "reject"):
             self._backlog.delivery_states.note_refusal(offset, settlement.delivery_count)
         lock = self._locks.held.get(offset) or self._locks.claims.get(offset)
@@ -423,7 +433,7 @@ class QueuePartitionState:
         return ""
 
     def _settle_unread(self, offset: int, settlement: Settlement) -> str:
-        """Settle what a former leader has handed out, and this one has not read yet."""
+        """Settle a record that a former leader delivered, and that this leader has not read yet."""
         window = self._backlog.window
         if not 0 <= offset < self.end_offset or offset - window.start_offset >= WINDOW_LENGTH_MAX:
             return "the record does not exist"
@@ -484,7 +494,7 @@ class QueuePartitionState:
             history.not_before_ms, history.delay_ms = (wall_ms + delay_ms, delay_ms) if delay_ms else (0, 0)
 
     def end_transaction(self, transaction: TransactionIdentity, outcome: Outcome, now_ms: int, wall_ms: int) -> None:
-        """Finish what was accepted in a transaction, or let it be delivered again."""
+        """Finish the records that were accepted in a transaction, or make them available again if it aborted."""
         self._clocks.follow(now_ms, wall_ms)
         self._is_changed = True  # to be written in any case: so no later leader has records of the transaction
         open_count = self.transactions.count
@@ -510,13 +520,13 @@ class QueuePartitionState:
                 self._archiver.add(history.offset, "dead-letter")
 
     def _end(self, history: DeliveryHistory, reason: EndReason) -> None:
-        """An unfinished record that is in no place is not delivered again."""
+        """Stop delivering an unfinished record. The caller must already have withdrawn it from the backlog."""
         history.end_reason = reason
         self._backlog.delivery_states.change(history)
         self._dispose(history)
 
     def _dispose(self, history: DeliveryHistory) -> None:
-        """Do with an ended record what the policy says."""
+        """Drop, block or dead-letter an ended record, according to the policy."""
         assert history.end_reason is not None
         action = action_after(self._policy, history.end_reason)
         if action == "drop":
@@ -528,7 +538,7 @@ class QueuePartitionState:
 
     @property
     def dead_letters(self) -> DeadLetterBatch | None:
-        """What is being copied, or with which sequence the next batch is. To be sent only when it is stored."""
+        """The batch that is being copied, or the sequence number of the next one. Send it only after it is stored."""
         return self._archiver.dead_letters
 
     def archiving(self, count_max: int) -> list[QueueRecordState]:
@@ -557,15 +567,18 @@ class QueuePartitionState:
         return len(self._archiver.postponed)
 
     def copying(self) -> list[QueueRecordState]:
-        """Those that are in the batch, by offset."""
+        """The records in the current batch of dead letters, by offset."""
         return self._backlog.delivery_states.states(self._archiver.copied)
 
     def begin_archiving(self, batch: DeadLetterBatch) -> None:
-        """Decide how these records are copied; those that are being copied may go elsewhere, all together."""
+        """Set the batch of dead letters.
+
+        A batch in progress may be redirected to another target, but only as a whole.
+        """
         self._archiver.begin(batch)
 
     def finish_archiving(self) -> None:
-        """The dead letters have the batch: its records are finished."""
+        """Finish the records of the batch, which has been written to the dead-letter topic."""
         offsets = self._archiver.finish()
         self._counts.dead_lettered += len(offsets)
         self._backlog.finish(offsets)
@@ -593,7 +606,7 @@ class QueuePartitionState:
         return ""
 
     def decide(self, offset: int, decision: Decision) -> bool:
-        """Say from outside what becomes of a record. False: it is finished, in somebody's hands, or being copied."""
+        """Apply an operator's decision to a record. Return False if it is finished, held, or being copied."""
         backlog = self._backlog
         if offset in self._locks.held or not backlog.is_unfinished(offset) or self._archiver.is_copied(offset):
             return False
@@ -651,10 +664,10 @@ class QueuePartitionState:
         self._end(history, "expired")
 
     def expire_below(self, end_offset: int, count_max: int, wall_ms: int) -> bool:
-        """End records that retention is about to delete; returns whether it may. Call it again until then.
+        """End the records that retention is about to delete. Call this repeatedly until it returns True.
 
         Args:
-            count_max: of records that are on their way to the dead letters at a time.
+            count_max: the maximum number of records that wait to be dead-lettered at a time.
         """
         self._expiring_offset = max(self._expiring_offset, end_offset)
         delivery_states = self._backlog.delivery_states
@@ -700,7 +713,7 @@ class QueuePartitionState:
     # Time.
 
     def expire(self, now_ms: int, wall_ms: int) -> None:
-        """Do what is due: locks, delays, time to live; and let slow records pass when they hold up others."""
+        """Expire locks, delays and times to live, and move the start offset past slow records that block others."""
         self._clocks.follow(now_ms, wall_ms)
         locks, backlog = self._locks, self._backlog
         if locks.is_due(now_ms):
@@ -715,7 +728,7 @@ class QueuePartitionState:
         self._read_ahead.pass_slow(now_ms)
 
     def _end_expired(self, offset: int, wall_ms: int) -> None:
-        """Whoever has it may still finish it; if not, it ends then."""
+        """End an expired record. A worker that holds it may still finish it; otherwise it ends after that delivery."""
         history = self._backlog.delivery_states.kept.get(offset)
         if offset in self._locks.held or not self._backlog.is_unfinished(offset):
             return
@@ -737,7 +750,7 @@ class QueuePartitionState:
     # Queries.
 
     def describe(self) -> QueueDescription:
-        """Cheap enough for every scrape of metrics."""
+        """Describe the queue. This is cheap enough for every scrape of metrics."""
         described = describe_queue(
             self._backlog, self._locks, self._archiver, end_offset=self.end_offset, is_full=self._read_ahead.is_full
         )
@@ -745,16 +758,16 @@ class QueuePartitionState:
         return replace(described, in_flight_count=described.in_flight_count + self.transactions.count)
 
     def describe_record(self, offset: int) -> RecordDescription | None:
-        """None: it is finished, or was not read."""
+        """Describe a record; None if it is finished or has not been read."""
         return describe_record(self._backlog, self._locks, self._archiver, offset)
 
     @property
     def blocked_offset(self) -> int | None:
-        """The queue stands still here until an operator decides."""
+        """The offset of the record that blocks the queue until an operator decides."""
         return self._archiver.blocked.smallest()
 
     def is_finished(self, offset: int) -> bool:
-        """Whether the queue is done with a record, read or not: a former leader may have written it down."""
+        """Whether a record is finished. A former leader may have stored that for a record that has not been read."""
         return self._backlog.window.is_passed(offset) and not self._backlog.is_unfinished(offset)
 
     def unfinished(self, from_offset: int, count_max: int) -> list[int]:
@@ -763,7 +776,7 @@ class QueuePartitionState:
         return sorted([*self._backlog.window.open_offsets(from_offset, count_max), *kept])[:count_max]
 
     def held_deliveries(self, session_id: str, offsets: Iterable[int]) -> dict[int, list[int]]:
-        """The offsets by their delivery count; 0: the session does not hold them."""
+        """Group offsets by their delivery count. Those that the session does not hold are under 0."""
         held = self._locks.held
         found: dict[int, list[int]] = {}
         for offset in offsets:
@@ -773,7 +786,7 @@ class QueuePartitionState:
         return found
 
     def held_count(self, session_id: str) -> int:
-        """How many records it has."""
+        """The number of records that a session holds."""
         session = self._locks.sessions.get(session_id)
         return 0 if session is None else session.held_count
 
@@ -781,7 +794,7 @@ class QueuePartitionState:
 
     @property
     def pending_change(self) -> int:
-        """Everything until now is stored when the change with this number is written."""
+        """The number of the change that, once written, covers all decisions so far."""
         return self._change + self._has_changed()
 
     def _has_changed(self) -> bool:
@@ -790,11 +803,11 @@ class QueuePartitionState:
 
     @property
     def _session_count(self) -> int:
-        """Those that may still come back are there."""
+        """The number of sessions, including those that may still reconnect."""
         return max(len(self._locks.sessions), self._expected_sessions)
 
     def take_change(self) -> QueueStateChange | None:
-        """What is to be written; None: nothing, or a change is on its way."""
+        """Take the next change to write. Return None if nothing has changed or a write is in flight."""
         if self._is_writing or not self._has_changed():
             return None
         self._is_writing = True

@@ -12,7 +12,7 @@ ENDED_OTHERWISE: Final = "the delivery already ended with a different outcome"
 
 
 def refusal_of_finished(settlement: Settlement, *, is_accepted: bool) -> str:
-    """Why that cannot be said of a finished record; empty: it ended so."""
+    """Why a settlement of a finished record is rejected; empty if it matches how the record ended."""
     if settlement.kind == "renew":
         return "the record is already finished"
     if (settlement.kind == "accept") is is_accepted:
@@ -21,7 +21,9 @@ def refusal_of_finished(settlement: Settlement, *, is_accepted: bool) -> str:
 
 
 def refusal_of_ended(settlement: Settlement, history: DeliveryHistory) -> str:
-    """Why that cannot be said of a delivery that is over, of a record that nobody has; empty: it ended so."""
+    """Why a settlement of an ended delivery is rejected, if no worker holds the record; empty if it matches the
+    outcome.
+    """
     if settlement.delivery_count == history.delivery_count:
         if settlement.kind == "release" and history.end_reason in (None, "failed"):
             return ""
@@ -31,7 +33,7 @@ def refusal_of_ended(settlement: Settlement, history: DeliveryHistory) -> str:
 
 
 def join_refusals(answers: Iterable[tuple[int, str]]) -> list[Refusal]:
-    """Of offsets with a reason why not, or none."""
+    """Merge adjacent offsets with the same reason into ranges. Offsets with an empty reason are skipped."""
     refusals: list[Refusal] = []
     for offset, reason in answers:
         if not reason:

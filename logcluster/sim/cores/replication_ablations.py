@@ -35,8 +35,7 @@ REPLICATION_ABLATIONS: Final = {
     "partition-epoch-check": "in-sync-outside-maximal",
     "doubt-until-newer-epoch": "in-sync-outside-maximal",
 }
-"""Safeguard -> expected finding; KIP-101, KIP-279, KIP-966, KIP-903, P1, KIP-98, KIP-966, KIP-320, KIP-497,
-KAFKA-14154 and KIP-497 again are what they are for, in this order."""
+"""The finding that each ablation must produce. `_PATCHES` explains each safeguard."""
 
 _LATE_CHANGES: Final = replace(
     UNLUCKY_JOINERS,
@@ -74,7 +73,7 @@ ABLATION_WEATHER: Final = {
     "partition-epoch-check": _LATE_CHANGES,
     "doubt-until-newer-epoch": _LATE_CHANGES,
 }
-"""Weather in which a safeguard is soon missed, for those that few seeds need in the weather they draw."""
+"""Fault settings for the safeguards that few seeds need under randomly drawn settings."""
 
 
 @contextmanager

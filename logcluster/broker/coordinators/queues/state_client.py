@@ -64,27 +64,27 @@ class QueueStates:
         self._clock = clock
 
     async def locate(self, queues: Sequence[QueuePartitionKey]) -> list[CoordinatorAddress | LogClusterError]:
-        """Who keeps these, in their order; makes the internal topic when it is first asked for.
+        """Find the coordinator of each queue, in order. The internal topic is created on first use.
 
         Raises:
-            UnsupportedVersion: some nodes of the cluster do not know queues.
-            CoordinatorNotAvailable: there is no internal topic, and it cannot be made now.
-        Cancellation: the topic may be made.
+            UnsupportedVersion: some nodes of the cluster do not support queues.
+            CoordinatorNotAvailable: the internal topic does not exist and cannot be created now.
+        Cancellation: the topic may have been created.
         """
         self._image().check_feature_level(QUEUES_LEVEL, "queues")
         return await self._topic.locate(queues, name_of)
 
     async def read(self, queue: QueuePartitionKey, leader_epoch: int, *, timeout_ms: int) -> StoredQueue:
-        """Read a queue, so as to hand its records out; it exists from then on. Earlier leaders can write no more.
+        """Read a queue in order to deliver its records. This creates the queue, and fences earlier leaders.
 
         Args:
-            leader_epoch: of the queue's partition, which this broker leads.
+            leader_epoch: the epoch in which this broker leads the queue's partition.
 
         Raises:
-            FencedQueueState: a later leader has read it.
-            UnsupportedVersion: some nodes of the cluster do not know queues.
-            LogClusterError: not now.
-        Cancellation: as if it was read.
+            FencedQueueState: a later leader has read the queue.
+            UnsupportedVersion: some nodes of the cluster do not support queues.
+            LogClusterError: the coordinator is unavailable.
+        Cancellation: the read may have taken effect.
         """
         self._image().check_feature_level(QUEUES_LEVEL, "queues")
         await self._topic.ensure()
@@ -108,13 +108,14 @@ class QueueStates:
     async def write(
         self, queue: QueuePartitionKey, leader_epoch: int, version: int, change: QueueStateChange, *, timeout_ms: int
     ) -> None:
-        """Keep a change; returns when it is committed.
+        """Write a change, and return when it is committed.
 
         Raises:
-            FencedQueueState: nothing was written; a later leader has read the queue, or it was deleted. Read it again.
-            LogClusterError: if it is definite, nothing was written. Otherwise it may be, or may come to be until the
-                queue is read again.
-        Cancellation: it may be written.
+            FencedQueueState: nothing was written, because a later leader has read the queue or it was deleted. Read it
+                again.
+            LogClusterError: if it is definite, nothing was written. Otherwise, the change may have been written, or may
+                still be until the queue is read again.
+        Cancellation: the change may have been written.
         """
 
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
@@ -157,10 +158,10 @@ class QueueStates:
         await self._call(name_of(queue), local, remote, timeout_ms=timeout_ms)
 
     async def groups_of(self, topic_id: TopicId, partition: int, *, timeout_ms: int) -> list[str]:
-        """Groups that have a queue in a partition, by name; all that were there before the call.
+        """List the groups that have a queue in a partition, by name, including all that existed before the call.
 
         Raises:
-            LogClusterError: not now.
+            LogClusterError: the coordinator is unavailable.
         Cancellation: atomic.
         """
         image = self._image()
@@ -178,10 +179,10 @@ class QueueStates:
         return await self._call(partition_prefix(key), local, remote, timeout_ms=timeout_ms)
 
     async def progress_of(self, queue: QueuePartitionKey, *, timeout_ms: int) -> QueueProgress | None:
-        """The progress of a queue that any broker may lead; needs `QUEUE_BEGINNINGS_LEVEL`.
+        """Read the progress of a queue on any leader. This requires `QUEUE_BEGINNINGS_LEVEL`.
 
         Raises:
-            LogClusterError: not now.
+            LogClusterError: the coordinator is unavailable.
         Cancellation: atomic.
         """
 

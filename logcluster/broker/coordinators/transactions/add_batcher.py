@@ -51,7 +51,7 @@ class AddBatcher:
         is_announced: bool = False,
         timeout_ms: int,
     ) -> int:
-        """See `AddToTransaction`; of the times of those that are gathered the longest counts."""
+        """See `AddToTransaction`. A batch uses the longest timeout of its callers."""
         if is_announced:
             return await self._add(
                 transaction,
@@ -77,7 +77,7 @@ class AddBatcher:
         return result
 
     async def _send(self, transaction: TransactionIdentity, batch: _Batch) -> None:
-        """Ask for what was gathered until this task began."""
+        """Send everything that was added to the batch before this task started."""
         del self._batches[transaction]
         result: int | LogClusterError = 0
         try:

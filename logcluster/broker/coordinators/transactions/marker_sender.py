@@ -40,10 +40,10 @@ OVERLAP_MS: Final = 20
 REQUESTS_PER_BROKER_MAX: Final = 16
 MARKERS_PER_REQUEST_MAX: Final = 10_000
 LONG_MS: Final = 30_000
-"""Who cannot be told for so long is named in the log."""
+"""A participant that cannot be notified for this long is logged."""
 
 WaitResult = Literal["notified", "moved", "late"]
-"""How a wait ended: everybody is told; the shard has another leader; the time is over."""
+"""How a wait ended: all participants were notified, the shard has another leader, or the timeout expired."""
 
 
 class Marker(NamedTuple):
@@ -80,11 +80,11 @@ class PendingMarkers:
 
     @property
     def waiting_count(self) -> int:
-        """How many have not been told yet."""
+        """The number of participants that have not been notified yet."""
         return len(self.partitions) + len(self.groups) + len(self.queues)
 
     def settle(self, wait_result: WaitResult) -> None:
-        """Let everybody go on who waits for it."""
+        """Wake all callers that wait for this transaction."""
         for waiter in self.waiters:
             if not waiter.done():
                 waiter.set_result(wait_result)
@@ -96,24 +96,27 @@ class Participants(Protocol):
     async def write_markers(
         self, broker_id: int, markers: Sequence[Marker], *, timeout_ms: int
     ) -> Sequence[LogClusterError | None]:
-        """Ask a broker for markers; one result for each, in order. Raises LogClusterError: it did not answer."""
+        """Request markers from a broker, with one result each, in order.
+
+        Raises LogClusterError if it does not respond.
+        """
         ...
 
     async def end_offsets(
         self, transaction: TransactionIdentity, outcome: Outcome, group: str, *, timeout_ms: int
     ) -> None:
-        """Ask a group's coordinator, wherever it is. Raises LogClusterError."""
+        """Send the outcome to a group's coordinator. Raises LogClusterError."""
         ...
 
     async def end_settlements(
         self, transaction: TransactionIdentity, outcome: Outcome, queue: QueuePartitionKey, *, timeout_ms: int
     ) -> None:
-        """Ask the leader of a queue's partition, whoever it is. Raises LogClusterError."""
+        """Send the outcome to the leader of a queue's partition. Raises LogClusterError."""
         ...
 
 
 _Address = tuple[int, TopicIdPartition | None]
-"""A broker, and one of its partitions if that is told alone."""
+"""A broker, and one of its partitions if that partition gets separate requests."""
 
 
 class _Broker:
@@ -154,15 +157,15 @@ class MarkerSender:
 
     @property
     def waiting_count(self) -> int:
-        """Participants that have not been told yet."""
+        """The number of participants that have not been notified yet."""
         return sum(pending.waiting_count for pending in self._pending.values())
 
     def of(self, transactional_id: str) -> PendingMarkers | None:
-        """The transaction of an id that is being ended."""
+        """The completing transaction of a transactional id, if any."""
         return self._pending.get(transactional_id)
 
     def begin(self, shard: TopicPartition, transactional_id: str, value: OpenValue, *, coordinator_epoch: int) -> None:
-        """Tell the participants of a transaction whose end is committed."""
+        """Start notifying the participants of a transaction whose outcome is committed."""
         before = self._pending.get(transactional_id)
         if before is not None:
             if before.coordinator_epoch >= coordinator_epoch and before.transaction[1:] == value.producer:
@@ -179,7 +182,7 @@ class MarkerSender:
             self._scope.spawn(self._notify_queue(pending, queue), name="queue")
 
     def leave(self, shard: TopicPartition) -> None:
-        """The shard has another leader, who goes on."""
+        """Stop working for a shard. Its new leader continues."""
         for transactional_id in [key for key, pending in self._pending.items() if pending.shard == shard]:
             self._pending.pop(transactional_id).settle("moved")
 
@@ -201,7 +204,7 @@ class MarkerSender:
     # -- partitions ------------------------------------------------------------------------------------------------
 
     def _send(self, pending: PendingMarkers, partitions: Sequence[TopicIdPartition]) -> None:
-        """Queue a marker for each leader that there is now; where there is none, look again after a pause."""
+        """Queue each marker for its partition's leader. Retry after a pause if there is no leader."""
         image = self._image()
         again: list[TopicIdPartition] = []
         for partition in partitions:
@@ -247,13 +250,13 @@ class MarkerSender:
         self._scope.spawn(self._serve(key, broker), name="markers")
 
     def _overlap(self, key: _Address, broker: _Broker) -> None:
-        """Something has waited for a request under way, and will not any longer."""
+        """Stop waiting for the request in flight before sending the next one."""
         broker.has_timer = False
         if broker.waiting and broker.under_way_count < REQUESTS_PER_BROKER_MAX and not self._scope.is_closed:
             self._start(key, broker)
 
     async def _serve(self, key: _Address, broker: _Broker) -> None:
-        """Send what waits for a broker, until nothing does."""
+        """Send a broker's markers until none are left."""
         while broker.waiting:
             markers = broker.waiting[:MARKERS_PER_REQUEST_MAX]
             del broker.waiting[:MARKERS_PER_REQUEST_MAX]
@@ -263,7 +266,7 @@ class MarkerSender:
             del self._brokers[key]
 
     async def _send_markers(self, broker_id: int, markers: list[Marker]) -> None:
-        """Ask one broker for markers; what it did not write is sent again."""
+        """Request markers from one broker. Those that it did not write are sent again."""
         results: Sequence[LogClusterError | None]
         try:
             results = await self._participants.write_markers(broker_id, markers, timeout_ms=TIMEOUT_MS)
@@ -290,7 +293,7 @@ class MarkerSender:
     # -- groups ----------------------------------------------------------------------------------------------------
 
     async def _notify_group(self, pending: PendingMarkers, group: str) -> None:
-        """Ask a group's coordinator until it answers."""
+        """Notify a group's coordinator, retrying until it responds."""
         while self._is_current(pending):
             try:
                 await self._participants.end_offsets(pending.transaction, pending.outcome, group, timeout_ms=TIMEOUT_MS)
@@ -307,7 +310,7 @@ class MarkerSender:
     # -- queues ----------------------------------------------------------------------------------------------------
 
     async def _notify_queue(self, pending: PendingMarkers, queue: QueuePartitionKey) -> None:
-        """Ask the leader of a queue's partition until it answers, or the topic is deleted."""
+        """Notify the leader of a queue's partition, retrying until it responds or the topic is deleted."""
         while self._is_current(pending):
             image = self._image()
             if image.partition(queue.topic_id, queue.partition) is None and queue.topic_id in image.deleted_topic_ids:
@@ -328,7 +331,7 @@ class MarkerSender:
     # -- ends ------------------------------------------------------------------------------------------------------
 
     def _finish(self, pending: PendingMarkers) -> None:
-        """Let the next transaction begin, if everybody has been told."""
+        """Let the next transaction start if all participants have been notified."""
         transactional_id = pending.transaction.transactional_id
         if pending.waiting_count or not self._is_current(pending):
             return
@@ -343,7 +346,7 @@ class MarkerSender:
         pending.settle("notified")
 
     def _warn(self, pending: PendingMarkers, participant: str, error: LogClusterError) -> None:
-        """Name whoever cannot be told for long, once for each transaction."""
+        """Log a participant that has been unreachable for a long time, once per transaction."""
         if pending.is_long or self._clock.monotonic_ms() - pending.began_ms < LONG_MS:
             return
         pending.is_long = True
