@@ -128,7 +128,7 @@ class LazyFilesystem:
             directory, old_name = self._parent(old)
             new_directory, new_name = self._parent(new)
             if directory is not new_directory:
-                raise OSError(errno.EXDEV, "a rename stays in its directory", new)
+                raise OSError(errno.EXDEV, "a rename must stay within one directory", new)
             names = self._names(directory)
             entry = names.get(old_name)
             if entry is None:

@@ -79,7 +79,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         for text in self.quorum.voters:
             node_id, endpoint = parse_voter(text)
             if node_id in endpoints:
-                raise InvalidConfig(f"quorum.voters: node {node_id} stands twice")
+                raise InvalidConfig(f"quorum.voters: node {node_id} is listed twice")
             endpoints[node_id] = endpoint
         return endpoints
 
@@ -164,7 +164,8 @@ def load(
     if not others:
         raise first
     raise InvalidConfig(
-        f"{first.message} (and {len(others)} more)", hint=f"{first.hint}; `logcluster serve --check` names all mistakes"
+        f"{first.message} (and {len(others)} more)",
+        hint=f"{first.hint}; run `logcluster serve --check` to list all errors",
     ) from first
 
 

@@ -34,8 +34,8 @@ def find_conflicts(config: NodeConfig) -> Iterator[Conflict]:
         yield (
             {"groups.session_timeout_min_ms", "groups.session_timeout_ms", "groups.session_timeout_max_ms"},
             InvalidConfig(
-                f"groups.session_timeout_ms={groups.session_timeout_ms} must be from "
-                f"groups.session_timeout_min_ms={groups.session_timeout_min_ms} to "
+                f"groups.session_timeout_ms={groups.session_timeout_ms} must be between "
+                f"groups.session_timeout_min_ms={groups.session_timeout_min_ms} and "
                 f"groups.session_timeout_max_ms={groups.session_timeout_max_ms}"
             ),
         )
@@ -67,19 +67,24 @@ def _process_conflicts(config: NodeConfig, ports: list[int]) -> Iterator[Conflic
     if node.process is not None and node.process >= count:
         yield (
             {"node.process", "node.processes"},
-            InvalidConfig(f"node.process={node.process} must be below node.processes={count}: they count from 0"),
+            InvalidConfig(
+                f"node.process={node.process} must be less than node.processes={count}; processes are numbered from 0"
+            ),
         )
     if not config.is_broker:
         yield (
             {"node.processes", "node.roles"},
-            InvalidConfig(f"node.processes={count} is for brokers, and node.roles names no broker"),
+            InvalidConfig(f"node.processes={count} requires the broker role in node.roles"),
         )
     if node.id >= PROCESS_ID_STEP:
         yield (
             {"node.processes", "node.id"},
             InvalidConfig(
-                f"node.id={node.id} must be below {PROCESS_ID_STEP} with node.processes={count}",
-                hint=f"further processes are brokers {PROCESS_ID_STEP} + node.id, {2 * PROCESS_ID_STEP} + node.id, ...",
+                f"node.id={node.id} must be less than {PROCESS_ID_STEP} with node.processes={count}",
+                hint=(
+                    f"the additional processes use the broker IDs {PROCESS_ID_STEP} + node.id, "
+                    f"{2 * PROCESS_ID_STEP} + node.id, and so on"
+                ),
             ),
         )
     all_ports = [port + PROCESS_PORT_STEP * number for number in range(count) for port in ports]
@@ -89,12 +94,21 @@ def _process_conflicts(config: NodeConfig, ports: list[int]) -> Iterator[Conflic
         yield (
             keys,
             InvalidConfig(
-                f"with node.processes={count}, two of them would listen on port {twice[0]}",
-                hint=f"each takes the ports of the one before it + {PROCESS_PORT_STEP}: choose others in [listeners]",
+                f"with node.processes={count}, two processes would listen on port {twice[0]}",
+                hint=(
+                    f"each process adds {PROCESS_PORT_STEP} to the ports of the previous one; choose other "
+                    "ports in [listeners]"
+                ),
             ),
         )
     if max(all_ports) > PORT_MAX:
-        yield keys, InvalidConfig(f"with node.processes={count}, the last one's port would be {max(all_ports)}")
+        yield (
+            keys,
+            InvalidConfig(
+                f"with node.processes={count}, the last process would use port {max(all_ports)}, but the maximum "
+                f"is {PORT_MAX}"
+            ),
+        )
 
 
 def _tls_conflicts(tls: TlsSection) -> Iterator[Conflict]:
@@ -105,39 +119,40 @@ def _tls_conflicts(tls: TlsSection) -> Iterator[Conflict]:
         yield (
             set(files),
             InvalidConfig(
-                f"{given} is set, and {' and '.join(missing)} {'is' if len(missing) == 1 else 'are'} not",
-                hint="TLS needs cert_file, key_file and ca_file; leave all three empty for plain text",
+                f"{given} is set, but {' and '.join(missing)} {'is' if len(missing) == 1 else 'are'} not",
+                hint="TLS requires cert_file, key_file and ca_file; leave all three empty for plaintext",
             ),
         )
     if tls.client_auth != "none" and not tls.is_on:
         yield (
             {"tls.client_auth", "tls.cert_file"},
             InvalidConfig(
-                f'tls.client_auth = "{tls.client_auth}", but tls.cert_file, tls.key_file and tls.ca_file are empty',
-                hint="set them: without TLS nobody can be asked for a certificate",
+                f'tls.client_auth = "{tls.client_auth}" requires TLS, but tls.cert_file, tls.key_file and '
+                "tls.ca_file are empty",
+                hint="set the three files, or remove tls.client_auth",
             ),
         )
     if tls.accept_plain and not tls.is_on:
         yield (
             {"tls.accept_plain", "tls.cert_file"},
             InvalidConfig(
-                "tls.accept_plain is set, and tls.cert_file, tls.key_file and tls.ca_file are empty",
-                hint="set them, or leave it out: without TLS nothing but plain text is served",
+                "tls.accept_plain requires TLS, but tls.cert_file, tls.key_file and tls.ca_file are empty",
+                hint=("set the three files, or remove tls.accept_plain; a node without TLS always accepts plaintext"),
             ),
         )
     if tls.http and not tls.is_on:
         yield (
             {"tls.http", "tls.cert_file"},
             InvalidConfig(
-                "tls.http is set, and tls.cert_file, tls.key_file and tls.ca_file are empty",
-                hint="set them, or leave it out: without them the HTTP port speaks plain text",
+                "tls.http requires TLS, but tls.cert_file, tls.key_file and tls.ca_file are empty",
+                hint="set the three files, or remove tls.http to serve plain HTTP",
             ),
         )
     if tls.node_subjects and tls.client_auth != "required":
         yield (
             {"tls.node_subjects", "tls.client_auth"},
             InvalidConfig(
-                f'tls.node_subjects is set, and tls.client_auth = "{tls.client_auth}" asks nobody for a certificate',
+                f'tls.node_subjects requires client certificates, but tls.client_auth = "{tls.client_auth}"',
                 hint='set tls.client_auth = "required", or leave tls.node_subjects empty',
             ),
         )
@@ -153,24 +168,24 @@ def _security_conflicts(config: NodeConfig) -> Iterator[Conflict]:
         yield (
             {"security.accept_unproven_nodes", "security.secret_file", "tls.node_subjects"},
             InvalidConfig(
-                "security.accept_unproven_nodes is set, and nothing says how nodes prove what they are",
-                hint="set security.secret_file with it, or leave it out",
+                "security.accept_unproven_nodes is set, but node authentication is not configured",
+                hint="set security.secret_file, or remove security.accept_unproven_nodes",
             ),
         )
     if security.require_authentication and not config.demands_proof_of_nodes:
         yield (
             {"security.require_authentication", "security.secret_file", "security.accept_unproven_nodes"},
             InvalidConfig(
-                "security.require_authentication is set, and nodes do not have to authenticate",
-                hint="set security.secret_file or tls.node_subjects, without security.accept_unproven_nodes",
+                "security.require_authentication is set, but nodes are not required to authenticate",
+                hint="set security.secret_file or tls.node_subjects, and remove security.accept_unproven_nodes",
             ),
         )
     if security.oidc_issuer and not security.oidc_audience:
         yield (
             {"security.oidc_issuer", "security.oidc_audience"},
             InvalidConfig(
-                "security.oidc_issuer is set, and security.oidc_audience is not",
-                hint="set it: tokens that the issuer gives for other programs would open this cluster, too",
+                "security.oidc_issuer is set, but security.oidc_audience is not",
+                hint="set security.oidc_audience, so that tokens issued for other applications are rejected",
             ),
         )
     for key in ("oidc_audience", "oidc_jwks", "oidc_roles_claim"):
@@ -178,8 +193,8 @@ def _security_conflicts(config: NodeConfig) -> Iterator[Conflict]:
             yield (
                 {f"security.{key}", "security.oidc_issuer"},
                 InvalidConfig(
-                    f"security.{key} is set, and security.oidc_issuer is not",
-                    hint="set it, too: without an issuer no tokens are taken",
+                    f"security.{key} is set, but security.oidc_issuer is not",
+                    hint="set security.oidc_issuer to accept tokens",
                 ),
             )
 
@@ -195,15 +210,15 @@ def _quorum_conflicts(config: NodeConfig) -> Iterator[Conflict]:
             yield {"quorum.voters"}, error
             continue
         if node_id in voters:
-            yield {"quorum.voters"}, InvalidConfig(f"quorum.voters: node {node_id} stands twice")
+            yield {"quorum.voters"}, InvalidConfig(f"quorum.voters: node {node_id} is listed twice")
         voters.add(node_id)
     if not config.node.roles:
-        yield {"node.roles"}, InvalidConfig("node.roles must name controller, broker or both")
+        yield {"node.roles"}, InvalidConfig("node.roles must contain controller, broker or both")
     if config.is_controller and are_all_known and config.node.id not in voters:
         yield (
             {"quorum.voters", "node.id", "node.roles"},
             InvalidConfig(
                 f"node {config.node.id} has the controller role but is not in quorum.voters",
-                hint="add it there on every node, or take the role away",
+                hint="add the node to quorum.voters on every node, or remove its controller role",
             ),
         )

@@ -30,10 +30,12 @@ _ZEROS: Final = (
 )
 """Where the zero bytes of the first character stand, which is ASCII in every TOML file that says something."""
 _LOOK_ALIKES: Final = {
-    **dict.fromkeys("“”„‟«»", ("a typographic quotation mark", 'write a straight one: "')),
-    **dict.fromkeys("‘’‚‛", ("a typographic quotation mark", "write a straight one: '")),
-    **dict.fromkeys("\u00a0\u2007\u202f\u3000", ("a blank that is none for TOML", "write an ordinary blank")),
-    **dict.fromkeys("\u200b\u2060\ufeff", ("an invisible character", "delete it, or type the line again")),
+    **dict.fromkeys("“”„‟«»", ("a typographic quotation mark", 'replace it with a straight quotation mark: "')),
+    **dict.fromkeys("‘’‚‛", ("a typographic quotation mark", "replace it with a straight quotation mark: '")),
+    **dict.fromkeys(
+        "\u00a0\u2007\u202f\u3000", ("a space character that TOML does not allow", "replace it with an ordinary space")
+    ),
+    **dict.fromkeys("\u200b\u2060\ufeff", ("an invisible character", "delete it, or retype the line")),
 }
 
 
@@ -46,7 +48,9 @@ def read_toml(path: Path) -> dict[str, Any]:
     try:
         data = path.read_bytes()
     except OSError as error:
-        raise InvalidConfig(f"cannot read {path}: {error.strerror}", hint="check --config") from error
+        raise InvalidConfig(
+            f"cannot read {path}: {error.strerror}", hint="check the path in --config or LOGCLUSTER_CONFIG"
+        ) from error
     text = _decoded(path, data).replace("\r\n", "\n").replace("\r", "\n")
     try:
         return tomllib.loads(text)
@@ -64,17 +68,19 @@ def _decoded(path: Path, data: bytes) -> str:
         line = data.count(b"\n", 0, error.start) + 1
         if encoding != "utf-8":
             raise InvalidConfig(
-                f"{path} begins as {encoding.upper()}, and line {line} is not", hint="save it again, as UTF-8"
+                f"{path} starts as {encoding.upper()}, but line {line} is not valid in that encoding",
+                hint="save the file as UTF-8",
             ) from error
         raise InvalidConfig(
-            f"{path} is not UTF-8: line {line} has the byte 0x{data[error.start]:02x}, as in an old code page",
-            hint="save it as UTF-8; for a western Windows: iconv -f WINDOWS-1252 -t UTF-8",
+            f"{path} is not UTF-8: line {line} contains the byte 0x{data[error.start]:02x}, which suggests a legacy "
+            "code page",
+            hint="save the file as UTF-8; to convert from Windows-1252, use iconv -f WINDOWS-1252 -t UTF-8",
         ) from error
     if "\0" in text:
         line = text.count("\n", 0, text.index("\0")) + 1
         raise InvalidConfig(
-            f"{path} has zero bytes in line {line}, as files have after a power cut",
-            hint="write it anew, or restore it",
+            f"{path} contains NUL bytes in line {line}, which can be the result of a power failure",
+            hint="recreate the file, or restore it from a backup",
         )
     return text
 
@@ -87,11 +93,11 @@ def _hint(text: str, message: str) -> str:
     for character in line:
         if character in _LOOK_ALIKES:
             what, step = _LOOK_ALIKES[character]
-            return f"the line has {what} ({character!a}): {step}"
+            return f"the line contains {what} ({character!a}); {step}"
     if re.search(r'"[^"]*\\', line):
-        return "between \" a backslash begins an escape: put the text between ' instead"
+        return "in double quotes, a backslash starts an escape sequence; use single quotes instead"
     if re.match(r"\s*[\w.-]+\s*:", line):
-        return "between a key and its value stands =, not a colon"
+        return "separate a key from its value with =, not a colon"
     if re.match(r"\s*[\w.-]+\s*=\s*[A-Za-z/.~]", line):
-        return 'texts stand between quotation marks: id = "orders"'
-    return "docs/reference/settings.md shows a whole file"
+        return 'strings must be quoted: id = "orders"'
+    return "see docs/reference/settings.md for an example file"

@@ -47,8 +47,8 @@ def apply_variable(tree: dict[str, Any], root: type[msgspec.Struct], name: str, 
         if _SERVICE_LINK.search(name):
             return
         raise InvalidConfig(
-            f"the environment variable {name} is about no setting: there is no {section}.{key}",
-            hint="see docs/reference/settings.md for the names, or unset it",
+            f"the environment variable {name} refers to the unknown setting {section}.{key}",
+            hint="unset the variable, or see docs/reference/settings.md for valid names",
         )
     kind = settings[section][key]
     value: Any = text
@@ -70,7 +70,7 @@ def resolve_placeholders(tree: dict[str, Any], environment: Mapping[str, str]) -
         if ordinal is None:
             raise InvalidConfig(
                 f'node.id = "hostname", but {host!r} does not end with a hyphen and a number',
-                hint="StatefulSets name their pods so; elsewhere set node.id to a number",
+                hint="outside a Kubernetes StatefulSet, set node.id to a number",
             )
         node["id"] = int(ordinal.group(1))
     if node.get("roles") == BY_VOTERS:
@@ -99,7 +99,7 @@ def _check_text(source: str, text: str) -> None:
         text.encode()
     except UnicodeEncodeError:
         raise InvalidConfig(
-            f"{source} is not UTF-8: {text!a}", hint="set the locale to UTF-8, and type it again"
+            f"{source} is not UTF-8: {text!a}", hint="set the locale to UTF-8 and enter the value again"
         ) from None
 
 
@@ -110,6 +110,7 @@ def apply_override(tree: dict[str, Any], override: str) -> None:
     section, dot, name = key.strip().partition(".")
     if not separator or not dot or not name:
         raise InvalidConfig(
-            f"--set {override!r} is not section.key=value", hint="for example --set listeners.grpc_port=7070"
+            f"--set {override!r} must have the form section.key=value",
+            hint="for example: --set listeners.grpc_port=7070",
         )
     _part(tree, section, f"--set {override!r}")[name] = _toml_value(text)

@@ -51,7 +51,9 @@ def take_values(tree: Mapping[str, Any], root: type[msgspec.Struct]) -> tuple[Tr
         values = tree.get(name, {})
         good[name] = {}
         if not isinstance(values, dict):
-            wrong[name] = InvalidConfig(f"{name} is a section, not a value", hint=f"write [{name}], and its keys below")
+            wrong[name] = InvalidConfig(
+                f"{name} is a section, not a value", hint=f"write [{name}] on its own line, followed by its keys"
+            )
             continue
         for key in values:
             if key not in section.__struct_fields__:
@@ -69,7 +71,7 @@ def take_values(tree: Mapping[str, Any], root: type[msgspec.Struct]) -> tuple[Tr
             except msgspec.ValidationError as error:
                 value = values[field.name]
                 is_quoted = isinstance(value, str) and value.strip("-").isdigit()
-                hint = "numbers stand without quotation marks" if is_quoted else _HINT
+                hint = "write numbers without quotation marks" if is_quoted else _HINT
                 wrong[key] = InvalidConfig(f"{key} = {shown(value)}: {_readable(str(error))}", hint=hint)
     return good, wrong
 
@@ -116,7 +118,7 @@ def parse_voter(text: str) -> tuple[int, Endpoint]:
     """
     id_text, separator, address = text.partition("@")
     if not separator or not id_text.isdigit():
-        raise InvalidConfig(f"quorum.voters: {text!r} is not ID@HOST:PORT")
+        raise InvalidConfig(f"quorum.voters: {text!r} must have the form ID@HOST:PORT")
     try:
         return int(id_text), Endpoint.parse(address)
     except ValueError as error:

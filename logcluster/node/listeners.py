@@ -71,7 +71,7 @@ class NodeListeners:
             except (OSError, RuntimeError) as error:
                 raise InvalidConfig(
                     f"cannot listen on {section.host}:{listener.port} (listeners.{listener.setting}): {error}",
-                    hint="stop the process that uses the port, or choose another",
+                    hint="stop the process that uses the port, or choose another port",
                     port=listener.port,
                 ) from error
             stack.push_async_callback(listener.stop, DRAIN_GRACE_MS)

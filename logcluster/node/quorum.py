@@ -220,7 +220,7 @@ def _controller_config(environment: Environment) -> ControllerConfig:
 def _stub(node_id: int, addresses: VoterAddresses, channels: ChannelPool) -> RaftStub:
     endpoint = addresses.find(node_id)
     if endpoint is None:
-        raise BrokerNotAvailable(f"nobody knows where node {node_id} listens")
+        raise BrokerNotAvailable(f"the address of node {node_id} is unknown")
     return cast("RaftStub", raft_pb2_grpc.RaftServiceStub(channels.channel(endpoint)))
 
 

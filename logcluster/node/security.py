@@ -82,7 +82,9 @@ class NodeSecurity:
         """
         host = self._config.listeners.host
         if not is_loopback(host) and not self._config.demands_proof_of_nodes:
-            log.warning("nodes_not_proven", host=host, hint="set security.secret_file on every node: docs/security.md")
+            log.warning(
+                "nodes_not_proven", host=host, hint="set security.secret_file on every node; see docs/security.md"
+            )
         if not is_loopback(host) or self._config.tls.client_auth == "required":
             self._scope.spawn(self._follow(rights), name="follow")
 
@@ -93,7 +95,7 @@ class NodeSecurity:
             if known is not None and known is not seen:
                 self.certificates.block(known.blocked_certificates)
                 if known.is_open and (seen is None or not seen.is_open) and not is_loopback(host):
-                    log.warning("no_users", host=host, hint="make the first one: logcluster user create NAME")
+                    log.warning("no_users", host=host, hint="create the first user: logcluster user create NAME")
                 seen = known
             await self._clock.sleep_ms(LOOK_INTERVAL_MS)
 

@@ -81,20 +81,21 @@ def validate_batch(data: Buffer, *, size_bytes_max: int) -> BatchHeader:
     """
     if len(data) > size_bytes_max:
         raise MessageTooLarge(
-            f"a batch of {len(data)} bytes exceeds {size_bytes_max}",
+            f"a batch of {len(data)} bytes exceeds the maximum of {size_bytes_max} bytes",
             size_bytes=len(data),
             size_bytes_max=size_bytes_max,
         )
     header = read_header(data)
     if header.size_bytes != len(data):
         raise CorruptMessage(
-            f"the batch says {header.size_bytes} bytes and has {len(data)}", size_bytes=header.size_bytes
+            f"the batch header declares {header.size_bytes} bytes, but the batch has {len(data)}",
+            size_bytes=header.size_bytes,
         )
     if not _is_crc_right(data, 0, header):
-        raise CorruptMessage("the batch fails its checksum", crc=header.crc)
+        raise CorruptMessage("the batch has an invalid checksum", crc=header.crc)
     count = header.record_count
     if count != header.last_offset_delta + 1 or not 1 <= count <= RECORDS_PER_BATCH_MAX:
-        raise InvalidRecord("the record count is impossible", record_count=count)
+        raise InvalidRecord("the batch has an invalid record count", record_count=count)
     codec = header.attributes & CODEC_MASK
     if not codec and count * _RECORD_SIZE_BYTES_MIN > header.size_bytes - HEADER_SIZE_BYTES:
         raise InvalidRecord("the batch is too small for its record count", record_count=count)
@@ -115,9 +116,9 @@ def _check_client_fields(header: BatchHeader) -> None:
         raise InvalidRecord("the batch has unknown attributes", attributes=attributes)
     if header.producer_id >= 0:
         if header.producer_epoch < 0 or header.base_sequence < 0:
-            raise InvalidRecord("a batch with a producer id needs an epoch and a sequence")
+            raise InvalidRecord("a batch with a producer ID must have an epoch and a sequence number")
     elif attributes & TRANSACTIONAL_FLAG:
-        raise InvalidRecord("a transactional batch needs a producer id")
+        raise InvalidRecord("a transactional batch must have a producer ID")
 
 
 def validate_records(data: Buffer, header: BatchHeader) -> RecordTimes:
@@ -154,10 +155,11 @@ def decode_records(data: Buffer, *, check_crc: bool = True) -> list[DecodedRecor
     header = read_header(data)
     if header.size_bytes != len(data):
         raise CorruptMessage(
-            f"the batch says {header.size_bytes} bytes and has {len(data)}", size_bytes=header.size_bytes
+            f"the batch header declares {header.size_bytes} bytes, but the batch has {len(data)}",
+            size_bytes=header.size_bytes,
         )
     if check_crc and not _is_crc_right(data, 0, header):
-        raise CorruptMessage("the batch fails its checksum", crc=header.crc, base_offset=header.base_offset)
+        raise CorruptMessage("the batch has an invalid checksum", crc=header.crc, base_offset=header.base_offset)
     if header.record_count == 0:
         return []
     return read_all(_uncompressed(data, header), header.record_count)
@@ -198,7 +200,7 @@ def _open(data: bytes | memoryview) -> tuple[Iterable[DecodedRecord], bool]:
 def _uncompressed(data: bytes, header: BatchHeader) -> bytes:
     """The batch as the compiled reader takes it."""
     if header.record_count > RECORDS_PER_BATCH_MAX:
-        raise CorruptMessage("the record count is impossible", record_count=header.record_count)
+        raise CorruptMessage("the batch has an invalid record count", record_count=header.record_count)
     codec = header.codec
     if codec is not Compression.NONE:
         payload = decompress(

@@ -109,7 +109,10 @@ class BatchBuilder:
         if not headers:
             headers = _NO_HEADERS
         elif len(headers) > HEADERS_PER_RECORD_MAX:
-            raise InvalidRecord(f"a record has {len(headers)} headers", header_count_max=HEADERS_PER_RECORD_MAX)
+            raise InvalidRecord(
+                f"a record has {len(headers)} headers; the maximum is {HEADERS_PER_RECORD_MAX}",
+                header_count_max=HEADERS_PER_RECORD_MAX,
+            )
         elif type(headers) is not list:
             headers = list(headers)
         if self._run is None:
@@ -122,7 +125,7 @@ class BatchBuilder:
             if self._append(count, timestamp_ms, key, value, headers) is None:
                 return False
         except (TypeError, ValueError, AttributeError, BufferError, OverflowError) as error:
-            raise InvalidRecord(f"not a record: {error}") from error
+            raise InvalidRecord(f"invalid record: {error}") from error
         if timestamp_ms > self._max_timestamp_ms:
             self._max_timestamp_ms = timestamp_ms
             if count == 0:
@@ -137,7 +140,7 @@ class BatchBuilder:
         size_bytes = HEADER_SIZE_BYTES + self._size_in_bytes(0, timestamp_ms, key, value, headers)
         if size_bytes > BATCH_SIZE_BYTES_MAX:
             raise MessageTooLarge(
-                f"a record of {size_bytes} bytes exceeds the largest batch",
+                f"a record of {size_bytes} bytes exceeds the maximum batch size of {BATCH_SIZE_BYTES_MAX} bytes",
                 size_bytes=size_bytes,
                 size_bytes_max=BATCH_SIZE_BYTES_MAX,
             )
@@ -199,7 +202,7 @@ class BatchBuilder:
         """As `build`, in two parts, for whoever copies them elsewhere."""
         count = self.record_count
         if count == 0:
-            raise InvariantViolation("a batch holds at least one record")
+            raise InvariantViolation("a batch must contain at least one record")
         attributes = TRANSACTIONAL_FLAG if is_transactional else 0
         times = (self._base_timestamp_ms, self._max_timestamp_ms)
         producer = (producer_id, producer_epoch, base_sequence)

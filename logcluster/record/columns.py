@@ -237,12 +237,12 @@ def decode_columns(data: Buffer, position: int, header: BatchHeader) -> list[Run
     ):
         checked = bytes(checked)
     if crc32c(checked) != header.crc or end > len(data):
-        raise CorruptMessage("the batch fails its checksum", crc=header.crc, base_offset=header.base_offset)
+        raise CorruptMessage("the batch has an invalid checksum", crc=header.crc, base_offset=header.base_offset)
     count = header.record_count
     if not count:
         return []
     if count > RECORDS_PER_BATCH_MAX:
-        raise CorruptMessage("the record count is impossible", record_count=count)
+        raise CorruptMessage("the batch has an invalid record count", record_count=count)
     codec = header.codec
     start = HEADER_SIZE_BYTES - ATTRIBUTES_POSITION
     records: Buffer = checked
@@ -264,7 +264,7 @@ def decode_columns(data: Buffer, position: int, header: BatchHeader) -> list[Run
         # The reader looks one byte beyond the last record, where bytes objects and bytearrays have a zero.
         found.append(make_many(count, lambda: ReadRecords(read_all(batch, count))))
     elif start < len(records):
-        raise_corrupt(f"{len(records) - start} bytes are left")
+        raise_corrupt(f"{len(records) - start} bytes remain after the last record")
     return found
 
 

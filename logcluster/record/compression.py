@@ -86,7 +86,7 @@ class Compression(IntEnum):
         for codec in cls:
             if codec.config_name == name:
                 return codec
-        raise UnsupportedCompression(f"no compression codec is called {name!r}", name=name)
+        raise UnsupportedCompression(f"unknown compression codec {name!r}", name=name)
 
 
 class Concatenated(bytes):
@@ -141,7 +141,7 @@ def decompress(codec: Compression, payload: Buffer, *, size_bytes_max: int) -> b
     ) as error:
         raise CorruptMessage(f"the batch's {codec.config_name} data is damaged", codec=codec.config_name) from error
     except MemoryError as error:
-        raise MessageTooLarge("no memory to decompress the batch", codec=codec.config_name) from error
+        raise MessageTooLarge("not enough memory to decompress the batch", codec=codec.config_name) from error
     if len(result) > size_bytes_max:
         raise _too_large(codec, size_bytes_max)
     return result

@@ -177,14 +177,14 @@ def decode_control(data: bytes) -> ControlRecord:
         raise InvalidRecord("the batch is not a control batch", base_offset=header.base_offset)
     records = decode_records(data)
     if len(records) != 1:
-        raise CorruptMessage("a control batch holds one marker", record_count=len(records))
+        raise CorruptMessage("a control batch must contain exactly one marker", record_count=len(records))
     (record,) = records
     key, value = record.key or b"", record.value or b""
     if len(key) < _KEY.size:
         raise CorruptMessage("a control record has no type", offset=record.offset)
     _, number = _KEY.unpack_from(key)
     if number not in (ControlType.ABORT, ControlType.COMMIT):
-        raise InvalidRecord(f"control record type {number} does not end a transaction", control_type=number)
+        raise InvalidRecord(f"control record type {number} is not a transaction marker", control_type=number)
     if len(value) < _VALUE.size:
         raise CorruptMessage("a transaction marker has no coordinator epoch", offset=record.offset)
     _, coordinator_epoch = _VALUE.unpack_from(value)

@@ -164,19 +164,19 @@ def read_header(data: Buffer, position: int = 0) -> BatchHeader:
         UnsupportedVersion: the magic byte is not 2.
     """
     if len(data) - position < HEADER_SIZE_BYTES:
-        raise CorruptMessage("a batch header is cut short", size_bytes=max(0, len(data) - position))
+        raise CorruptMessage("a batch header is truncated", size_bytes=max(0, len(data) - position))
     (
         base_offset, length, leader_epoch, magic, crc, attributes, last_offset_delta, base_timestamp_ms,
         max_timestamp_ms, producer_id, producer_epoch, base_sequence, record_count,
     ) = _HEADER.unpack_from(data, position)  # fmt: skip
     size_bytes = length + LENGTH_PREFIX_SIZE_BYTES
     if not HEADER_SIZE_BYTES <= size_bytes <= BATCH_SIZE_BYTES_MAX:
-        raise CorruptMessage(f"a batch cannot have {size_bytes} bytes", size_bytes=size_bytes, position=position)
+        raise CorruptMessage(f"invalid batch size: {size_bytes} bytes", size_bytes=size_bytes, position=position)
     if magic != MAGIC:
         raise UnsupportedVersion(f"record format {magic} is not supported", magic=magic)
     if last_offset_delta < 0 or record_count < 0 or record_count > last_offset_delta + 1 or base_offset < 0:
         raise CorruptMessage(
-            "a batch header has impossible offsets or counts",
+            "a batch header has invalid offsets or counts",
             base_offset=base_offset,
             last_offset_delta=last_offset_delta,
             record_count=record_count,

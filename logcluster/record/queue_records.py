@@ -71,7 +71,7 @@ def cut_batch(data: bytes, header: BatchHeader) -> CutBatch:
     except (IndexError, *READER_ERRORS) as error:
         raise_corrupt(error)
     if ends[-1] != len(data) or len(keys) != count:
-        raise CorruptMessage("a batch holds whole records and nothing more", base_offset=header.base_offset)
+        raise CorruptMessage("a batch must contain only whole records", base_offset=header.base_offset)
     expiries: tuple[tuple[int, int], ...] = ()
     if may_expire(data):
         times = [expiry_of_raw(data, start, end) for start, end in pairwise(ends)]

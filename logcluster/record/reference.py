@@ -123,7 +123,7 @@ class _Cursor:
 
     def take(self, size_bytes: int) -> bytes:
         if not 0 <= size_bytes <= len(self._data) - self._position:
-            raise ValueError("cut short")
+            raise ValueError("truncated data")
         taken = self._data[self._position : self._position + size_bytes]
         self._position += size_bytes
         return taken

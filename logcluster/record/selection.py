@@ -30,7 +30,7 @@ def select_records(data: Buffer, header: BatchHeader, is_kept: Sequence[int]) ->
     try:
         parts = _cut(records, is_kept)
     except (IndexError, ValueError) as error:
-        raise CorruptMessage("a record is cut short", base_offset=header.base_offset) from error
+        raise CorruptMessage("a record is truncated", base_offset=header.base_offset) from error
     payload = b"".join(parts)
     if codec is not Compression.NONE:
         compressed = compress(codec, payload)
@@ -51,7 +51,7 @@ def _cut(records: bytes, is_kept: Sequence[int]) -> list[bytes]:
         begin = position
         low = records[begin]
         if low & 1:
-            raise ValueError("a length below zero")
+            raise ValueError("negative length")
         if low < 0x80:
             position += 1 + (low >> 1)
         elif (high := records[begin + 1]) < 0x80:
@@ -62,5 +62,5 @@ def _cut(records: bytes, is_kept: Sequence[int]) -> list[bytes]:
         if kept:
             parts.append(records[begin:position])
     if position != len(records):
-        raise ValueError("another length than the records have together")
+        raise ValueError("the length does not match the total size of the records")
     return parts

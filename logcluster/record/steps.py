@@ -186,7 +186,7 @@ class BatchRecords:
         except (IndexError, ValueError) as error:
             raise_corrupt(error)
         if after > end:
-            raise_corrupt("a record is cut short")
+            raise_corrupt("a record is truncated")
         if after <= stop or not count:
             position = after
             count += 1
@@ -230,7 +230,7 @@ class BatchRecords:
         except (IndexError, ValueError) as error:
             raise_corrupt(error)
         if position != end or header_count < 0:
-            raise_corrupt("a record has another length than it says")
+            raise_corrupt("a record's size does not match its length field")
         return LongRecord(timestamp_delta_ms, offset_delta, header_count, key_length >= 0)
 
 
@@ -311,7 +311,7 @@ def check_in_steps(records: BatchRecords, keys: KeyWatch | None = None) -> Steps
             yield cost
             cost = 0
     if count != last_count or records.size_bytes:
-        raise_corrupt(f"{last_count} records were announced, {count} found, and {records.size_bytes} bytes are left")
+        raise_corrupt(f"expected {last_count} records, found {count}, with {records.size_bytes} bytes remaining")
     yield cost
 
 
@@ -373,7 +373,9 @@ def _unread_size_bytes(error: Exception) -> int | None:
 
 def _check(offset: int, expected_offset: int, header_count: int) -> None:
     if offset != expected_offset:
-        raise InvalidRecord("the offsets in a batch must run from 0", expected_offset=expected_offset)
+        raise InvalidRecord(
+            "the offsets in a batch must be consecutive and start at 0", expected_offset=expected_offset
+        )
     if header_count > HEADERS_PER_RECORD_MAX:
         raise InvalidRecord("a record has too many headers", header_count_max=HEADERS_PER_RECORD_MAX)
 
@@ -398,7 +400,7 @@ def read_varint(data: Buffer, position: int) -> tuple[int, int]:
     shift = 7
     while byte & 0x80:
         if shift > _VARINT_BITS_MAX:
-            raise ValueError("a number has too many bytes")
+            raise ValueError("a varint is too long")
         byte = data[position]
         position += 1
         raw |= (byte & 0x7F) << shift

@@ -58,8 +58,8 @@ def _refusal(timestamp_ms: int, now_ms: int, direction: str, setting: str, limit
     unit = _wrong_unit(timestamp_ms, now_ms)
     return InvalidTimestamp(
         f"a record's timestamp {timestamp_ms}{f', which looks like {unit},' if unit else ''} is "
-        f"{abs(timestamp_ms - now_ms)} ms {direction} the broker's clock, and {setting} is {limit_ms}",
-        hint="send milliseconds since 1970" if unit else None,
+        f"{abs(timestamp_ms - now_ms)} ms {direction} the broker's clock, but {setting} is {limit_ms}",
+        hint="send timestamps in milliseconds since the Unix epoch" if unit else None,
         timestamp_ms=timestamp_ms,
         limit_ms=limit_ms,
     )

@@ -42,8 +42,8 @@ class Admission:
         wait_ms = self._served_from_ms - now_ms
         if wait_ms > 0:
             raise Overloaded(
-                f"{address} opens connections too quickly; this one is served in {wait_ms} ms",
-                hint="keep connections open; `logcluster quota ls` shows the quotas",
+                f"{address} has exceeded its connection rate quota; this connection is delayed for {wait_ms} ms",
+                hint="reuse connections; run `logcluster quota ls` to see the quotas",
                 retry_after_ms=wait_ms,
             )
 

@@ -94,7 +94,7 @@ class Certificates:
         if fingerprint not in self._blocked:
             return None
         return AuthenticationFailed(
-            "this certificate is shut out of the cluster",
-            hint="get another one; `logcluster certificate ls` shows those that are shut out",
+            "this certificate is blocked",
+            hint="use another certificate; run `logcluster certificate ls` to see the blocked ones",
             fingerprint=fingerprint,
         )

@@ -51,7 +51,7 @@ class ChannelPool:
         identity: Credentials | None = None,
     ) -> None:
         if transport not in {"lane", "grpc"}:
-            raise errors.InvalidConfig(f"transport {transport!r} is neither lane nor grpc")
+            raise errors.InvalidConfig(f"transport must be lane or grpc, not {transport!r}")
         self.transport: Transport = transport
         self._clock = clock
         self._ssl = ssl
@@ -88,7 +88,7 @@ class ChannelPool:
         if self._is_closed:
             raise RuntimeError("the channel pool is closed")
         if len(self._channels) >= CHANNELS_MAX:
-            raise errors.Overloaded("too many peers", channels_max=CHANNELS_MAX)
+            raise errors.Overloaded(f"too many open channels; the maximum is {CHANNELS_MAX}", channels_max=CHANNELS_MAX)
         channel = self._open(endpoint)
         self._channels[endpoint] = channel
         return channel

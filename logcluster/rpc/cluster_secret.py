@@ -13,7 +13,7 @@ KEY: Final = "security.secret_file"
 LENGTH_MIN: Final = 32
 LENGTH_MAX: Final = 1_024
 SECRETS_MAX: Final = 4
-_MAKE_ONE: Final = "make one for all nodes: openssl rand -hex 32"
+_MAKE_ONE: Final = "generate one secret for all nodes: openssl rand -hex 32"
 
 
 def read_secrets(path: str | Path) -> tuple[str, ...]:
@@ -28,17 +28,20 @@ def read_secrets(path: str | Path) -> tuple[str, ...]:
         content = Path(path).read_bytes()
     except OSError as error:
         raise InvalidConfig(
-            f"{KEY}: cannot read {path}: {error.strerror}", hint="is the path right, and may this user read it?"
+            f"{KEY}: cannot read {path}: {error.strerror}",
+            hint="check the path, and that the node's user can read the file",
         ) from error
     found = tuple(line.strip() for line in content.splitlines() if line.strip())
     if not 1 <= len(found) <= SECRETS_MAX:
-        raise InvalidConfig(f"{KEY}: {path} has {len(found)} secrets, not 1 to {SECRETS_MAX}", hint=_MAKE_ONE)
+        raise InvalidConfig(
+            f"{KEY}: {path} contains {len(found)} secrets, but must contain 1 to {SECRETS_MAX}", hint=_MAKE_ONE
+        )
     for number, secret in enumerate(found, start=1):
         if not all(0x21 <= byte <= 0x7E for byte in secret):
             # How other characters are written in bytes would have to agree on all nodes.
-            told = "has more than letters, digits and signs of ASCII"
+            told = "must contain only ASCII letters, digits and punctuation"
         elif not LENGTH_MIN <= len(secret) <= LENGTH_MAX:
-            told = f"has {len(secret):,} characters, not {LENGTH_MIN} to {LENGTH_MAX:,}"
+            told = f"has {len(secret):,} characters, but must have {LENGTH_MIN} to {LENGTH_MAX:,}"
         else:
             continue
         raise InvalidConfig(f"{KEY}: secret {number} of {path} {told}", hint=_MAKE_ONE)

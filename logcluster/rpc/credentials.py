@@ -151,10 +151,10 @@ class ScramProof:
         try:
             wanted = self._client.challenged(challenge)
         except ValueError:
-            raise errors.AuthenticationFailed("the server's answer is not one of SCRAM") from None
+            raise errors.AuthenticationFailed("the server's response is not a valid SCRAM message") from None
         if wanted.iterations > SCRAM_ITERATIONS_MAX:  # the application's event loop waits for the hashing
             raise errors.AuthenticationFailed(
-                f"the server wants {wanted.iterations:,} rounds of hashing; the limit is {SCRAM_ITERATIONS_MAX:,}",
+                f"the server requires {wanted.iterations:,} SCRAM iterations; the limit is {SCRAM_ITERATIONS_MAX:,}",
                 hint="set the password again: `logcluster user passwd NAME`",
             )
         self._client.derive(wanted)
@@ -163,8 +163,8 @@ class ScramProof:
     def check(self, end: bytes) -> None:
         if not self._client.is_proof(end):
             raise errors.AuthenticationFailed(
-                "the server does not know the password, and may be another one than it says",
-                hint="is this the address of the cluster?",
+                "the server failed to prove that it knows the password; it may be an impostor",
+                hint="check that the address belongs to the cluster",
             )
         self._worked()
 
@@ -198,7 +198,7 @@ class TokenProof:
         return b"n,,\x01auth=Bearer " + self._token.encode() + b"\x01\x01"
 
     def answer(self, challenge: bytes) -> bytes:
-        raise errors.AuthenticationFailed("the server wants more than the token")
+        raise errors.AuthenticationFailed("the server sent an unexpected challenge after the token")
 
     def check(self, end: bytes) -> None:
         """It says nothing."""
@@ -222,16 +222,16 @@ def credentials_of(
         return None
     if tokens != (None, None):
         if user is not None or passwords != (None, None):
-            raise errors.InvalidConfig("a token says who somebody is: `user` and `password` cannot stand beside it")
+            raise errors.InvalidConfig("a token cannot be combined with `user` or `password`")
         if None not in tokens:
-            raise errors.InvalidConfig("give either `token` or `token_file`")
+            raise errors.InvalidConfig("set either `token` or `token_file`, not both")
         if not (token or token_file):
             raise errors.InvalidConfig("the token is empty")
         return TokenCredentials(token or "", token_file=token_file or "")
     if not user:
-        raise errors.InvalidConfig("a password needs its `user`")
+        raise errors.InvalidConfig("`user` is required with a password")
     if (password is None) is (password_file is None):
-        raise errors.InvalidConfig(f"the user {user!r} needs either `password` or `password_file`")
+        raise errors.InvalidConfig(f"user {user!r} requires exactly one of `password` and `password_file`")
     if not (password or password_file):
         raise errors.InvalidConfig(f"the password of {user!r} is empty")
     # While the nodes get their secret, some do not know it yet, and take everybody.
@@ -274,14 +274,15 @@ async def prove(
                 with contextlib.suppress(asyncio.InvalidStateError, grpc.aio.AioRpcError):
                     await call.done_writing()
             call.cancel()
-    assert failure is not None, "there is one proof at least"
+    assert failure is not None, "at least one proof is required"
     raise failure
 
 
 def without_service(whom: object) -> errors.AuthenticationFailed:
     """Of a server that has no such service."""
     return errors.AuthenticationFailed(
-        f"{whom} does not know users yet", hint="upgrade it, or connect without user and token"
+        f"{whom} runs a version that does not support authentication",
+        hint="upgrade it, or connect without a user or token",
     )
 
 
@@ -293,7 +294,7 @@ async def _write(call: Any, request: pb.AuthenticateRequest) -> None:
 async def _read(call: Any) -> pb.AuthenticateResponse:
     response = await call.read()
     if not isinstance(response, pb.AuthenticateResponse):
-        raise errors.AuthenticationFailed("the server has ended the authentication without an outcome")
+        raise errors.AuthenticationFailed("the server closed the authentication exchange without a result")
     return response
 
 
@@ -301,7 +302,7 @@ def _read_secret(name: str, path: str | Path) -> str:
     try:
         secret = Path(path).read_text(encoding="utf-8-sig").partition("\n")[0].rstrip("\r")
     except (OSError, ValueError) as error:
-        reason = error.strerror if isinstance(error, OSError) else "it is no text"
+        reason = error.strerror if isinstance(error, OSError) else "the file is not UTF-8 text"
         raise errors.InvalidConfig(f"{name}: cannot read {path}: {reason}", key=name) from None
     if not secret:
         raise errors.InvalidConfig(f"{name}: {path} is empty")

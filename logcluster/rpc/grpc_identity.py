@@ -81,12 +81,12 @@ class GrpcSession:
         if not is_stream:
             return True
         channel = self._channel()
-        assert channel is not None, "a session belongs to a channel"
+        assert channel is not None, "a session requires a channel"
         return now_ms < self._began_ms + FRESH_MS and channel.get_state() is grpc.ChannelConnectivity.READY
 
     async def _authenticate(self) -> None:
         channel = self._channel()
-        assert channel is not None, "a session belongs to a channel"
+        assert channel is not None, "a session requires a channel"
         open_call = channel.stream_stream(
             AUTHENTICATE,
             request_serializer=pb.AuthenticateRequest.SerializeToString,

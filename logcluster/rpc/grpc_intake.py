@@ -159,7 +159,7 @@ class GrpcIntake:
 
     def _account(self, key: tuple[str, str], caller: Caller, read: Any) -> tuple[Any, Lease | None]:
         if read is grpc.aio.EOF:
-            raise InvalidRequest("the call has no request")
+            raise InvalidRequest("the call contains no request message")
         size_bytes, request = read
         if size_bytes < COUNTED_SIZE_BYTES_MIN and key[1] not in BULK_METHODS:
             return request, None

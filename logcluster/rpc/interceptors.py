@@ -41,7 +41,7 @@ Status = tuple[grpc.StatusCode, str, Any]
 """How a call is aborted: code, message and trailing metadata."""
 FREE_OF_SHARES: Final = ("/logcluster.internal.", "/grpc.")
 """How methods begin that are never held back: a late answer to a node or a probe would cost more than it saves."""
-CANCELLED_DETAILS: Final = "the handler was cancelled before it answered"
+CANCELLED_DETAILS: Final = "the handler was cancelled before it responded"
 
 
 class _TookTooLong(Exception):

@@ -93,7 +93,10 @@ def load_tls(files: TlsSection) -> LoadedTls:
                 raise outcome
             return outcome
         before = contents
-    raise InvalidConfig("tls: the files change all the time", hint="see what writes to them")
+    raise InvalidConfig(
+        "tls: the files kept changing while they were being read",
+        hint="check which process writes to the certificate files",
+    )
 
 
 def _server_context(files: TlsSection) -> ssl.SSLContext:

@@ -22,7 +22,7 @@ ORDINARY_SIZE_BYTES_MAX: Final = 2 * MIB
 STALL_CHECK_INTERVAL_MS: Final = 2_000
 STALL_CHECKS_MAX: Final = 16
 """While others wait, a request must arrive at a rate that completes it within this many checks."""
-STALLED: Final = "the request arrives too slowly while others wait for its memory"
+STALLED: Final = "the request is arriving too slowly while other requests wait for memory"
 EVICTED: Final = "unauthenticated connections hold too much memory"
 
 

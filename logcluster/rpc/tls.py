@@ -33,9 +33,9 @@ _NO_TLS: Final = frozenset({"wrong version number", "record layer failure", "pac
 _CA_BUNDLE_BYTES_MAX: Final = 16 * 1024 * 1024
 
 CLOSED_AFTER_HANDSHAKE: Final = (
-    "the peer closed the connection right after the TLS handshake: it refuses this side's certificate, or wants one"
+    "the peer closed the connection right after the TLS handshake: it rejected this side's certificate, or requires one"
 )
-PEER_SPEAKS_TLS: Final = "the peer speaks TLS, and this side does not"
+PEER_SPEAKS_TLS: Final = "the peer uses TLS, but this side does not"
 
 
 def read_file(key: str, path: str | Path) -> bytes:
@@ -50,12 +50,14 @@ def read_file(key: str, path: str | Path) -> bytes:
     try:
         content = normalised_pem(Path(path).read_bytes())
     except OSError as error:
-        hint = "correct the path, or let the user of this process read the file"
+        hint = "check the path, and that the user of this process can read the file"
         raise InvalidConfig(f"{key}: cannot read {path}: {error.strerror}", hint=hint, key=key) from error
     wanted = b"PRIVATE KEY-----" if key.endswith("key_file") else b"-----BEGIN CERTIFICATE-----"
     if wanted not in content:
         kind = "private key" if key.endswith("key_file") else "certificate"
-        raise InvalidConfig(f"{key}: {path} holds no {kind} in PEM form", hint="convert it with openssl", key=key)
+        raise InvalidConfig(
+            f"{key}: {path} contains no {kind} in PEM format", hint="convert the file to PEM with openssl", key=key
+        )
     return content
 
 
@@ -101,17 +103,19 @@ def load_identity(context: ssl.SSLContext, cert_file: str | Path, key_file: str 
         key = f"{prefix}key_file"
         if is_encrypted:
             raise InvalidConfig(
-                f"{key}: {key_file} is encrypted", hint="give an unencrypted key, readable by this user only", key=key
+                f"{key}: {key_file} is encrypted",
+                hint="provide an unencrypted key that only this user can read",
+                key=key,
             ) from error
         if getattr(error, "reason", None) == "KEY_VALUES_MISMATCH":
             raise InvalidConfig(
-                f"{key}: {key_file} is not the key of the certificate in {cert_file}",
-                hint="give the key that the certificate was made with",
+                f"{key}: {key_file} does not match the certificate in {cert_file}",
+                hint="provide the private key that the certificate was issued for",
                 key=key,
             ) from error
         raise InvalidConfig(
             f"{prefix}cert_file, {key}: {cert_file} and {key_file} cannot be used: {_words(error)}",
-            hint="look at them with `openssl x509 -text -in FILE` and `openssl pkey -check -in FILE`",
+            hint="inspect them with `openssl x509 -text -in FILE` and `openssl pkey -check -in FILE`",
         ) from error
 
 
@@ -128,7 +132,9 @@ def load_authorities(context: ssl.SSLContext, ca_file: str | Path, *, prefix: st
             context.load_verify_locations(cafile=path)
     except (ssl.SSLError, OSError) as error:
         raise InvalidConfig(
-            f"{key}: {ca_file} cannot be used: {_words(error)}", hint="it must hold certificates in PEM form", key=key
+            f"{key}: {ca_file} cannot be used: {_words(error)}",
+            hint="the file must contain certificates in PEM format",
+            key=key,
         ) from error
 
 
@@ -209,7 +215,11 @@ async def diagnose(endpoint: Endpoint, tls: Tls | None) -> TlsHandshakeFailed | 
         return None
     try:
         if tls is None:
-            return _failed(endpoint, PEER_SPEAKS_TLS, hint="give it: tls=..., or --tls-ca FILE on the command line")
+            return _failed(
+                endpoint,
+                PEER_SPEAKS_TLS,
+                hint="enable TLS with tls=... in Python, or --tls-ca FILE on the command line",
+            )
         async with asyncio.timeout(DIAGNOSIS_TIMEOUT_S):
             is_closed = not await reader.read(1)
     except TimeoutError:

@@ -304,7 +304,7 @@ class SimulatedDisk:
         directory, old_name = self._parent(old)
         new_directory, new_name = self._parent(new)
         if directory is not new_directory:
-            raise OSError(errno.EXDEV, "a rename stays in its directory", new)
+            raise OSError(errno.EXDEV, "a rename must stay within one directory", new)
         node = directory.volatile.get(old_name)
         if node is None:
             raise _not_found(old)

@@ -99,7 +99,7 @@ def whole_batches(data: bytes) -> list[BatchHeader]:
         headers.append(header)
         end = position + header.size_bytes
     if not headers or end != len(data):
-        raise CorruptMessage("an append is whole batches", size_bytes=len(data), whole_bytes=end)
+        raise CorruptMessage("an append must consist of whole batches", size_bytes=len(data), whole_bytes=end)
     return headers
 
 
@@ -109,8 +109,8 @@ def misplacement(header: BatchHeader, expected_offset: int, *, allow_gaps: bool)
     if base_offset == expected_offset or (allow_gaps and base_offset > expected_offset):
         return None
     if base_offset < expected_offset:
-        return f"offset {base_offset} comes after {expected_offset - 1}"
-    return f"offset {base_offset} where {expected_offset} is due"
+        return f"offset {base_offset} is out of order: it follows offset {expected_offset - 1}"
+    return f"found offset {base_offset}, expected {expected_offset}"
 
 
 def wrong_epoch(header: BatchHeader, epochs: LeaderEpochHistory) -> str | None:
@@ -121,7 +121,7 @@ def wrong_epoch(header: BatchHeader, epochs: LeaderEpochHistory) -> str | None:
     known = epochs.epoch_at(header.last_offset)
     if known is None or known == header.leader_epoch:
         return None
-    return f"offset {header.base_offset} is of leader epoch {header.leader_epoch}, the history says {known}"
+    return f"offset {header.base_offset} has leader epoch {header.leader_epoch}, but the epoch history has {known}"
 
 
 def pass_sound(
@@ -250,9 +250,9 @@ class BatchScan:
 
     def _check(self, chunk: memoryview, position: int, header: BatchHeader) -> str | None:
         if position + header.size_bytes > len(chunk):
-            return f"a batch of {header.size_bytes} bytes is cut short"
+            return f"a batch of {header.size_bytes} bytes is truncated"
         if self._verify and not check_crc(chunk, position, header):
-            return "a batch fails its checksum"
+            return "a batch has an invalid checksum"
         problem = misplacement(header, self.expected_offset, allow_gaps=self._allow_gaps and not self._is_indexed)
         self._is_indexed = False
         if problem is None and self._epochs is not None and header.base_offset < self._epochs_below:

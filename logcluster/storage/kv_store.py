@@ -127,7 +127,9 @@ class RocksKeyValueStore:
             try:
                 self._open(PosixFilesystem(), str(directory), on_failure)
             except BlockingIOError as error:
-                raise StorageFailure(f"another process uses the store in {directory}", directory=directory) from error
+                raise StorageFailure(
+                    f"another process is using the store in {directory}", directory=directory
+                ) from error
             except StorageFailure:
                 raise
             except Exception as error:
@@ -264,7 +266,7 @@ class MemoryKeyValueStore:
         self._check_open()
         if self._writes_before_failure is not None:
             if self._writes_before_failure == 0:
-                raise StorageFailure("a write failed on purpose")
+                raise StorageFailure("injected write failure")
             self._writes_before_failure -= 1
         self._apply(batch)
         self._unsynced.append(batch)

@@ -184,8 +184,10 @@ class PartitionLog:
 
         Raises: InvariantViolation: one does not hold.
         """
-        invariant(self.log_start_offset <= self.log_end_offset, "the log starts before it ends")
-        invariant(self.flushed_offset <= self.log_end_offset, "what is flushed was appended")
+        invariant(
+            self.log_start_offset <= self.log_end_offset, "the log start offset must not exceed the log end offset"
+        )
+        invariant(self.flushed_offset <= self.log_end_offset, "the flushed offset must not exceed the log end offset")
         self._segments.check(log_start_offset=self.log_start_offset, log_end_offset=self.log_end_offset)
         self._history.check(log_end_offset=self.log_end_offset)
 
@@ -341,7 +343,7 @@ class PartitionLog:
         first, start_offset = headers[0], self.log_start_offset
         invariant(
             not self.size_bytes and first.base_offset < start_offset == self.log_end_offset <= first.last_offset,
-            "only an empty log begins below its start",
+            "only an empty log may accept a batch that spans its start offset",
             base_offset=first.base_offset,
             log=repr(self),
         )
@@ -357,7 +359,9 @@ class PartitionLog:
 
     def _check_gap(self, base_offset: int, expected: int, *, allow_gap: bool) -> None:
         if base_offset < expected or not allow_gap:
-            raise InvariantViolation("an append continues the log", base_offset=base_offset, expected=expected)
+            raise InvariantViolation(
+                "an append must continue at the log end offset", base_offset=base_offset, expected=expected
+            )
         if not self._history.has_gaps:
             probe("storage.log.first_gap")
             self.files.allow_gaps()
@@ -590,7 +594,7 @@ class PartitionLog:
         try:
             if clean:
                 self._health.check_usable()
-                invariant(self.files.in_flight is None, "no flush is under way when a log is closed", log=repr(self))
+                invariant(self.files.in_flight is None, "a log must not be closed during a flush", log=repr(self))
                 self._health.on_disk(partial(self.files.finish, is_small=self.is_small))
                 self.flushed_offset = self.log_end_offset
         finally:

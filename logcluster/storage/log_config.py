@@ -52,6 +52,6 @@ class LogConfig:
     def __post_init__(self) -> None:
         for name in ("segment_bytes", "segment_batches_max", "segment_ms", "max_message_bytes", "index_interval_bytes"):
             if getattr(self, name) < 1:
-                raise ValueError(f"{name} is at least 1")
+                raise ValueError(f"{name} must be at least 1")
         if self.max_message_bytes > BATCH_SIZE_BYTES_MAX:
-            raise ValueError(f"max_message_bytes is at most {BATCH_SIZE_BYTES_MAX}")
+            raise ValueError(f"max_message_bytes must be at most {BATCH_SIZE_BYTES_MAX}")

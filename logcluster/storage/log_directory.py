@@ -44,8 +44,8 @@ def lock_directory(filesystem: Filesystem, directory: str) -> DirectoryLock:
         return filesystem.lock(join(directory, LOCK_FILE))
     except BlockingIOError as error:
         raise StorageFailure(
-            f"another process uses {directory}",
-            hint="stop it, or give this node a `data.dir` of its own",
+            f"another process is using {directory}",
+            hint="stop that process, or give this node its own `data.dir`",
             path=directory,
         ) from error
 
@@ -64,7 +64,7 @@ def identify_directory(
     except CorruptLog as error:
         raise StorageFailure(
             f"{directory}/{IDENTITY_FILE} is damaged",
-            hint="restore it from the other log directories' or a backup; its data is not touched",
+            hint="restore the file from a backup of this directory; the data was not modified",
             path=directory,
         ) from error
     if content is None:
@@ -75,15 +75,16 @@ def identify_directory(
     identity = LogDirectoryIdentity.from_content(content)
     if identity.cluster_id != cluster_id:
         raise InconsistentClusterId(
-            f"{directory} belongs to cluster {identity.cluster_id}, this node to cluster {cluster_id}",
+            f"{directory} belongs to cluster {identity.cluster_id}, but this node is configured for cluster "
+            f"{cluster_id}",
             path=directory,
             found=identity.cluster_id,
             expected=cluster_id,
         )
     if identity.node_id != node_id:
         raise InconsistentClusterId(
-            f"{directory} belongs to node {identity.node_id}, this is node {node_id}",
-            hint="give each node a `data.dir` of its own, or set the `node.id` it was created with",
+            f"{directory} belongs to node {identity.node_id}, but this is node {node_id}",
+            hint="give each node its own `data.dir`, or set the `node.id` that the directory was created with",
             path=directory,
             found=identity.node_id,
             expected=node_id,

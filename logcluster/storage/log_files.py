@@ -208,7 +208,7 @@ class LogFiles:
 
     def end_flush(self, pending: PendingFlush) -> None:
         """Take back what `pending` had to postpone, and close the files that only it used."""
-        invariant(pending is self.in_flight, "a flush is completed once", directory=self._directories[0])
+        invariant(pending is self.in_flight, "a flush must be completed only once", directory=self._directories[0])
         self.in_flight = None
         self._history.wrote(pending.small_files, is_postponed=pending.is_postponed)
         if pending.is_postponed:

@@ -77,7 +77,7 @@ def storage_failure(error: OSError, path: str) -> StorageFailure:
         probe("storage.disk.full")
     hints = {
         errno.ENOSPC: "the disk is full: free space, then restart the broker",
-        errno.EDQUOT: "the disk quota is used up: raise it, then restart the broker",
+        errno.EDQUOT: "the disk quota is exceeded: raise it, then restart the broker",
         errno.EROFS: "the filesystem is read-only: check the disk, remount it, then restart the broker",
         errno.EACCES: "check the owner and the permissions of the directory",
         errno.EMFILE: "too many open files: raise `ulimit -n`, then restart the broker",

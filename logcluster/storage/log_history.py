@@ -86,7 +86,7 @@ class LogHistory:
     def assign(self, leader_epoch: int, start_offset: int) -> None:
         """Note that `leader_epoch` writes from `start_offset` on."""
         if leader_epoch < 0:
-            raise InvariantViolation("a stored batch carries its leader epoch", leader_epoch=leader_epoch)
+            raise InvariantViolation("a stored batch must have a leader epoch", leader_epoch=leader_epoch)
         # Going back to an older epoch changes the history too: its owner has dropped one that wrote nothing.
         if self.epochs.assign(leader_epoch, start_offset) or leader_epoch < self.latest_epoch:
             self.stale_files[LEADER_EPOCHS_FILE] = None
@@ -144,8 +144,8 @@ class LogHistory:
         self.epochs.check()
         latest = self.epochs.latest_entry
         if latest is not None:
-            invariant(latest.start_offset <= log_end_offset, "no epoch starts beyond the log end", entry=latest)
-            invariant(latest.leader_epoch == self.latest_epoch, "the newest epoch is cached", entry=latest)
+            invariant(latest.start_offset <= log_end_offset, "an epoch must not start beyond the log end", entry=latest)
+            invariant(latest.leader_epoch == self.latest_epoch, "the newest epoch must be cached", entry=latest)
 
     def _changed(self) -> None:
         self.latest_epoch = -1 if self.epochs.latest is None else self.epochs.latest

@@ -548,7 +548,7 @@ class LogManager:
         """
         if self._is_closed:
             return False
-        invariant(not clean or broker_epoch is not None, "a clean shutdown names its broker epoch")
+        invariant(not clean or broker_epoch is not None, "a clean shutdown requires a broker epoch")
         is_clean = clean and self.failure is None
         try:
             for log in list(self.logs()):
@@ -576,7 +576,7 @@ class LogManager:
 
 def _metadata_of(name: str) -> PartitionMetadata:
     metadata = PartitionMetadata.from_directory_name(name)
-    invariant(metadata is not None, "the name is that of a partition's directory", name=name)
+    invariant(metadata is not None, "the name must be that of a partition directory", name=name)
     assert metadata is not None
     return metadata
 

@@ -132,7 +132,7 @@ def _read_segment(
 
 
 def _damage(chunk: memoryview, cursor: int, header: BatchHeader) -> str | None:
-    return None if check_crc(chunk, cursor, header) else "a batch fails its checksum"
+    return None if check_crc(chunk, cursor, header) else "a batch has an invalid checksum"
 
 
 def _first_size_bytes(segment: Segment, position: int, size_bytes_max: int) -> int:
@@ -177,7 +177,7 @@ def _read_batch(
     wanted = max(header.size_bytes, size_bytes_max)
     chunk = memoryview(file.read_at(position, min(wanted, end_position - position)))
     if header.size_bytes > len(chunk):
-        raise segment.damaged(position, "a batch is cut short")
+        raise segment.damaged(position, "a batch is truncated")
     return header, chunk
 
 

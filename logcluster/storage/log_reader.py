@@ -120,7 +120,7 @@ class LogReader:
                 probe("storage.damage.found_by_reader")
                 self._health.fail(error)
                 raise
-        raise OffsetNotAvailable(f"the log in {self._directory} is being cut or cleaned")
+        raise OffsetNotAvailable(f"the log in {self._directory} is being truncated or cleaned")
 
     def _read_failed(self, error: OSError) -> LogClusterError:
         """What an unreadable file means: the replica steps aside, as for any damage; the directory goes on."""

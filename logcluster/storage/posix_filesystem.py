@@ -142,7 +142,7 @@ class PosixFilesystem:
 
     def rename(self, old: str, new: str) -> None:
         if os.path.dirname(old) != os.path.dirname(new):
-            raise OSError(errno.EXDEV, "a rename stays in its directory", new)
+            raise OSError(errno.EXDEV, "a rename must stay within one directory", new)
         os.rename(old, new)
 
     def remove(self, path: str) -> None:

@@ -72,9 +72,11 @@ class RaftStore:
         last_term = entries[-1].term if entries else base_term
         last_index = base_index + len(entries)
         if last_term > hard_state.term:
-            raise CorruptLog("the stored term is older than the log", term=hard_state.term, last_term=last_term)
+            raise CorruptLog(
+                "the stored term is older than the last term in the log", term=hard_state.term, last_term=last_term
+            )
         if base_index > 0 and (snapshot is None or not base_index <= snapshot.index <= last_index):
-            raise CorruptLog("no snapshot covers the beginning of the log", base_index=base_index)
+            raise CorruptLog("no snapshot covers the start of the log", base_index=base_index)
         return PersistedState(
             hard_state=hard_state,
             snapshot=snapshot,
@@ -175,7 +177,7 @@ class RaftStore:
             index = _INDEX.unpack_from(key, prefix_size)[0]
             term, kind = _ENTRY.unpack_from(value)
             if index != last_index + 1 or term < last_term:
-                raise CorruptLog("the quorum's log has a gap or goes back in time", index=index, after=last_index)
+                raise CorruptLog("the quorum's log has a gap or a decreasing term", index=index, after=last_index)
             entries.append(Entry(index=index, term=term, kind=EntryKind(kind), payload=value[_ENTRY.size :]))
             last_index, last_term = index, term
         return tuple(entries)

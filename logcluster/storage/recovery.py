@@ -160,7 +160,7 @@ class LogRecovery:
         stored = PartitionMetadata.from_content(content)
         expected = self._log.metadata
         if (stored.topic_partition, stored.topic_id) != (expected.topic_partition, expected.topic_id):
-            raise self._corrupt(f"it holds {stored.directory_name}, not {expected.directory_name}", 0, 0)
+            raise self._corrupt(f"the directory contains {stored.directory_name}, not {expected.directory_name}", 0, 0)
         self._log.metadata = stored
 
     def _list_segments(self) -> list[int]:
@@ -308,19 +308,19 @@ class LogRecovery:
         problem = scan.problem or f"offset {next_offset} is missing"
         if self._context.is_clean:
             probe("storage.damage.after_clean_shutdown")
-            raise self._corrupt(f"after a clean shutdown, {problem}", next_offset, scan.position)
+            raise self._corrupt(f"{problem}, although the shutdown was clean", next_offset, scan.position)
         recovery_point = self._context.recovery_point
         if next_offset < (recovery_point or 0):
             probe("storage.damage.below_recovery_point")
-            raise self._corrupt(f"below the recovery point, {problem}", next_offset, scan.position)
+            raise self._corrupt(f"{problem}, below the recovery point", next_offset, scan.position)
         if recovery_point is not None and self._context.may_have_lost_unsynced:
             return
         if any(self._has_batches(base_offset) for base_offset in following):
-            raise self._corrupt(f"before later segments, {problem}", next_offset, scan.position)
+            raise self._corrupt(f"{problem}, and later segments contain data", next_offset, scan.position)
         found = find_batch_after(file, position=scan.position, end_position=file_size_bytes, offset_min=next_offset)
         if found is not None:
             probe("storage.damage.before_sound_batch")
-            raise self._corrupt(f"before a sound batch at byte {found}, {problem}", next_offset, scan.position)
+            raise self._corrupt(f"{problem}, and a valid batch follows at byte {found}", next_offset, scan.position)
 
     def _has_batches(self, base_offset: int) -> bool:
         file = Segment(self._filesystem, self._directory, base_offset).open_for_append()

@@ -107,7 +107,9 @@ def follow_batches(data: bytes, next_sequence: int | None) -> BatchesEnd:
         if len(record.head) >= _BATCH.size:
             sequence, count = _BATCH.unpack_from(record.head)
             if next_sequence is not None and sequence > next_sequence:
-                problem = f"the changes {next_sequence} to {sequence - 1} are missing before byte {record.position}"
+                problem = (
+                    f"sequence numbers {next_sequence} to {sequence - 1} are missing before byte {record.position}"
+                )
                 return BatchesEnd(end, next_sequence, problem)
             next_sequence = sequence + count
         end = record.end_position
@@ -122,9 +124,9 @@ def find_damage(data: bytes, end: int, next_sequence: int | None = None) -> str 
     """
     later = find_record(data, end, sequence_min=None if next_sequence is None else next_sequence + 1)
     if later is not None:
-        return f"the record at byte {end} is bad, and a later one at byte {later} is sound"
+        return f"the record at byte {end} is corrupt, and a valid record follows at byte {later}"
     if end < len(data) and not _lacks_sectors(data, end) and not _lacks_end(data, end):
-        return f"the record at byte {end} is on the disk to its end, and bad"
+        return f"the record at byte {end} was written completely, but is corrupt"
     return None
 
 

@@ -31,8 +31,8 @@ LOCK_FILE: Final = "store.lock"
 _MARK: Final = struct.Struct(">QI")
 _SEQUENCE: Final = struct.Struct(">Q")
 _HINT: Final = (
-    "look for errors of the disk in the kernel's log; put back the directory as it was after the node stopped for the "
-    "last time, no older copy, which would have forgotten promises (docs/operations.md, Disaster)"
+    "check the kernel log for disk errors; restore only a copy taken after the node last stopped, because an older "
+    "copy lacks acknowledged votes and entries (see docs/operations.md, Disaster recovery)"
 )
 
 
@@ -110,7 +110,7 @@ def recover(filesystem: Filesystem, directory: str, *, synced_sequence: int) -> 
         is_torn = is_torn or end.size_bytes < len(data)
     needed = max(synced_sequence, (next_sequence or 1) - 1)
     if found.last_sequence < needed:
-        problem = f"it ends with change {found.last_sequence}, and those up to {needed} were synced"
+        problem = f"the store ends at sequence number {found.last_sequence}, but was synced up to {needed}"
         raise _damaged(directory, problem)
     if is_torn:
         log.info("torn_write_dropped", directory=directory, last_sequence=found.last_sequence)

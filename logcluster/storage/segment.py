@@ -228,7 +228,12 @@ class Segment:
                 self._allocated_bytes = position
             raise
         noted_size_bytes = self._note_all(position, headers, config.index_interval_bytes)
-        invariant(noted_size_bytes == len(data), "the headers account for every byte", end=end, noted=noted_size_bytes)
+        invariant(
+            noted_size_bytes == len(data),
+            "the batch headers must account for every byte",
+            end=end,
+            noted=noted_size_bytes,
+        )
         for header in headers:
             if header.attributes & CONTROL_FLAG:
                 self._note_markers(data, headers)

@@ -42,7 +42,7 @@ class SegmentSet:
         segments = self.segments
         begin = segments.index(old[0]) if old else len(segments)
         end = begin + len(old)
-        invariant(segments[begin:end] == tuple(old), "what is replaced stands together", old=old, segments=segments)
+        invariant(segments[begin:end] == tuple(old), "replaced segments must be adjacent", old=old, segments=segments)
         self.segments = segments = (*segments[:begin], *new, *segments[end:])
         self.active = segments[-1] if segments else None
 
@@ -78,11 +78,11 @@ class SegmentSet:
             InvariantViolation: they do not.
         """
         expected = self.segments[0].base_offset if self.segments else log_end_offset
-        invariant(expected <= log_start_offset, "the first segment holds the log start")
+        invariant(expected <= log_start_offset, "the first segment must contain the log start")
         for segment in self.segments:
-            invariant(segment.base_offset == expected, "segments are contiguous", expected=expected, found=segment)
+            invariant(segment.base_offset == expected, "segments must be contiguous", expected=expected, found=segment)
             expected = segment.next_offset
-        invariant(expected == log_end_offset, "the last segment ends the log", expected=expected)
+        invariant(expected == log_end_offset, "the last segment must end at the log end", expected=expected)
 
     def __len__(self) -> int:
         return len(self.segments)

@@ -75,7 +75,7 @@ class ShardStore:
         if value is None:
             return None
         if len(value) != _POSITION.size:
-            raise StorageFailure("a coordinator's position is damaged", size_bytes=len(value))
+            raise StorageFailure("a coordinator's stored position is damaged", size_bytes=len(value))
         next_offset, leader_epoch, key_count = _POSITION.unpack(value)
         return ShardPosition(next_offset, None if leader_epoch == _NO_EPOCH else leader_epoch, key_count)
 

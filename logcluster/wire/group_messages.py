@@ -92,7 +92,7 @@ def assignment_from_message(message: pb.Assignment) -> frozenset[TopicIdPartitio
     for topic in message.topics:
         topic_id = _topic_id(topic.topic_id)
         if topic_id is None:
-            raise InvalidRequest("a partition of an assignment is named by topic id")
+            raise InvalidRequest("a partition in an assignment must be identified by topic ID")
         found.update(TopicIdPartition(topic_id, _partition(partition)) for partition in topic.partitions)
     return frozenset(found)
 
@@ -112,13 +112,13 @@ def _topic_id(data: bytes) -> TopicId | None:
     if not data:
         return None
     if len(data) != TOPIC_ID_SIZE_BYTES:
-        raise InvalidRequest(f"a topic id has {TOPIC_ID_SIZE_BYTES} bytes, not {len(data)}")
+        raise InvalidRequest(f"a topic ID must have {TOPIC_ID_SIZE_BYTES} bytes, not {len(data)}")
     return TopicId(data)
 
 
 def _partition(number: int) -> int:
     if number < 0:
-        raise InvalidRequest(f"there is no partition {number}")
+        raise InvalidRequest(f"invalid partition number {number}")
     return number
 
 

@@ -125,7 +125,7 @@ class GroupRecordCodec(RecordCodec[GroupStateRecord]):
                 sequence = int.from_bytes(rest, "big")
                 return EventRecord(group=group, sequence=sequence, value=_read(pb.EventValue, value, _event_value))
             case b"" | b"G" | b"O" | b"P" | b"E":
-                raise CorruptMessage("the key of a group's record has a wrong size", size_bytes=len(key))
+                raise CorruptMessage("the key of a group record has the wrong size", size_bytes=len(key))
             case _:
                 return None
 
@@ -147,7 +147,7 @@ def _text(data: bytes) -> str:
     try:
         return data.decode()
     except UnicodeDecodeError as error:
-        raise CorruptMessage("a name in the key of a group's record is no text") from error
+        raise CorruptMessage("a name in the key of a group record is not valid UTF-8") from error
 
 
 def _bytes(message: Message) -> bytes:
@@ -306,7 +306,7 @@ def _partitions(sets: Iterable[pb.PartitionSet]) -> Iterable[tuple[TopicIdPartit
         topic_id = TopicId(item.topic_id)
         epochs = item.assigned_epochs or [0] * len(item.partitions)
         if len(epochs) != len(item.partitions):
-            raise CorruptMessage("a group's record has partitions without epochs")
+            raise CorruptMessage("a group record has partitions without epochs")
         for partition, epoch in zip(item.partitions, epochs, strict=True):
             yield TopicIdPartition(topic_id, partition), epoch
 
@@ -340,7 +340,7 @@ def _current(value: CurrentValue) -> pb.CurrentValue:
 
 def _current_value(message: pb.CurrentValue) -> CurrentValue:
     if message.state not in MEMBER_STATES:
-        raise CorruptMessage(f"a member is in no state {message.state!r}")
+        raise CorruptMessage(f"a member has the unknown state {message.state!r}")
     return CurrentValue(
         member_epoch=message.member_epoch,
         previous_member_epoch=message.previous_member_epoch,

@@ -8,18 +8,21 @@ from __future__ import annotations
 from typing import Final
 
 _MEANINGS: Final = (
-    ("wrong version number", "the peer does not speak TLS, or no version that this side accepts"),
-    ("record layer failure", "the peer does not speak TLS, or no version that this side accepts"),
-    ("certificate required", "the peer wants a client certificate, and none was given"),
+    ("wrong version number", "the peer does not use TLS, or supports no TLS version that this side accepts"),
+    ("record layer failure", "the peer does not use TLS, or supports no TLS version that this side accepts"),
+    ("certificate required", "the peer requires a client certificate, but none was provided"),
     ("alert unknown ca", "the peer does not trust this side's certificate"),
-    ("alert bad certificate", "the peer refuses this side's certificate"),
-    ("alert certificate expired", "the peer says that this side's certificate has expired"),
-    ("alert handshake failure", "the peer refuses the handshake: it wants a client certificate, or other ciphers"),
-    ("hostname mismatch", "the peer's certificate is not for this host name"),
-    ("hostname verification", "the peer's certificate is not for this host name"),
-    ("ip address mismatch", "the peer's certificate is not for this address"),
+    ("alert bad certificate", "the peer rejected this side's certificate"),
+    ("alert certificate expired", "the peer reports that this side's certificate has expired"),
+    (
+        "alert handshake failure",
+        "the peer rejected the handshake: it requires a client certificate, or other cipher suites",
+    ),
+    ("hostname mismatch", "the peer's certificate is not valid for this host name"),
+    ("hostname verification", "the peer's certificate is not valid for this host name"),
+    ("ip address mismatch", "the peer's certificate is not valid for this address"),
     ("certificate has expired", "the peer's certificate has expired"),
-    ("certificate verify failed", "the peer's certificate is not signed by a trusted authority (ca_file)"),
+    ("certificate verify failed", "the peer's certificate is not signed by a trusted CA (ca_file)"),
 )
 """The first that fits; reasons stand before what they are reasons of."""
 _GRPC_SIGNS: Final = ("handshake failed", "verification check failed")

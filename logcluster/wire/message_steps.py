@@ -122,7 +122,7 @@ class MessageSteps:
         self._field_count += 1
         if self._field_count > MESSAGE_FIELDS_MAX:
             raise InvalidRequest(
-                f"a request has at most {MESSAGE_FIELDS_MAX} fields", field_count_max=MESSAGE_FIELDS_MAX
+                f"a request must not have more than {MESSAGE_FIELDS_MAX} fields", field_count_max=MESSAGE_FIELDS_MAX
             )
 
 
@@ -172,9 +172,9 @@ def next_field(data: memoryview, position: int, end: int) -> tuple[int, int, int
         elif kind == _FIXED32:
             after = position + 4
         else:
-            raise DecodeError("a field has a form that is not in use")
+            raise DecodeError("a field has an unsupported wire type")
     except IndexError as error:
-        raise DecodeError("a field is cut short") from error
+        raise DecodeError("a field is truncated") from error
     if after > end:
         raise DecodeError("a field is longer than its message")
     return tag >> 3, position, after
@@ -190,4 +190,4 @@ def _read_varint(data: memoryview, position: int) -> tuple[int, int]:
             return value, position
         shift += 7
         if shift > _VARINT_SHIFT_MAX:
-            raise DecodeError("a number has too many bytes")
+            raise DecodeError("a varint is too long")

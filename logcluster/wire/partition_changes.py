@@ -55,7 +55,7 @@ def changes_from_pb(message: pb.PartitionChangesRecord) -> Iterator[PartitionCha
     in_sync, counts = tuple(message.in_sync_replicas), message.in_sync_counts
     fields = (message.partitions, message.leader_ids, message.leader_epochs, message.partition_epochs)
     if any(len(field) != len(counts) for field in fields) or min(counts, default=0) < 0 or sum(counts) != len(in_sync):
-        raise CorruptLog("a record of many changes has fields of different lengths")
+        raise CorruptLog("a bulk change record has fields of different lengths")
     bounds = pairwise(accumulate(counts, initial=0))
     for partition, leader_id, leader_epoch, partition_epoch, (start, end) in zip(*fields, bounds, strict=True):
         yield PartitionChangeRecord(

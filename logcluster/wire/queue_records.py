@@ -57,7 +57,7 @@ class QueueRecordCodec(RecordCodec[QueueRecord]):
         except DecodeError as error:
             raise CorruptMessage("the state of a queue cannot be read") from error
         if not kind:
-            raise CorruptMessage("the key of a queue's record ends too early", size_bytes=len(key))
+            raise CorruptMessage("the key of a queue record is truncated", size_bytes=len(key))
         return None
 
     def live_marks(self, entity: str) -> tuple[bytes, ...]:

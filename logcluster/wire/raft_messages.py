@@ -37,7 +37,7 @@ def directory_from_pb(raw: bytes) -> bytes:
     if not raw:
         return ANY_DIRECTORY
     if len(raw) != len(ANY_DIRECTORY):
-        raise InvalidRequest("a directory id has 16 bytes", size_bytes=len(raw))
+        raise InvalidRequest("a directory ID must have 16 bytes", size_bytes=len(raw))
     return raw
 
 
@@ -85,7 +85,7 @@ def vote_request_to_pb(request: VoteRequest, *, cluster_id: str) -> raft_pb2.Vot
 def vote_request_from_pb(message: raft_pb2.VoteRequest) -> VoteRequest:
     """Read a vote request."""
     if message.term < 1 or message.last_log_index < 0 or message.last_log_term < 0:
-        raise InvalidRequest("a vote request names a term and the end of a log", term=message.term)
+        raise InvalidRequest("a vote request must have a valid term and log position", term=message.term)
     return VoteRequest(
         term=message.term,
         candidate=VoterId(message.candidate_id, directory_from_pb(message.candidate_directory_id)),
@@ -144,13 +144,15 @@ def append_request_to_pb(request: AppendRequest, *, cluster_id: str) -> raft_pb2
 def append_request_from_pb(message: raft_pb2.AppendEntriesRequest) -> AppendRequest:
     """Read an append request, whose entries follow one another up to its term."""
     if message.term < 1 or message.prev_log_index < 0 or message.commit_index < 0:
-        raise InvalidRequest("an append request names a term and a place in the log", term=message.term)
+        raise InvalidRequest("an append request must have a valid term and log position", term=message.term)
     entries: list[Entry] = []
     index, term = message.prev_log_index, message.prev_log_term
     for raw in message.entries:
         index += 1
         if raw.index != index or not term <= raw.term <= message.term or raw.kind not in (1, 2, 3):
-            raise InvalidRequest("entries do not follow one another", index=raw.index, term=raw.term)
+            raise InvalidRequest(
+                "entries must be consecutive, with valid terms and kinds", index=raw.index, term=raw.term
+            )
         term = raw.term
         entries.append(Entry(index=index, term=term, kind=EntryKind(raw.kind), payload=raw.payload))
     return AppendRequest(
@@ -244,7 +246,7 @@ def census_response_to_pb(response: CensusResponse) -> raft_pb2.CensusResponse:
 def census_response_from_pb(message: raft_pb2.CensusResponse) -> CensusResponse:
     """Read an answer to the census, which shows a disk."""
     if message.term < 0:
-        raise InvalidRequest("an answer to the census names a term", term=message.term)
+        raise InvalidRequest("a census response must have a valid term", term=message.term)
     return CensusResponse(
         term=message.term,
         boot_id=message.boot_id,
@@ -256,7 +258,7 @@ def census_response_from_pb(message: raft_pb2.CensusResponse) -> CensusResponse:
 def _known_disk(node_id: int, raw_directory_id: bytes) -> VoterId:
     voter_id = VoterId(node_id, directory_from_pb(raw_directory_id))
     if voter_id.directory_id == ANY_DIRECTORY:
-        raise InvalidRequest("a node in the census shows its disk", node_id=node_id)
+        raise InvalidRequest("a census message must have the node's directory ID", node_id=node_id)
     return voter_id
 
 
@@ -267,5 +269,5 @@ def _voter_ids_to_pb(voters: Iterable[VoterId]) -> raft_pb2.VoterSet:
 def _voter_ids_from_pb(message: raft_pb2.VoterSet) -> tuple[VoterId, ...]:
     voters = voters_from_pb(message)
     if len(voters) > VOTERS_MAX or len({voter.node_id for voter in voters}) != len(voters):
-        raise InvalidRequest("not a voter set", voters=len(voters))
+        raise InvalidRequest("invalid voter set", voters=len(voters))
     return tuple(voter.voter_id for voter in voters)

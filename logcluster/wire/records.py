@@ -83,7 +83,9 @@ def _written(records: Iterable[MetadataRecord], feature_level: int) -> list[pb.M
             continue
         for record in some:
             if level_needed(record) > feature_level:
-                raise InvariantViolation("a record waits for its level", record=record, feature_level=feature_level)
+                raise InvariantViolation(
+                    "a record must not be written below its feature level", record=record, feature_level=feature_level
+                )
             messages.append(record_to_pb(record))
     return messages
 
@@ -239,13 +241,13 @@ def decode_snapshot(
 def _check_version(version: int, feature_level_max: int) -> None:
     if version > feature_level_max:
         raise UnsupportedVersion(
-            "this version of logcluster is too old for its cluster: it knows feature level "
-            f"{feature_level_max}, and the cluster has been raised to {version}",
-            hint="start the version that the other nodes run",
+            f"this version of logcluster is too old for its cluster: it supports feature level {feature_level_max}, "
+            f"but the cluster is at level {version}",
+            hint="upgrade this node to the version that the other nodes run",
             feature_level=version,
         )
     if version < 1:
-        raise CorruptLog("metadata without a version", version=version)
+        raise CorruptLog("the metadata has no version", version=version)
 
 
 def _leader_to_pb(leader_id: int | None) -> int:
@@ -352,7 +354,7 @@ def _small_record_to_pb(record: MetadataRecord) -> pb.MetadataRecord:
         case NoOpRecord():
             return pb.MetadataRecord(no_op=pb.NoOpRecord())
         case _:
-            raise UnsupportedVersion(f"{type(record).__name__} has no message")
+            raise UnsupportedVersion(f"{type(record).__name__} has no protobuf encoding")
 
 
 def _partition_from_pb(message: pb.PartitionRecord) -> PartitionRecord:
@@ -449,5 +451,5 @@ def record_from_pb(message: pb.MetadataRecord) -> MetadataRecord:
     """
     kind = message.WhichOneof("record")
     if kind is None:
-        raise CorruptLog("a metadata record of unknown kind", hint="upgrade this node")
+        raise CorruptLog("a metadata record has an unknown type", hint="upgrade this node")
     return _FROM_PB[kind](getattr(message, kind))

@@ -61,7 +61,7 @@ def decode_data(payload: Buffer) -> list[PartitionNews]:
     """
     end = len(payload)
     if end < _DATA.size:
-        raise ValueError("a message of a replica stream is cut off")
+        raise ValueError("a replica stream message is truncated")
     _, count = _DATA.unpack_from(payload)
     position = _DATA.size
     source = payload if type(payload) is bytes else memoryview(payload)  # so that large batches are copied once
@@ -69,12 +69,12 @@ def decode_data(payload: Buffer) -> list[PartitionNews]:
     for _ in range(count):
         start = position + _PARTITION.size
         if start > end:
-            raise ValueError("a message of a replica stream is cut off")
+            raise ValueError("a replica stream message is truncated")
         handle, high_watermark, log_start_offset, log_end_offset, size = _PARTITION.unpack_from(payload, position)
         position = start + size
         partitions.append((handle, bytes(source[start:position]), high_watermark, log_start_offset, log_end_offset))
     if position != end:
-        raise ValueError("a message of a replica stream has another size than it says")
+        raise ValueError("the size of a replica stream message does not match its header")
     return partitions
 
 
@@ -91,7 +91,7 @@ def decode_reports(payload: Buffer) -> Reports:
         ValueError: it is damaged.
     """
     if len(payload) < _REPORTS.size or (len(payload) - _REPORTS.size) % _PROGRESS.size:
-        raise ValueError("a report on a replica stream has an impossible size")
+        raise ValueError("a replica stream report has an invalid size")
     _, credit_bytes = _REPORTS.unpack_from(payload)
     return Reports(list(_PROGRESS.iter_unpack(memoryview(payload)[_REPORTS.size :])), credit_bytes)
 

@@ -139,7 +139,7 @@ def known(kind: type[Value], number: int, what: str) -> Value:
         return kind(number)
     except ValueError:
         named = ", ".join(value.name for value in kind)
-        raise InvalidRequest(f"this version knows no {what} {number}", hint=f"use one of {named}") from None
+        raise InvalidRequest(f"this version does not support {what} {number}", hint=f"use one of {named}") from None
 
 
 def _known_or_any(kind: type[Value], number: int, what: str) -> Value | None:

@@ -45,7 +45,7 @@ def rights_record_to_pb(record: RightsRecord) -> pb.MetadataRecord:
                 )
             )
         case _:
-            raise UnsupportedVersion(f"{type(record).__name__} has no message")
+            raise UnsupportedVersion(f"{type(record).__name__} has no protobuf encoding")
 
 
 def _user_to_pb(user: User) -> pb.UserRecord:

@@ -63,7 +63,7 @@ class ScheduleRecordCodec(RecordCodec[TimelineRecord]):
         name, rest = self.split(key)
         kind, place = rest[:1], rest[1:]
         if kind in (_SCHEDULED, _END) and len(place) != KEY_SIZE_BYTES:
-            raise CorruptMessage("the key of a scheduled record has another length", size_bytes=len(key))
+            raise CorruptMessage("the key of a scheduled record has the wrong length", size_bytes=len(key))
         if kind == _SCHEDULED:
             return ScheduledRecord(name, place, value)
         if kind == _END:

@@ -24,11 +24,11 @@ def transaction_from_message(message: pb.TransactionIdentity) -> TransactionIden
         InvalidRequest: there can be no such transaction.
     """
     if not message.transactional_id:
-        raise InvalidRequest("a transaction is named by its transactional id, too")
+        raise InvalidRequest("the transactional ID is required")
     if message.producer_id < 0 or not 0 <= message.producer_epoch <= TRANSACTION_EPOCH_MAX:
         raise InvalidRequest(
-            f"producer id {message.producer_id} with epoch {message.producer_epoch} has no transactions",
-            hint="use what InitTransactions or EndTransaction answered last",
+            f"producer ID {message.producer_id} with epoch {message.producer_epoch} is not valid for a transaction",
+            hint="use the producer ID and epoch from the latest InitTransactions or EndTransaction response",
         )
     return TransactionIdentity(message.transactional_id, message.producer_id, message.producer_epoch)
 

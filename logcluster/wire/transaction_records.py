@@ -73,7 +73,7 @@ class TransactionRecordCodec(RecordCodec[TransactionRecord]):
         if kind == _CONTENT:
             return ContentRecord(name, value)
         if not kind:
-            raise CorruptMessage("the key of a transactional id's record ends too early", size_bytes=len(key))
+            raise CorruptMessage("the key of a transaction record is truncated", size_bytes=len(key))
         return None
 
     def live_marks(self, entity: str) -> tuple[bytes, ...]:

@@ -147,7 +147,7 @@ async def test_calls_are_of_whom_the_connection_proved_to_be(cluster):
 async def test_a_wrong_password_fails_all_calls_at_once_and_says_so(cluster):
     stub = cluster.stub(await cluster.serve(), PasswordCredentials("alice", "wrong and secret"))
     for _ in range(2):
-        with pytest.raises(errors.AuthenticationFailed, match="wrong user or password") as caught:
+        with pytest.raises(errors.AuthenticationFailed, match="invalid user name or password") as caught:
             await call(stub)
         assert "logcluster user passwd" in caught.value.hint and "secret" not in repr(caught.value)
     with pytest.raises(grpc.aio.AioRpcError):  # nor does anybody wait for better days
@@ -157,7 +157,7 @@ async def test_a_wrong_password_fails_all_calls_at_once_and_says_so(cluster):
 
 async def test_a_server_without_users_in_its_program_is_named_as_such(cluster):
     endpoint = await cluster.serve(with_authentication=False)
-    with pytest.raises(errors.AuthenticationFailed, match="does not know users"):
+    with pytest.raises(errors.AuthenticationFailed, match="does not support authentication"):
         await call(cluster.stub(endpoint, PasswordCredentials("alice", "secret")))
     optional = PasswordCredentials(NODE_USER, SECRET, is_optional=True)
     await call(cluster.stub(endpoint, optional))

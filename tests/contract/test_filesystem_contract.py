@@ -141,7 +141,7 @@ def test_rename_stays_in_its_directory(place: Place) -> None:
     filesystem, root = place
     filesystem.make_dir(f"{root}/d")
     filesystem.open(f"{root}/f", create=True).close()
-    with pytest.raises(OSError, match="stays") as failure:
+    with pytest.raises(OSError, match="must stay") as failure:
         filesystem.rename(f"{root}/f", f"{root}/d/f")
     assert failure.value.errno == errno.EXDEV
 

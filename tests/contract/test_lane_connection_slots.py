@@ -66,7 +66,7 @@ async def test_a_client_without_a_place_is_told_so_and_may_come_again(
         for _ in range(3):
             with pytest.raises(AioRpcError) as caught:
                 await late.Unary(EchoRequest(), timeout=10)
-            assert refusal(caught.value).message == "the server has its 1 connections"
+            assert refusal(caught.value).message == "the server refused the connection: connection limit of 1 reached"
         lane.clock.ahead_ms = server_module.REFUSALS_TOLD_INTERVAL_MS
         with pytest.raises(AioRpcError):
             await late.Unary(EchoRequest(), timeout=10)
@@ -95,7 +95,9 @@ async def test_a_refused_client_leaves_the_server_alone_for_a_while(lane: Carrie
 async def test_calls_that_waited_for_the_same_connection_are_all_refused(lane: Carrier) -> None:
     late = lane.stub(await full_server(lane))
     outcomes = await asyncio.gather(*(late.Unary(EchoRequest(), timeout=10) for _ in range(5)), return_exceptions=True)
-    assert {refusal(outcome).message for outcome in outcomes} == {"the server has its 1 connections"}
+    assert {refusal(outcome).message for outcome in outcomes} == {
+        "the server refused the connection: connection limit of 1 reached"
+    }
 
 
 async def test_a_node_gets_in_where_clients_do_not(lane: Carrier) -> None:

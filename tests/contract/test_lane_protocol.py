@@ -160,7 +160,7 @@ async def test_a_port_that_is_no_lane_gives_a_clear_error_fast(lane: Carrier, an
         with pytest.raises(AioRpcError) as caught:
             await asyncio.wait_for(lane.stub(endpoint).Unary(EchoRequest()), 2)
         assert caught.value.code() is StatusCode.UNAVAILABLE
-        assert "does not speak the lane" in str(caught.value.details())
+        assert "does not use the lane" in str(caught.value.details())
         assert not is_connection_refused(caught.value)
         assert error_from_rpc(caught.value).definite
         await lane.channels.pop().close()
@@ -273,7 +273,7 @@ async def test_a_caller_that_does_not_read_its_answers_cannot_fill_the_server(la
 
 async def test_metadata_with_upper_case_keys_is_refused_here(lane: Carrier) -> None:
     stub = lane.stub(await lane.serve())
-    with pytest.raises(ValueError, match="lower-case"):
+    with pytest.raises(ValueError, match="lowercase"):
         stub.Unary(EchoRequest(), metadata=(("Bad", "x"),))
 
 

@@ -99,14 +99,14 @@ async def test_a_peer_that_is_not_trusted_is_no_reason_for_plain_text(carrier, c
     endpoint = await serve(carrier, LaneServer(clock=CLOCK, ssl=server_tls, network=network))
 
     channel = LaneChannel(endpoint, clock=CLOCK, ssl=ssl.create_default_context(), network=network)
-    with pytest.raises(grpc.aio.AioRpcError, match="not signed by a trusted authority"):
+    with pytest.raises(grpc.aio.AioRpcError, match="not signed by a trusted CA"):
         await echo(carrier, channel, b"a")
     assert plain_callers.total == 0
 
 
 async def test_without_the_setting_nobody_falls_back(carrier, contexts):
     endpoint = await serve(carrier, LaneServer(clock=CLOCK))
-    with pytest.raises(grpc.aio.AioRpcError, match="does not speak TLS"):
+    with pytest.raises(grpc.aio.AioRpcError, match="does not use TLS"):
         await echo(carrier, LaneChannel(endpoint, clock=CLOCK, ssl=contexts[1], network=TcpNetwork()), b"a")
 
 

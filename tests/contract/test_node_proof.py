@@ -77,7 +77,7 @@ async def test_only_who_knows_the_secret_takes_a_place_of_nodes(lane: Carrier) -
     await lane.stub(endpoint).Unary(EchoRequest(), timeout=10)
 
     for secrets in ((), (ANOTHER,)):
-        with pytest.raises(errors.BrokerNotAvailable, match="has its 1 connections"):
+        with pytest.raises(errors.BrokerNotAvailable, match="connection limit of 1 reached"):
             await ask(lane, endpoint, *secrets)
     await ask(lane, endpoint, SECRET)
     assert lane.servers[0].places.clients == 1

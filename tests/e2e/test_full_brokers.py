@@ -82,7 +82,7 @@ async def test_clients_are_told_and_brokers_come_back() -> None:
         async with full(cluster):
             shown = await asyncio.to_thread(run_cli, "topic", "ls", bootstrap=cluster.bootstrap)
             assert shown.returncode == 5
-            assert f"has its {PLACES} connections" in shown.stderr
+            assert f"connection limit of {PLACES} reached" in shown.stderr
             assert "listeners.connections_max" in shown.stderr
 
             await cluster.kill(2)

@@ -10,6 +10,7 @@ import pytest
 from logcluster.config import examine, load
 from logcluster.model.errors import InvalidConfig
 
+SEE_REFERENCE = "see docs/reference/settings.md for valid settings and values"
 TEXT = """# the café's node
 [cluster]
 id = "café"
@@ -58,14 +59,14 @@ def test_file_means_the_same_however_it_was_saved(tmp_path: Path, data: bytes) -
 @pytest.mark.parametrize(
     ("data", "said", "hint"),
     [
-        (TEXT.encode("cp1252"), "is not UTF-8: line 1 has the byte 0xe9", "save it as UTF-8"),
-        (TEXT.encode("utf-16")[:-1], "begins as UTF-16, and line 12 is not", "save it again"),
-        (b"\0" * 300, "zero bytes in line 1", "restore it"),
-        (TEXT.replace('"café"', "“café”").encode(), "at line 3", 'a straight one: "'),
-        (TEXT.replace("id = 0", "id =\u00a00").encode(), "at line 6", "ordinary blank"),
-        (TEXT.replace("/var/lib/logcluster", r"C:\Users\me").encode(), "at line 12", "put the text between '"),
+        (TEXT.encode("cp1252"), "is not UTF-8: line 1 contains the byte 0xe9", "save the file as UTF-8"),
+        (TEXT.encode("utf-16")[:-1], "starts as UTF-16, but line 12 is not valid", "save the file as UTF-8"),
+        (b"\0" * 300, "NUL bytes in line 1", "restore it"),
+        (TEXT.replace('"café"', "“café”").encode(), "at line 3", 'a straight quotation mark: "'),
+        (TEXT.replace("id = 0", "id =\u00a00").encode(), "at line 6", "ordinary space"),
+        (TEXT.replace("/var/lib/logcluster", r"C:\Users\me").encode(), "at line 12", "use single quotes"),
         (TEXT.replace("id = 0", "id: 0").encode(), "at line 6", "not a colon"),
-        (TEXT.replace('"/var/lib/logcluster"', "/var/lib/logcluster").encode(), "at line 12", "quotation marks"),
+        (TEXT.replace('"/var/lib/logcluster"', "/var/lib/logcluster").encode(), "at line 12", "must be quoted"),
     ],
 )
 def test_file_that_cannot_be_read_is_refused_with_line_and_cause(
@@ -106,25 +107,23 @@ def test_every_mistake_is_named_at_once(tmp_path: Path) -> None:
     examined = examine(path, ["log.level=loud", "nonsense"], environment={"LOGCLUSTER_NODE_NAME": "x"})
 
     assert {mistake.message: mistake.hint for mistake in examined.mistakes} == {
-        "the environment variable LOGCLUSTER_NODE_NAME is about no setting: there is no node.name": (
-            "see docs/reference/settings.md for the names, or unset it"
+        "the environment variable LOGCLUSTER_NODE_NAME refers to the unknown setting node.name": (
+            "unset the variable, or see docs/reference/settings.md for valid names"
         ),
-        "--set 'nonsense' is not section.key=value": "for example --set listeners.grpc_port=7070",
+        "--set 'nonsense' must have the form section.key=value": "for example: --set listeners.grpc_port=7070",
         "grpc_port is unknown": "did you mean listeners.grpc_port?",
         "section [listener] is unknown": "did you mean [listeners]?",
-        "cluster.id is missing": "see docs/reference/settings.md for valid settings and values",
-        "data.dir is missing": "see docs/reference/settings.md for valid settings and values",
+        "cluster.id is missing": SEE_REFERENCE,
+        "data.dir is missing": SEE_REFERENCE,
         "node.rollen is unknown": "did you mean node.roles?",
         "node.advertised_host is unknown": "did you mean listeners.advertised_host?",
         "listeners.grpc_prot is unknown": "did you mean listeners.grpc_port?",
-        "listeners.lane_port = 99999: expected `int` <= 65535": "see docs/reference/settings.md for valid settings and values",
-        'listeners.http_port = "7072": expected `int`, got `str`': "numbers stand without quotation marks",
-        "log.level = \"loud\": invalid enum value 'loud'": "see docs/reference/settings.md for valid settings and values",
-        "quorum.voters: node 0 stands twice": "see docs/reference/settings.md for valid settings and values",
-        "quorum.voters: '1' is not ID@HOST:PORT": "see docs/reference/settings.md for valid settings and values",
-        "broker.session_timeout_ms=100 must be at least twice broker.heartbeat_interval_ms=200": (
-            "see docs/reference/settings.md for valid settings and values"
-        ),
+        "listeners.lane_port = 99999: expected `int` <= 65535": SEE_REFERENCE,
+        'listeners.http_port = "7072": expected `int`, got `str`': "write numbers without quotation marks",
+        "log.level = \"loud\": invalid enum value 'loud'": SEE_REFERENCE,
+        "quorum.voters: node 0 is listed twice": SEE_REFERENCE,
+        "quorum.voters: '1' must have the form ID@HOST:PORT": SEE_REFERENCE,
+        "broker.session_timeout_ms=100 must be at least twice broker.heartbeat_interval_ms=200": (SEE_REFERENCE),
     }
     with pytest.raises(InvalidConfig, match="and 14 more") as refused:
         load(path, ["log.level=loud", "nonsense"], environment={"LOGCLUSTER_NODE_NAME": "x"})

@@ -47,13 +47,13 @@ def test_one_process_alone_is_a_node_like_any_other():
     [
         (["node.processes=0"], r"node\.processes = 0"),
         (["node.processes=101"], r"node\.processes = 101"),
-        (["node.processes=2", "node.process=2"], r"node\.process=2 must be below node\.processes=2"),
-        (["node.process=1"], r"node\.process=1 must be below node\.processes=1"),
+        (["node.processes=2", "node.process=2"], r"node\.process=2 must be less than node\.processes=2"),
+        (["node.process=1"], r"node\.process=1 must be less than node\.processes=1"),
         (["node.processes=2", "node.process=-1"], r"node\.process = -1"),
-        (["node.processes=2", "listeners.http_port=7080"], "two of them would listen on port 7080"),
-        (["node.processes=2", "listeners.kafka_port=65530"], "the last one's port would be 65540"),
-        (["node.processes=2", 'node.roles=["controller"]'], "names no broker"),
-        (["node.processes=2", "node.id=1002", 'node.roles=["broker"]'], "must be below 1000"),
+        (["node.processes=2", "listeners.http_port=7080"], "two processes would listen on port 7080"),
+        (["node.processes=2", "listeners.kafka_port=65530"], "the last process would use port 65540"),
+        (["node.processes=2", 'node.roles=["controller"]'], "requires the broker role"),
+        (["node.processes=2", "node.id=1002", 'node.roles=["broker"]'], "must be less than 1000"),
     ],
 )
 def test_what_cannot_be_is_refused(overrides, message):

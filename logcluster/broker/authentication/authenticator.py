@@ -101,8 +101,10 @@ class Authenticator:
         """
         offered = self.mechanisms(peer)
         if mechanism not in offered:
-            hint = "PLAIN needs TLS" if mechanism == PLAIN else f"use one of {', '.join(offered)}"
-            raise errors.UnsupportedSaslMechanism(f"{mechanism[:32]!r} is not offered here", hint=hint)
+            hint = "PLAIN requires TLS" if mechanism == PLAIN else f"use one of {', '.join(offered)}"
+            raise errors.UnsupportedSaslMechanism(
+                f"SASL mechanism {mechanism[:32]!r} is not enabled for this connection", hint=hint
+            )
         if mechanism == PLAIN:
             return PlainExchange(partial(self.verify_password, peer=peer))
         if mechanism == OAUTHBEARER:
@@ -128,7 +130,9 @@ class Authenticator:
         Cancellation: atomic.
         """
         if not may_send_passwords(peer):
-            raise errors.AuthenticationFailed("passwords are taken over TLS only", hint="use TLS, or SCRAM-SHA-256")
+            raise errors.AuthenticationFailed(
+                "plaintext passwords are accepted only over TLS", hint="use TLS, or SCRAM-SHA-256"
+            )
         proof = self._digest(f"{name}\0{password}")
         known = self._remembered_as(proof)
         if known is not None:
@@ -153,7 +157,7 @@ class Authenticator:
         """
         if self._tokens is None:
             raise errors.AuthenticationFailed(
-                "no tokens are taken here", hint="set `security.oidc_issuer`, or use a password"
+                "token authentication is not enabled on this node", hint="set `security.oidc_issuer`, or use a password"
             )
         proof = self._digest(token)
         known = self._remembered_as(proof)
@@ -180,7 +184,7 @@ class Authenticator:
         """
         token = self._sessions.token_of(identity, now_ms=self._clock.now_ms())
         said = self._sessions.identity_of(token)
-        assert said is not None, "it is ours"
+        assert said is not None, "the session token was created by this node"
         return token, said
 
     def identity_of_session(self, token: str) -> Identity:
@@ -191,7 +195,7 @@ class Authenticator:
         """
         identity = self._sessions.identity_of(token)
         if identity is None or not self.is_current(identity):
-            raise errors.AuthenticationFailed("the session has ended", hint="authenticate again")
+            raise errors.AuthenticationFailed("the session is no longer valid", hint="authenticate again")
         return identity
 
     def is_current(self, identity: Identity) -> bool:
@@ -262,11 +266,11 @@ class Authenticator:
             return Verifiers(Identity(principal=NODE_USER, is_node=True), self._node_verifiers)
         rights = self._rights()
         if rights is None:
-            raise errors.BrokerNotAvailable("this node does not know the users yet")
+            raise errors.BrokerNotAvailable("this node has not loaded the cluster's users yet")
         if rights.is_open:
             raise errors.AuthenticationFailed(
                 "the cluster has no users",
-                hint="connect without user and password, or make the first user: `logcluster user create NAME`",
+                hint=("connect without a user and password, or create the first user: `logcluster user create NAME`"),
             )
         self._check_attempts(peer, name)
         user = rights.users.get(name)
@@ -296,7 +300,7 @@ class Authenticator:
         if not self._attempts.may_try(peer.address, name, self._clock.monotonic_ms()):
             self._log.refused(peer)
             raise errors.Overloaded(
-                f"too many attempts to authenticate from {peer.address} have failed", hint="try again in a few seconds"
+                f"too many failed authentication attempts from {peer.address}", hint="try again in a few seconds"
             )
 
     def _came_in(self, peer: Peer, identity: Identity) -> None:
@@ -309,20 +313,21 @@ class Authenticator:
             # Guessing the secret is hopeless; a node without it must not keep the others out.
             self._log.failed(peer, NODE_USER, "another secret")
             return errors.AuthenticationFailed(
-                "the nodes of this cluster have another secret", hint="`security.secret_file` is the same on every node"
+                "the cluster secret does not match",
+                hint="`security.secret_file` must contain the same secret on every node",
             )
         self._attempts.failed(peer.address, identity.principal if identity else "", self._clock.monotonic_ms())
         # What was given as a name may be a password, if it is nobody's.
         name = identity.principal if identity is not None and identity.is_user else ""
         self._log.failed(peer, name, "wrong password" if name else "unknown user" if identity else "bad message")
-        return errors.AuthenticationFailed("wrong user or password")
+        return errors.AuthenticationFailed("invalid user name or password")
 
     @asynccontextmanager
     async def _turn(self, address: str) -> AsyncIterator[None]:
         """Passwords from one address are judged one after the other, so that others wait for one of them at most."""
         line = self._lines.setdefault(address, _Line())
         if line.waiting >= WAITING_PER_ADDRESS_MAX:
-            raise errors.Overloaded(f"too many passwords from {address} wait to be judged")
+            raise errors.Overloaded(f"too many pending authentication attempts from {address}")
         line.waiting += 1
         try:
             async with line.lock:

@@ -63,7 +63,7 @@ class ScramExchange:
     def _verify(self, server: scram.Server, message: bytes) -> Challenge:
         found, self._found = self._found, None
         if found is None:
-            raise errors.IllegalSaslState("the authentication is over")
+            raise errors.IllegalSaslState("the authentication exchange is already complete")
         try:
             final = server.final(message, found.candidates)
         except ValueError:
@@ -81,13 +81,13 @@ class PlainExchange:
     async def answer(self, message: bytes) -> Challenge:
         """See `Exchange`."""
         if len(message) > MESSAGE_SIZE_BYTES_MAX + scram.PASSWORD_SIZE_BYTES_MAX:
-            raise errors.AuthenticationFailed("the message is too long")
+            raise errors.AuthenticationFailed("the authentication message is too long")
         try:
             acting_as, name, password = message.decode().split("\0")
         except ValueError:
-            raise errors.AuthenticationFailed("not a message of PLAIN") from None
+            raise errors.AuthenticationFailed("malformed PLAIN message") from None
         if acting_as not in ("", name):
-            raise errors.AuthenticationFailed("nobody can act as somebody else")
+            raise errors.AuthenticationFailed("the authorization ID must be empty or equal to the user name")
         return Challenge(b"", await self._verify(name, password))
 
 
@@ -104,4 +104,4 @@ class BearerExchange:
             scheme, _, token = value.partition(b" ")
             if key == b"auth" and scheme.lower() == b"bearer":
                 return Challenge(b"", await self._verify(token.strip().decode("ascii", "replace")))
-        raise errors.AuthenticationFailed("not a message of OAUTHBEARER: there is no token in it")
+        raise errors.AuthenticationFailed("malformed OAUTHBEARER message: it contains no token")

@@ -71,14 +71,14 @@ def read_keys(security: SecuritySection) -> tuple[VerificationKey, ...]:
             where = _named_by_issuer(security.oidc_issuer, _parsed(_fetch(where)))
         return keys_of(_parsed(_fetch(where) if is_url(where) else _read(where)))
     except (OSError, ValueError, http.client.HTTPException) as error:
-        hint = "is the path or URL right, and can this machine reach it? docs/tokens.md"
-        raise InvalidConfig(f"{key}: no keys from {where}: {_words(error)}", hint=hint, key=key) from error
+        hint = "check the path or URL, and that this machine can reach it; see docs/tokens.md"
+        raise InvalidConfig(f"{key}: cannot load keys from {where}: {_words(error)}", hint=hint, key=key) from error
 
 
 def _words(error: Exception) -> str:
     if isinstance(error, urllib.error.HTTPError):
         error.close()
-        return f"the answer is {error.code} {error.reason}"
+        return f"the server responded with {error.code} {error.reason}"
     reason = error.reason if isinstance(error, urllib.error.URLError) else error
     return getattr(reason, "strerror", None) or str(reason) or type(reason).__name__
 
@@ -98,7 +98,7 @@ def keys_of(found: Mapping[str, Any]) -> tuple[VerificationKey, ...]:
     keys = [_key_of(entry) for entry in entries if isinstance(entry, dict)] if isinstance(entries, list) else []
     usable = tuple(key for key in keys if key is not None)
     if not usable:
-        raise ValueError("there is no public key for signatures in it (JWKS, RFC 7517)")
+        raise ValueError("the document contains no public signing key (JWKS, RFC 7517)")
     return usable
 
 
@@ -118,10 +118,12 @@ def _key_of(entry: Mapping[str, Any]) -> VerificationKey | None:
 
 def _named_by_issuer(issuer: str, said: Mapping[str, Any]) -> str:
     if said.get("issuer") != issuer:
-        raise ValueError(f"it speaks for the issuer {said.get('issuer')!r}, and security.oidc_issuer is {issuer!r}")
+        raise ValueError(
+            f"the discovery document is for the issuer {said.get('issuer')!r}, but security.oidc_issuer is {issuer!r}"
+        )
     where = said.get("jwks_uri")
     if not isinstance(where, str) or not is_url(where):
-        raise ValueError("it does not say where the keys are (jwks_uri)")
+        raise ValueError("the discovery document has no jwks_uri")
     return where
 
 
@@ -131,7 +133,7 @@ def _parsed(content: bytes) -> Mapping[str, Any]:
     except (ValueError, RecursionError):
         found = None
     if not isinstance(found, dict):
-        raise ValueError("not an object in JSON")
+        raise ValueError("the document is not a JSON object")
     return found
 
 
@@ -142,7 +144,7 @@ def _read(path: str) -> bytes:
 
 def _bounded(content: bytes) -> bytes:
     if len(content) > ANSWER_BYTES_MAX:
-        raise ValueError(f"it has more than {ANSWER_BYTES_MAX:,} bytes")
+        raise ValueError(f"the document is larger than {ANSWER_BYTES_MAX:,} bytes")
     return content
 
 
@@ -150,7 +152,7 @@ def _check_url(url: str) -> None:
     parts = urlsplit(url)
     if parts.scheme == "https" or (parts.scheme == "http" and parts.hostname in _LOCAL):
         return
-    raise ValueError("keys are taken over https:// only: on the way, others could put in their own")
+    raise ValueError("the URL must use https://, so that the keys cannot be replaced in transit")
 
 
 class _CheckedRedirects(urllib.request.HTTPRedirectHandler):
@@ -175,7 +177,7 @@ def _fetch(url: str) -> bytes:
         while part := answer.read1(64 * 1024):
             content = _bounded(content + part)
             if monotonic_s() > end_s:
-                raise TimeoutError("the answer takes too long")
+                raise TimeoutError("the request timed out")
         return content
 
 
@@ -220,13 +222,15 @@ class IssuerKeys:
         found = self._fitting(key_id, algorithm)
         if not found:
             if self._waiting >= WAITING_MAX:
-                raise Overloaded("too many tokens wait for new keys of their issuer")
+                raise Overloaded("too many tokens are waiting for the issuer's keys to be refreshed")
             await self._ask()
             found = self._fitting(key_id, algorithm)
             if not found and self._problem:
                 raise BrokerNotAvailable(
-                    "the token cannot be judged: the issuer's keys cannot be had now",
-                    hint="the node's log says why (issuer_keys_not_renewed); try again, or use a password",
+                    "cannot verify the token: the issuer's keys are unavailable",
+                    hint=(
+                        "retry, or use a password; the event issuer_keys_not_renewed in the node's log has the cause"
+                    ),
                 )
         return found
 

@@ -54,7 +54,7 @@ class OidcTokens:
     async def verify(self, token: str) -> Identity:
         """See `TokenVerifier`."""
         if len(token) > TOKEN_BYTES_MAX:
-            raise AuthenticationFailed(f"the token has more than {TOKEN_BYTES_MAX:,} characters")
+            raise AuthenticationFailed(f"the token is longer than {TOKEN_BYTES_MAX:,} characters")
         try:
             header, claims = self._parse(token)
         except (jwt.PyJWTError, ValueError, TypeError) as error:
@@ -62,7 +62,7 @@ class OidcTokens:
         ends_s = self._check_times(claims)
         algorithm, key_id = header.get("alg"), header.get("kid", "")
         if not isinstance(algorithm, str) or algorithm not in _SIGNED_BY:
-            raise AuthenticationFailed("the token is not signed with a private key of its issuer (RS, PS, ES or EdDSA)")
+            raise AuthenticationFailed("the token must be signed with an asymmetric algorithm (RS, PS, ES or EdDSA)")
         for key in await self._keys.find(key_id, algorithm):
             try:
                 jwt.PyJWS().decode(
@@ -71,7 +71,9 @@ class OidcTokens:
             except (jwt.PyJWTError, ValueError, TypeError):
                 continue
             return self._identity(claims, ends_s)
-        raise AuthenticationFailed("the token is not signed with a key that its issuer has now", hint="get a new one")
+        raise AuthenticationFailed(
+            "the token is not signed with a current key of its issuer", hint="request a new token"
+        )
 
     def _parse(self, token: str) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
         """Header and claims, if they are meant for this cluster; whether they are true only the signature tells."""
@@ -90,19 +92,21 @@ class OidcTokens:
         for name, value in times.items():
             is_number = isinstance(value, int | float) and not isinstance(value, bool)
             if not is_number or not 0 <= value <= TIME_S_MAX:
-                raise AuthenticationFailed(f"the token's claim {name!r} is not a time")
+                raise AuthenticationFailed(f"the token's claim {name!r} is not a timestamp")
         ends_s = int(times["exp"]) + LEEWAY_S
         if ends_s <= now_s:
-            raise AuthenticationFailed("the token has expired", hint="get a new one from its issuer")
+            raise AuthenticationFailed("the token has expired", hint="request a new token from the issuer")
         if times.get("nbf", 0) - LEEWAY_S > now_s:
-            raise AuthenticationFailed("the token is not good yet", hint="do the clocks agree?")
+            raise AuthenticationFailed(
+                "the token is not valid yet", hint="check that the clocks of the issuer and the broker are synchronized"
+            )
         return ends_s
 
     def _identity(self, claims: Mapping[str, Any], ends_s: int) -> Identity:
         name = self._security.oidc_principal_claim
         principal = _claim(claims, name)
         if not isinstance(principal, str):
-            raise AuthenticationFailed(f"the token has no claim {name!r} that says who it is")
+            raise AuthenticationFailed(f"the token has no claim {name!r} with a user name")
         try:
             check_user_name(principal)
         except UnacceptableCredential as error:
@@ -149,12 +153,12 @@ def _claim(claims: Mapping[str, Any], name: str) -> object:
 def _refusal(error: Exception) -> AuthenticationFailed:
     if isinstance(error, jwt.InvalidIssuerError):
         return AuthenticationFailed(
-            "the token is of another issuer than this cluster trusts", hint="its `iss` must be security.oidc_issuer"
+            "the token's issuer is not trusted by this cluster", hint="the `iss` claim must equal security.oidc_issuer"
         )
     if isinstance(error, jwt.InvalidAudienceError):
         return AuthenticationFailed(
-            "the token is for another audience", hint="its `aud` must have security.oidc_audience in it"
+            "the token was issued for another audience", hint="the `aud` claim must contain security.oidc_audience"
         )
     if isinstance(error, jwt.MissingRequiredClaimError):
         return AuthenticationFailed(f"the token has no claim {error.claim!r}")
-    return AuthenticationFailed("this is not a token (JWT)")
+    return AuthenticationFailed("the token is not a valid JWT")

@@ -72,7 +72,7 @@ def integer(low: int, high: int) -> Parser[int]:
         try:
             value = int(text)
         except ValueError:
-            raise ValueError(f"must be a whole number from {low} to {high}") from None
+            raise ValueError(f"must be an integer from {low} to {high}") from None
         if not low <= value <= high:
             raise ValueError(f"must be from {low} to {high}")
         return value
@@ -150,8 +150,8 @@ def check_overrides(
         needed = keys[name].level_of(overrides[name])
         if needed > feature_level:
             raise InvalidConfig(
-                f"{name} needs feature level {needed}, and the cluster is at {feature_level}",
-                hint="`logcluster cluster upgrade --dry-run` says which nodes are to be upgraded first",
+                f"{name} requires feature level {needed}, but the cluster is at level {feature_level}",
+                hint="run `logcluster cluster upgrade --dry-run` to see which nodes must be upgraded first",
                 key=name,
                 feature_level=feature_level,
             )
@@ -179,7 +179,7 @@ def config_changes(
     unset = sorted(frozenset(unset_keys))
     both = [key for key in unset if key in set_values]
     if both:
-        raise InvalidRequest(f"{', '.join(both)} cannot be set and unset at once")
+        raise InvalidRequest(f"{', '.join(both)} cannot be set and unset in the same request")
     for key in unset:
         if key not in keys and key not in config:
             raise unknown_key(keys, owner, key)

@@ -40,28 +40,28 @@ _delay: Final = integer(0, DELAY_MS_MAX)
 def _delays(text: str) -> tuple[int, ...]:
     parts = text.split(",") if text.strip() else []
     if len(parts) > QUEUE_POLICY_ENTRIES_MAX:
-        raise ValueError(f"has {len(parts)} delays, at most {QUEUE_POLICY_ENTRIES_MAX} are allowed")
+        raise ValueError(f"has {len(parts)} delays; the maximum is {QUEUE_POLICY_ENTRIES_MAX}")
     try:
         return tuple(map(_delay, parts))
     except ValueError:
-        raise ValueError(f"must be whole numbers from 0 to {DELAY_MS_MAX} with commas in between") from None
+        raise ValueError(f"must be a comma-separated list of integers from 0 to {DELAY_MS_MAX}") from None
 
 
 def _errors(text: str) -> tuple[tuple[str, int | Literal["reject"]], ...]:
     parts = text.split(",") if text.strip() else []
     if len(parts) > QUEUE_POLICY_ENTRIES_MAX:
-        raise ValueError(f"names {len(parts)} errors, at most {QUEUE_POLICY_ENTRIES_MAX} are allowed")
+        raise ValueError(f"lists {len(parts)} errors; the maximum is {QUEUE_POLICY_ENTRIES_MAX}")
     found: dict[str, int | Literal["reject"]] = {}
     for part in parts:
         name, separator, action = (piece.strip() for piece in part.partition("="))
         if not name or not separator:
-            raise ValueError("must be like ValueError=reject,TimeoutError=5000")
+            raise ValueError("must have the form ValueError=reject,TimeoutError=5000")
         if name in found:
-            raise ValueError(f"names {name} twice")
+            raise ValueError(f"lists {name} twice")
         try:
             found[name] = "reject" if action == "reject" else _delay(action)
         except ValueError:
-            raise ValueError(f"must say reject or a delay from 0 to {DELAY_MS_MAX} for {name}") from None
+            raise ValueError(f"must map {name} to reject or to a delay from 0 to {DELAY_MS_MAX}") from None
     return tuple(found.items())
 
 
@@ -71,7 +71,7 @@ def _dead_letter_topic(text: str) -> str:
             check_topic_name(text)
             refuse_internal(text)
         except InvalidTopic as error:
-            raise ValueError(f"cannot have the dead letters: {error}") from error
+            raise ValueError(f"cannot be used as a dead-letter topic: {error}") from error
     return text
 
 

@@ -267,11 +267,13 @@ class _Requirement(NamedTuple):
 
 _DELETES_STATE: Final = "retention would delete state that is still current"
 _INTERNAL_REQUIREMENTS: Final[Mapping[str, _Requirement]] = {
-    "cleanup.policy": _Requirement("compact", "its state is the newest record of every key"),
+    "cleanup.policy": _Requirement("compact", "the topic stores its state as the latest record of each key"),
     "retention.ms": _Requirement("-1", _DELETES_STATE),
     "retention.bytes": _Requirement("-1", _DELETES_STATE),
     "delete.retention.ms": _Requirement(str(HOUR_MS), "a replica could miss a deletion", is_minimum=True),
-    "max.message.bytes": _Requirement(str(MESSAGE_SIZE_BYTES_DEFAULT), "its records need that room", is_minimum=True),
+    "max.message.bytes": _Requirement(
+        str(MESSAGE_SIZE_BYTES_DEFAULT), "its records can be that large", is_minimum=True
+    ),
     "unclean.leader.election.enable": _Requirement("false", "an election could lose acknowledged state"),
 }
 
@@ -288,7 +290,7 @@ def check_internal_settings(topic: str, changes: Mapping[str, str | None]) -> No
             bound = f"at least {required.safe_value}" if required.is_minimum else required.safe_value
             raise InvalidConfig(
                 f"{key} of the internal topic {topic} must be {bound}: {required.reason}",
-                hint="segment.bytes, segment.ms and min.cleanable.dirty.ratio decide how soon it is compacted",
+                hint="to compact the topic sooner, change segment.bytes, segment.ms or min.cleanable.dirty.ratio",
                 key=key,
             )
 

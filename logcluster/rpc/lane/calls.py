@@ -140,7 +140,7 @@ class ClientCall(MessageStream):
         self._initial_metadata = frames.decode_metadata(payload)
 
     def on_answer(self, payload: frames.Buffer) -> None:
-        raise frames.FrameError("a unary answer came for a streaming call")
+        raise frames.FrameError("received a unary response for a streaming call")
 
     def on_status(self, payload: frames.Buffer) -> None:
         number, details, block = frames.decode_status(payload)
@@ -154,9 +154,11 @@ class ClientCall(MessageStream):
 
     def connection_ended(self, error: Exception | None) -> None:
         if isinstance(error, frames.FrameError):
-            self.finish(StatusCode.UNAVAILABLE, f"the lane connection was cut: {error}")
+            self.finish(StatusCode.UNAVAILABLE, f"the lane connection was aborted: {error}")
         else:
-            self.finish(StatusCode.UNAVAILABLE, f"the connection ended before the answer came: {error or 'closed'}")
+            self.finish(
+                StatusCode.UNAVAILABLE, f"the connection was lost before the response arrived: {error or 'closed'}"
+            )
 
     def never_sent(
         self, code: grpc.StatusCode, details: str, *, is_refused: bool = False, trailing: frames.MetadataItems = ()
@@ -306,7 +308,7 @@ class UnaryAnswer(ClientCall):
 
     def on_status(self, payload: frames.Buffer) -> None:
         if payload[0] == 0 and self._response is None:
-            self.finish(StatusCode.INTERNAL, "the server answered OK without an answer")
+            self.finish(StatusCode.INTERNAL, "the server returned OK without a response message")
         else:
             super().on_status(payload)
 
@@ -393,13 +395,13 @@ class StreamRequest(ClientCall):
             AioRpcError: the call ended while waiting.
         """
         if self.has_iterator:
-            raise grpc.aio.UsageError("requests of this call come from its iterator")
+            raise grpc.aio.UsageError("this call takes its requests from an iterator")
         await self._write(request)
 
     async def done_writing(self) -> None:
         """Say that no more requests follow. Idempotent."""
         if self.has_iterator:
-            raise grpc.aio.UsageError("requests of this call come from its iterator")
+            raise grpc.aio.UsageError("this call takes its requests from an iterator")
         await self._end_writing()
 
     async def _write(self, request: Any) -> None:

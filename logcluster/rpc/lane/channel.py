@@ -316,7 +316,7 @@ class LaneChannel:
                 if self._identity is not None:
                     await self._prove(connection, self._identity)
                     if connection.is_closed:
-                        raise ConnectionResetError("the peer closed the connection during the authentication")
+                        raise ConnectionResetError("the peer closed the connection during authentication")
         except (grpc.aio.AioRpcError, errors.LogClusterError) as error:
             if connection is not None:
                 connection.close()
@@ -332,7 +332,7 @@ class LaneChannel:
             if connection is not None:
                 connection.abort()
             probe("lane.connection.not_in_time")
-            self._refuse_waiting(TimeoutError(f"not connected within {self._connect_timeout_ms} ms"))
+            self._refuse_waiting(TimeoutError(f"the connection attempt timed out after {self._connect_timeout_ms} ms"))
             return False
         except OSError as error:
             probe("lane.connection.refused")
@@ -470,7 +470,7 @@ def checked_metadata(metadata: Metadata) -> list[tuple[str, str | bytes]]:
     items: list[tuple[str, str | bytes]] = []
     for key, value in metadata:
         if not key or key != key.lower() or not key.isascii():
-            raise ValueError(f"metadata key {key!r} is not lower-case ASCII")
+            raise ValueError(f"metadata key {key!r} must be lowercase ASCII")
         if isinstance(value, bytes) and not key.endswith("-bin"):
             value = value.decode("ascii")
         elif isinstance(value, str) and key.endswith("-bin"):

@@ -17,9 +17,7 @@ from logcluster.rpc.lane.network import LaneOptions
 
 StatusCode = grpc.StatusCode
 METHODS_PER_CONNECTION_MAX: Final = 4_096
-CLOSED_EARLY: Final = (
-    "the peer closed the connection before its preface, as one does that speaks TLS to one that does not"
-)
+CLOSED_EARLY: Final = "the peer closed the connection before its preface; it may require TLS"
 CALL_ID_MAX: Final = 2**32 - 1
 
 

@@ -379,7 +379,7 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
         return decoder.received(0)
 
     def _handshake_late(self) -> None:
-        self.fail(frames.FrameError(f"no lane preface within {self.options.handshake_timeout_ms} ms"))
+        self.fail(frames.FrameError(f"no lane preface was received within {self.options.handshake_timeout_ms} ms"))
 
     def _watch_life(self) -> None:
         if self._life_timer is not None:
@@ -392,7 +392,7 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
         if self.heard_at > self._watched_from or self._is_deaf():
             self._watch_life()
         elif self._is_pinged:
-            self.fail(TimeoutError(f"the peer has been silent for {self.options.keepalive_idle_ms} ms and longer"))
+            self.fail(TimeoutError(f"the peer has sent nothing for at least {self.options.keepalive_idle_ms} ms"))
         else:
             self._is_pinged = True
             self.send(frames.PING, 0, b"lanelane")

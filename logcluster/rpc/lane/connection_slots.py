@@ -87,7 +87,7 @@ class ConnectionSlots(Generic[Guest]):
 def no_place(name: str, connections_max: int) -> BrokerNotAvailable:
     """Whoever gets it asks another broker; clients of the first release do so, too."""
     return BrokerNotAvailable(
-        f"{name} has its {connections_max:,} connections",
-        hint="close connections that nobody needs, or raise `listeners.connections_max`",
+        f"{name} refused the connection: connection limit of {connections_max:,} reached",
+        hint="close unused connections, or raise `listeners.connections_max`",
         connections_max=connections_max,
     )

@@ -121,7 +121,7 @@ class DirectCall:
         self.stop_now(StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded")
 
     def deliver(self, payload: frames.Buffer) -> None:
-        raise frames.FrameError("a message came where none is allowed")
+        raise frames.FrameError("received a message that this call does not allow")
 
     def end_inbox(self) -> None:
         """The caller says that it sends no more, which is known."""
@@ -194,7 +194,7 @@ class ServerCall(MessageStream):
             return
         self._has_ended = True
         if self.is_active:
-            self._finish(StatusCode.UNKNOWN, "the handler ended without a status")
+            self._finish(StatusCode.UNKNOWN, "the handler exited without a status")
         self._connection.calls.pop(self.call_id, None)
         self._connection.server.finished(self._task)
         self._task = None  # A cancelled one would hold this call, and be held by it.
@@ -213,7 +213,9 @@ class ServerCall(MessageStream):
         if len(payload) > size_max:
             self._finish(StatusCode.RESOURCE_EXHAUSTED, _too_large(len(payload), size_max))
         elif len(payload) >= frames.LARGE_FRAME_SIZE_BYTES and self._connection.is_backlogged:
-            self._finish(StatusCode.UNAVAILABLE, "the response was dropped: earlier ones have not been read")
+            self._finish(
+                StatusCode.UNAVAILABLE, "the response was dropped because the client has not read earlier responses"
+            )
         elif self._code is None and not self._trailing and not self._details:
             self.is_active = False
             if self._measure is not None:
@@ -334,7 +336,7 @@ class ServerCall(MessageStream):
         """End the call with an error status; always raises."""
         if not self.is_active:
             if self._is_cancelled:
-                raise grpc.aio.AbortError("The call is over.")
+                raise grpc.aio.AbortError("The call has already finished.")
             raise grpc.aio.UsageError("Abort already called!")
         trailing = tuple(trailing_metadata)
         if trailing:
@@ -432,4 +434,4 @@ class _Requests:
 
 
 def _too_large(size_bytes: int, size_bytes_max: int) -> str:
-    return f"the answer is too large: {MessageTooBig(size_bytes, size_bytes_max)}"
+    return f"the response is too large: {MessageTooBig(size_bytes, size_bytes_max)}"

@@ -92,7 +92,7 @@ class VersionMismatch(FrameError):
     """The peer speaks another version of the lane."""
 
     def __init__(self, peer_version: int) -> None:
-        super().__init__(f"the peer speaks lane version {peer_version}, this side version {VERSION}")
+        super().__init__(f"the peer uses lane protocol version {peer_version}, but this side uses version {VERSION}")
         self.peer_version = peer_version
 
 
@@ -114,9 +114,9 @@ def check_preface_start(data: Buffer) -> None:
         VersionMismatch: they are, of another version.
     """
     if data[:1] in TLS_RECORD_KINDS and data[1:2] == b"\x03":
-        raise TlsMismatch("the peer speaks TLS, and this side does not")
+        raise TlsMismatch("the peer uses TLS, but this side does not")
     if not MAGIC.startswith(data[: len(MAGIC)]):
-        raise FrameError("the peer does not speak the lane protocol")
+        raise FrameError("the peer does not use the lane protocol")
     if len(data) > len(MAGIC) and data[len(MAGIC)] != VERSION:
         raise VersionMismatch(data[len(MAGIC)])
 
@@ -130,7 +130,7 @@ def decode_preface(data: Buffer) -> tuple[int, int]:
     check_preface_start(data)
     _magic, _version, stream_credit_bytes, frame_size_bytes_max = PREFACE.unpack_from(data)
     if stream_credit_bytes < 1 or frame_size_bytes_max < 1024:
-        raise FrameError("the peer's preface leaves no room for messages")
+        raise FrameError("the frame size limit in the peer's preface is too small")
     return stream_credit_bytes, frame_size_bytes_max
 
 
@@ -169,10 +169,10 @@ def read_sized(payload: Buffer, position: int, size_format: struct.Struct) -> tu
     """
     start = position + size_format.size
     if start > len(payload):
-        raise FrameError("an opening frame is cut off")
+        raise FrameError("an opening frame is truncated")
     end = start + size_format.unpack_from(payload, position)[0]
     if end > len(payload):
-        raise FrameError("an opening frame is cut off")
+        raise FrameError("an opening frame is truncated")
     return end, bytes(payload[start:end])
 
 
@@ -189,11 +189,11 @@ def decode_status(payload: Buffer) -> tuple[int, str, Buffer]:
         FrameError: the payload is cut off.
     """
     if len(payload) < STATUS_FIELDS.size:
-        raise FrameError("a status frame is cut off")
+        raise FrameError("a status frame is truncated")
     code, length = STATUS_FIELDS.unpack_from(payload)
     end = STATUS_FIELDS.size + length
     if end > len(payload):
-        raise FrameError("the details of a status frame are cut off")
+        raise FrameError("the details of a status frame are truncated")
     return code, bytes(payload[STATUS_FIELDS.size : end]).decode("utf-8", "replace"), payload[end:]
 
 
@@ -232,7 +232,7 @@ def decode_metadata(block: Buffer) -> tuple[tuple[str, str | bytes], ...]:
             key_size, value_size = METADATA_ENTRY.unpack_from(block, position)
             position += METADATA_ENTRY.size
             if position + key_size + value_size > end:
-                raise FrameError("a metadata entry is cut off")
+                raise FrameError("a metadata entry is truncated")
             key = bytes(block[position : position + key_size]).decode()
             position += key_size
             value = bytes(block[position : position + value_size])

@@ -255,7 +255,7 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
 
     def _open(self, call_id: int, payload: frames.Buffer) -> None:
         if len(payload) < frames.OPEN_FIELDS.size:
-            raise frames.FrameError("an opening frame is cut off")
+            raise frames.FrameError("an opening frame is truncated")
         flags, method_id, deadline_ms = frames.OPEN_FIELDS.unpack_from(payload)
         position = frames.OPEN_FIELDS.size
         server = self.server
@@ -402,7 +402,7 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
             return True
         self._proof_size_bytes += len(frame[2])
         if self._proof_size_bytes > UNAUTHENTICATED_REQUEST_BYTES_MAX:
-            raise frames.FrameError("the messages of an authentication are too large")
+            raise frames.FrameError("the authentication messages are too large")
         self._update_intake()
         return False
 
@@ -470,7 +470,9 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         if isinstance(method, _Refusal):
             return method.status
         if has_message is method.request_streaming:
-            return _status(StatusCode.UNIMPLEMENTED, f"{method.path} has another call shape")
+            return _status(
+                StatusCode.UNIMPLEMENTED, f"{method.path} was called with the wrong call type (unary or streaming)"
+            )
         if len(block) > self.options.metadata_size_bytes_max:
             return _status(StatusCode.RESOURCE_EXHAUSTED, f"metadata of {len(block)} bytes exceeds the limit")
         return None if self._admission is None else self._admit(self._admission, method.path)
@@ -517,7 +519,7 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
             return _Refusal(path, server.full_status)
         if method is None and len(self._methods) >= NAMED_METHODS_MAX:
             return _UNKNOWN_METHOD
-        return method or _Refusal(path, _status(StatusCode.UNIMPLEMENTED, f"no method {path} here"))
+        return method or _Refusal(path, _status(StatusCode.UNIMPLEMENTED, f"this server has no method {path}"))
 
     def _guarded(self, path: str) -> errors.LogClusterError | None:
         """Why the peer may not call a method; None if it may."""

@@ -87,9 +87,9 @@ class MessageStream(ABC):
             FrameError: the peer sent more than its credit, or after its end.
         """
         if self._inbox is None or self._inbox_ended:
-            raise frames.FrameError("a message came where none is allowed")
+            raise frames.FrameError("received a message that this call does not allow")
         if self._window <= 0:
-            raise frames.FrameError("the peer sent more than its credit")
+            raise frames.FrameError("the peer exceeded its flow-control credit")
         self._window -= len(payload) + frames.MESSAGE_OVERHEAD_BYTES
         if self._take is not None and not self._inbox and self._is_taken(self._take, payload):
             return

@@ -144,7 +144,7 @@ def test_a_wrong_password_is_told_quickly(
     guarded: SyncCluster, attempt: Callable[..., str], caplog: pytest.LogCaptureFixture
 ) -> None:
     started_s = time.monotonic()
-    assert "wrong user or password" in attempt(guarded.kafka_bootstrap, caplog)
+    assert "invalid user name or password" in attempt(guarded.kafka_bootstrap, caplog)
     assert time.monotonic() - started_s < QUICKLY_S
 
 

@@ -113,20 +113,20 @@ async def test_a_leader_may_die_under_producers_of_both_carriers(cluster: Cluste
 async def test_a_certificate_of_another_authority_is_refused(
     cluster: Cluster, files: Files, strangers: Files, transport: Transport
 ) -> None:
-    assert "not signed by a trusted authority" in await refused(cluster, transport, strangers.tls("tester"))
+    assert "not signed by a trusted CA" in await refused(cluster, transport, strangers.tls("tester"))
     theirs = strangers.tls("tester")
     mixed = logcluster.Tls(ca_file=files.ca_file, cert_file=theirs.cert_file, key_file=theirs.key_file)
-    assert "refuses this side's certificate" in await refused(cluster, transport, mixed)
+    assert "rejected this side's certificate" in await refused(cluster, transport, mixed)
 
 
 @both_carriers
 async def test_who_shows_no_certificate_is_refused(cluster: Cluster, files: Files, transport: Transport) -> None:
-    assert "or wants one" in await refused(cluster, transport, files.tls())
+    assert "or requires one" in await refused(cluster, transport, files.tls())
 
 
 @both_carriers
 async def test_a_plain_client_is_told_that_the_port_speaks_tls(cluster: Cluster, transport: Transport) -> None:
-    assert "the peer speaks TLS, and this side does not" in await refused(cluster, transport, False)
+    assert "the peer uses TLS, but this side does not" in await refused(cluster, transport, False)
 
 
 async def test_the_blocking_client_takes_the_same_argument(cluster: Cluster, files: Files) -> None:
@@ -159,7 +159,7 @@ async def test_the_command_line_in_a_nodes_environment_speaks_tls_by_itself(clus
     assert done.returncode == 5
     error = json.loads(done.stderr)["error"]
     assert error["name"] == "TlsHandshakeFailed"
-    assert "the peer speaks TLS" in error["message"]
+    assert "the peer uses TLS" in error["message"]
 
 
 async def served(port: int, tls: logcluster.Tls) -> bytes:

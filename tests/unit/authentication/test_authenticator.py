@@ -84,7 +84,7 @@ async def test_who_knows_a_secret_of_the_cluster_is_a_node():
     world = World(secrets=(SECRET, "t" * 32))  # and no users at all
     for secret in (SECRET, "t" * 32):
         assert await world.come_in(NODE_USER, secret) == Identity(NODE_USER, is_node=True)
-    with pytest.raises(errors.AuthenticationFailed, match="another secret"):
+    with pytest.raises(errors.AuthenticationFailed, match="cluster secret does not match"):
         await world.come_in(NODE_USER, "u" * 32)
     with pytest.raises(errors.AuthenticationFailed):
         await world.judge.verify_password(NODE_USER, SECRET, HERE)
@@ -178,7 +178,7 @@ async def test_a_session_is_good_as_long_as_the_credential_and_an_hour_at_most()
     # Another node of the cluster takes it, and one of another cluster does not.
     assert World(user("alice", "secret")).judge.identity_of_session(token) == said
     for stranger in (World(user("alice", "secret"), secrets=("t" * 32,)), World(user("alice", "secret"), secrets=())):
-        with pytest.raises(errors.AuthenticationFailed, match="session has ended"):
+        with pytest.raises(errors.AuthenticationFailed, match="session is no longer valid"):
             stranger.judge.identity_of_session(token)
     for broken in ("", "x", token[:-4], "AAAA" + token[4:], "é"):
         with pytest.raises(errors.AuthenticationFailed):

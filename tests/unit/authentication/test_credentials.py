@@ -10,13 +10,13 @@ from logcluster.rpc.credentials import PasswordCredentials, TokenCredentials, cr
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"user": "alice"}, "needs either `password` or `password_file`"),
-        ({"user": "alice", "password": "a", "password_file": "b"}, "needs either"),
+        ({"user": "alice"}, "requires exactly one of `password` and `password_file`"),
+        ({"user": "alice", "password": "a", "password_file": "b"}, "exactly one of"),
         ({"user": "alice", "password": ""}, "is empty"),
-        ({"password": "hidden"}, "needs its `user`"),
-        ({"user": "", "password": "hidden"}, "needs its `user`"),
-        ({"user": "alice", "token": "hidden"}, "cannot stand beside it"),
-        ({"password": "hidden", "token_file": "b"}, "cannot stand beside it"),
+        ({"password": "hidden"}, "`user` is required"),
+        ({"user": "", "password": "hidden"}, "`user` is required"),
+        ({"user": "alice", "token": "hidden"}, "cannot be combined"),
+        ({"password": "hidden", "token_file": "b"}, "cannot be combined"),
         ({"token": "hidden", "token_file": "b"}, "either `token` or `token_file`"),
         ({"token": ""}, "is empty"),
     ],
@@ -45,7 +45,7 @@ def test_files_are_read_for_each_proof(tmp_path):
         file.write_text(content)
         assert next(credentials.proofs()).first() == f"n,,\x01auth=Bearer {content[:3]}\x01\x01".encode()
     file.write_bytes(b"\xff\n")
-    with pytest.raises(errors.InvalidConfig, match="it is no text"):
+    with pytest.raises(errors.InvalidConfig, match="is not UTF-8 text"):
         next(credentials.proofs())
     file.write_text("\n")
     with pytest.raises(errors.InvalidConfig, match="is empty"):
@@ -57,14 +57,14 @@ async def test_a_server_that_does_not_know_the_password_is_not_believed():
     exchange = World(user("alice", "secret")).judge.begin(proof.mechanism, HERE)
     await exchange.answer(proof.answer((await exchange.answer(proof.first())).message))
     for end in (b"", b"v=", b"v=AAAA", b"e=invalid-proof"):
-        with pytest.raises(errors.AuthenticationFailed, match="does not know the password"):
+        with pytest.raises(errors.AuthenticationFailed, match="failed to prove that it knows the password"):
             proof.check(end)
 
 
 def test_a_server_cannot_keep_a_client_busy():
     proof = next(PasswordCredentials("alice", "secret").proofs())
     nonce = proof.first().decode().rpartition("r=")[2]
-    with pytest.raises(errors.AuthenticationFailed, match="10,000,000 rounds"):
+    with pytest.raises(errors.AuthenticationFailed, match="10,000,000 SCRAM iterations"):
         proof.answer(f"r={nonce}more,s=c2FsdHNhbHRzYWx0c2FsdA==,i=10000000".encode())
-    with pytest.raises(errors.AuthenticationFailed, match="not one of SCRAM"):
+    with pytest.raises(errors.AuthenticationFailed, match="not a valid SCRAM message"):
         next(PasswordCredentials("alice", "secret").proofs()).answer(b"what?")

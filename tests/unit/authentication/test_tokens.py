@@ -91,7 +91,7 @@ async def test_an_rsa_key_serves_all_its_algorithms(issuer: Issuer, algorithm: s
     [
         ({"aud": "billing"}, "another audience"),
         ({"aud": None}, "'aud'"),
-        ({"iss": "https://elsewhere.example"}, "another issuer"),
+        ({"iss": "https://elsewhere.example"}, "issuer is not trusted"),
         ({"iss": None}, "'iss'"),
         ({"exp": NOW_S - LEEWAY_S}, "has expired"),
         ({"exp": None}, "'exp'"),
@@ -100,7 +100,7 @@ async def test_an_rsa_key_serves_all_its_algorithms(issuer: Issuer, algorithm: s
         ({"exp": 10**400}, "not a time"),
         ({"exp": float("inf")}, "not a time"),
         ({"exp": float("nan")}, "not a time"),
-        ({"nbf": NOW_S + LEEWAY_S + 1}, "not good yet"),
+        ({"nbf": NOW_S + LEEWAY_S + 1}, "not valid yet"),
         ({"nbf": [1]}, "not a time"),
         ({"sub": None}, "no claim 'sub'"),
         ({"sub": ""}, "'sub'"),
@@ -134,7 +134,7 @@ async def test_tokens_that_anybody_can_make_are_refused_without_asking_the_issue
     signed = f"{segment({'alg': 'HS256', 'kid': 'first'})}.{payload}"
     signed += f".{encoded(hmac.digest(known_to_all, signed.encode(), 'sha256'))}"
     for token in (f"{segment({'alg': 'none'})}.{payload}.", f"{segment({'alg': ['ES256']})}.{payload}.", signed):
-        with pytest.raises(errors.AuthenticationFailed, match="not signed with a private key"):
+        with pytest.raises(errors.AuthenticationFailed, match="must be signed with an asymmetric algorithm"):
             await tokens.verify(token)
     assert issuer.asked == []
 
@@ -143,9 +143,9 @@ async def test_a_changed_token_and_another_key_are_refused(issuer: Issuer) -> No
     tokens = verifier(issuer)
     head, _, signature = issuer.token(now_s=NOW_S).split(".")
     _, payload, _ = issuer.token(now_s=NOW_S, sub="admin").split(".")
-    with pytest.raises(errors.AuthenticationFailed, match="not signed with a key"):
+    with pytest.raises(errors.AuthenticationFailed, match="not signed with a current key"):
         await tokens.verify(f"{head}.{payload}.{signature}")
-    with Issuer() as other, pytest.raises(errors.AuthenticationFailed, match="not signed with a key"):
+    with Issuer() as other, pytest.raises(errors.AuthenticationFailed, match="not signed with a current key"):
         await tokens.verify(other.token(now_s=NOW_S, iss=issuer.url))
 
 
@@ -222,7 +222,7 @@ async def test_old_keys_are_renewed_without_being_asked_for(issuer: Issuer) -> N
             while len(issuer.asked) < asked + 2:
                 await asyncio.sleep(0)
             clock.ms = NOW_S * 1000
-            with pytest.raises(errors.AuthenticationFailed, match="not signed with a key"):
+            with pytest.raises(errors.AuthenticationFailed, match="not signed with a current key"):
                 await tokens.verify(old)
 
 
@@ -248,15 +248,15 @@ def test_what_keeps_the_keys_away_is_told(issuer: Issuer, tmp_path: Path, monkey
     file = tmp_path / "keys.json"
     file.write_bytes(issuer.key_set())
     assert "404" in told(oidc_jwks=f"{issuer.url}/nothing")
-    assert "speaks for the issuer" in told(oidc_issuer=f"{issuer.url}/")
-    assert "https:// only" in told(oidc_jwks="http://127.0.0.2:1/keys")
-    assert "https:// only" in told(oidc_jwks=file.as_uri())
+    assert "is for the issuer" in told(oidc_issuer=f"{issuer.url}/")
+    assert "must use https://" in told(oidc_jwks="http://127.0.0.2:1/keys")
+    assert "must use https://" in told(oidc_jwks=file.as_uri())
     issuer.moved_to = "ftp://127.0.0.1:1/keys"
-    assert "https:// only" in told(oidc_jwks=f"{issuer.url}/moved")
+    assert "must use https://" in told(oidc_jwks=f"{issuer.url}/moved")
     issuer.moved_to = issuer.jwks
     assert read_keys(settings(issuer, oidc_jwks=f"{issuer.url}/moved"))
     monkeypatch.setattr(issuer_keys, "ANSWER_BYTES_MAX", 100)
-    assert "more than 100 bytes" in told(oidc_jwks=issuer.jwks)
+    assert "larger than 100 bytes" in told(oidc_jwks=issuer.jwks)
 
 
 @pytest.mark.parametrize("path", ["silent", "endless"])
@@ -280,7 +280,7 @@ async def test_a_node_that_starts_without_its_issuer_takes_tokens_later(issuer: 
 )
 def test_what_are_no_keys_is_told(issuer: Issuer, body: bytes) -> None:
     issuer.body = body
-    with pytest.raises(errors.InvalidConfig, match="no keys from"):
+    with pytest.raises(errors.InvalidConfig, match="cannot load keys from"):
         read_keys(settings(issuer))
 
 

@@ -198,7 +198,7 @@ def test_errors_are_the_ports(machine: Machine) -> None:
         with pytest.raises(FileNotFoundError):
             work()
     disk.remove_tree(f"{root}/none")
-    with pytest.raises(OSError, match="stays") as failure:
+    with pytest.raises(OSError, match="must stay") as failure:
         disk.rename(f"{root}/f", f"{root}/d/f")
     assert failure.value.errno == errno.EXDEV
     file = disk.open(f"{root}/f")

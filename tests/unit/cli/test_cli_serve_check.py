@@ -76,7 +76,7 @@ def test_all_mistakes_are_named_at_once(node: NodePlan, tmp_path: Path, monkeypa
     assert told["failed"] == len(mistakes(told)) == 7
     assert "section [brokker] is unknown" in found
     assert "broker.session_timeout_ms = 0: expected `int` >= 1" in found
-    assert f"{node.data_directory} belongs to cluster another, this node to cluster c" in found
+    assert f"{node.data_directory} belongs to cluster another, but this node is configured for cluster c" in found
     assert f"listeners.http_port: {node.host}:{node.ports.http} is in use by another process" in found
     assert "tls.cert_file: cannot read /nowhere/a.crt: No such file or directory" in found
     assert f"tls.key_file: cannot read {tmp_path}: Is a directory" in found
@@ -91,7 +91,7 @@ def identify_directory_of(node: NodePlan, *, cluster_id: str, node_id: int) -> N
 def test_directory_of_another_node_is_a_mistake(node: NodePlan) -> None:
     identify_directory_of(node, cluster_id="c", node_id=4)
 
-    assert mistakes(check(node)[1]) == [f"{node.data_directory} belongs to node 4, this is node 0"]
+    assert mistakes(check(node)[1]) == [f"{node.data_directory} belongs to node 4, but this is node 0"]
 
 
 def test_ports_of_the_node_that_runs_are_no_mistake(node: NodePlan) -> None:

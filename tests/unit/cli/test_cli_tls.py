@@ -105,7 +105,10 @@ def test_a_nodes_own_commands_use_its_certificate_and_the_name_that_it_is_for() 
         (["tls.client_auth=required"], r"tls\.client_auth"),
         ([*FILES, "tls.client_auth=maybe"], r"tls\.client_auth"),
         ([*FILES, "tls.reload_interval_s=0"], r"tls\.reload_interval_s"),
-        ([*FILES, 'tls.node_subjects=["CN=broker-1"]'], r"tls\.client_auth = \"none\" asks nobody for a certificate"),
+        (
+            [*FILES, 'tls.node_subjects=["CN=broker-1"]'],
+            r"requires client certificates, but tls\.client_auth = \"none\"",
+        ),
     ],
 )
 def test_a_node_refuses_half_of_tls(given: list[str], named: str) -> None:

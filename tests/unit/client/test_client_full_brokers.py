@@ -29,7 +29,7 @@ async def test_a_client_hears_at_once_that_every_broker_is_full() -> None:
     with pytest.raises(errors.BrokerNotAvailable) as caught:
         async with asyncio.timeout(5), cluster.client(connect_timeout_ms=60_000):
             pass
-    assert caught.value.message == "broker 0 has its 4,096 connections"
+    assert caught.value.message == "broker 0 refused the connection: connection limit of 4,096 reached"
     assert "listeners.connections_max" in caught.value.hint
     assert caught.value.retriable
     assert [broker_id for broker_id, _ in cluster.calls] == [0, 1, 2]
@@ -42,7 +42,7 @@ async def test_a_client_finds_the_broker_that_has_room() -> None:
     async with asyncio.timeout(5), cluster.client() as client:
         assert await client.admin.list_topics()
         fill(cluster, 0, 1, 2)
-        with pytest.raises(errors.BrokerNotAvailable, match=r"broker . has its 4,096 connections"):
+        with pytest.raises(errors.BrokerNotAvailable, match=r"broker . refused .* limit of 4,096 reached"):
             await client.admin.delete_topic("t", timeout_ms=50)
 
 
@@ -57,5 +57,5 @@ async def test_records_for_a_full_leader_wait_and_the_reason_is_told_once(caplog
                 await asyncio.sleep(0.001)
         fill(cluster)
         await sent
-    assert caplog.messages == ["broker 0 has its 4,096 connections; retrying"]
+    assert caplog.messages == ["broker 0 refused the connection: connection limit of 4,096 reached; retrying"]
     assert partition.values() == [b"patient"]

@@ -43,7 +43,7 @@ def test_what_changes_nothing_is_not_written(bench):
         (alter(unset=("queue.pause",)), InvalidConfig, "unknown group setting"),
         (alter(paused="perhaps"), InvalidConfig, "true or false"),
         (alter(dead_letter_topic="__queue_state"), InvalidConfig, "reserved for an internal topic"),
-        (alter(paused="true", unset=("queue.paused",)), InvalidRequest, "set and unset at once"),
+        (alter(paused="true", unset=("queue.paused",)), InvalidRequest, "set and unset in the same request"),
     ],
 )
 def test_what_is_wrong_is_refused_and_changes_nothing(bench, request_, error, said):
@@ -55,7 +55,9 @@ def test_what_is_wrong_is_refused_and_changes_nothing(bench, request_, error, sa
 
 def test_a_cluster_on_a_lower_level_refuses_them_and_says_what_to_do():
     bench = Bench()
-    with pytest.raises(InvalidConfig, match=r"queue\.paused needs feature level 2, and the cluster is at 1") as caught:
+    with pytest.raises(
+        InvalidConfig, match=r"queue\.paused requires feature level 2, but the cluster is at level 1"
+    ) as caught:
         bench.do(alter(paused="true"))
     assert "cluster upgrade" in caught.value.hint
 

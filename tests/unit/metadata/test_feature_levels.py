@@ -62,7 +62,7 @@ def test_what_came_with_a_level_cannot_be_written_below_it(newer_setting: str) -
     setting = ConfigRecord(topic="t", key=newer_setting, value="7")
     for record in (RAISED, setting):
         assert level_needed(record) == 2
-        with pytest.raises(InvariantViolation, match="waits for its level"):
+        with pytest.raises(InvariantViolation, match="below its feature level"):
             encode_batch([record], feature_level=1)
         assert decode_batch(encode_batch([record], feature_level=2)) == (record,)
 
@@ -72,7 +72,7 @@ def test_what_came_with_a_level_cannot_be_written_below_it(newer_setting: str) -
 def test_settings_of_groups_cannot_be_written_below_their_level(key: str, value: str | None) -> None:
     """The released nodes of level 1 would stop at such a record."""
     record = GroupConfigRecord(group="jobs", key=key, value=value)
-    with pytest.raises(InvariantViolation, match="waits for its level"):
+    with pytest.raises(InvariantViolation, match="below its feature level"):
         encode_batch([record], feature_level=1)
     assert decode_batch(encode_batch([record], feature_level=2)) == (record,)
 
@@ -85,13 +85,13 @@ def test_topics_that_older_nodes_would_take_for_the_clusters_own_wait_for_their_
 
 def test_metadata_of_a_level_that_this_program_does_not_know_is_refused() -> None:
     newer = records_pb2.MetadataBatch(version=FEATURE_LEVEL_MAX + 1).SerializeToString()
-    with pytest.raises(UnsupportedVersion, match=f"too old .* raised to {FEATURE_LEVEL_MAX + 1}") as caught:
+    with pytest.raises(UnsupportedVersion, match=f"too old .* at level {FEATURE_LEVEL_MAX + 1}") as caught:
         decode_batch(newer)
-    assert "start the version" in caught.value.hint
+    assert "upgrade this node to the version" in caught.value.hint
 
 
 def test_a_setting_of_a_higher_level_is_refused_with_the_next_step(newer_setting: str) -> None:
-    with pytest.raises(InvalidConfig, match="needs feature level 2, and the cluster is at 1") as caught:
+    with pytest.raises(InvalidConfig, match="requires feature level 2, but the cluster is at level 1") as caught:
         validate_overrides({newer_setting: "7"}, feature_level=1)
     assert caught.value.definite
     assert "cluster upgrade" in caught.value.hint
@@ -100,7 +100,7 @@ def test_a_setting_of_a_higher_level_is_refused_with_the_next_step(newer_setting
 
 def test_compaction_waits_for_the_level_at_which_every_node_can_read_it() -> None:
     validate_overrides({"cleanup.policy": "delete"}, feature_level=1)
-    with pytest.raises(InvalidConfig, match="needs feature level 2"):
+    with pytest.raises(InvalidConfig, match="requires feature level 2"):
         validate_overrides({"cleanup.policy": "compact"}, feature_level=1)
     validate_overrides({"cleanup.policy": "compact"}, feature_level=2)
     written = [ConfigRecord(topic="t", key="cleanup.policy", value=value) for value in ("delete", "compact", None)]

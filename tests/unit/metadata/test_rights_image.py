@@ -57,7 +57,7 @@ def test_every_record_survives_the_log():
 @pytest.mark.parametrize("record", EVERY_KIND, ids=lambda record: type(record).__name__)
 def test_no_record_is_written_that_an_older_node_could_not_read(record):
     assert level_needed(record) == 2
-    with pytest.raises(InvariantViolation, match="waits for its level"):
+    with pytest.raises(InvariantViolation, match="below its feature level"):
         encode_batch([record], feature_level=1)
 
 

@@ -139,7 +139,7 @@ def test_a_long_record_is_held_to_the_rules_of_all() -> None:
 def test_a_number_without_end_is_given_up_at_once() -> None:
     # As a number of Python it would grow, and take minutes.
     data = sealed(b"\xff" * (8 * MIB), 1)
-    with pytest.raises(CorruptMessage, match="too many bytes"):
+    with pytest.raises(CorruptMessage, match="varint is too long"):
         validate_records(data, read_header(data))
 
 

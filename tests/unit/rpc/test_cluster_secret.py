@@ -40,12 +40,12 @@ def test_while_a_secret_changes_there_are_two_of_them(tmp_path):
 @pytest.mark.parametrize(
     ("content", "told"),
     [
-        (b"\n \n", "has 0 secrets"),
+        (b"\n \n", "contains 0 secrets"),
         (b"s" * 31, "has 31 characters"),
         (b"s" * 5_000, "5,000 characters"),
         (b"s" * 40 + b"\nsecond", "secret 2 of .* has 6 characters"),
-        (b"s" * 40 + b" blank", "more than letters"),
-        ("ß".encode() * 40, "more than letters"),
+        (b"s" * 40 + b" blank", "only ASCII letters"),
+        ("ß".encode() * 40, "only ASCII letters"),
     ],
 )
 def test_what_is_no_secret_is_refused_by_the_node_and_by_doctor(tmp_path, content, told):
@@ -82,10 +82,10 @@ def test_a_node_with_a_secret_demands_proof_of_others(settings, is_demanded):
 @pytest.mark.parametrize(
     ("setting", "told"),
     [
-        ("security.accept_unproven_nodes=true", "nothing says how nodes prove"),
+        ("security.accept_unproven_nodes=true", "node authentication is not configured"),
         ("tls.accept_plain=true", "tls.cert_file, tls.key_file and tls.ca_file are empty"),
-        ("tls.http=true", "tls.http is set, and tls.cert_file"),
         ('security.principal_rules=["CN=(/x"]', "not a valid regular expression"),
+        ("tls.http=true", "tls.http requires TLS, but tls.cert_file"),
         ("security.oidc_issuer=https://issuer.example", "oidc_audience is not"),
         ("security.oidc_jwks=keys.json", "oidc_issuer is not"),
     ],

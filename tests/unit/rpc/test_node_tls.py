@@ -96,7 +96,7 @@ def serial_of(issued: trustme.LeafCert) -> int:
 def test_a_missing_or_empty_file_is_named(folder: Folder, name: str) -> None:
     path: Path = getattr(folder, name)
     path.write_bytes(b"nothing of the kind")
-    with pytest.raises(InvalidConfig, match=rf"tls\.{name}: {path} holds no .* in PEM form"):
+    with pytest.raises(InvalidConfig, match=rf"tls\.{name}: {path} contains no .* in PEM format"):
         load_tls(folder.section())
     path.unlink()
     with pytest.raises(InvalidConfig, match=rf"tls\.{name}: cannot read {path}: No such file"):
@@ -105,7 +105,7 @@ def test_a_missing_or_empty_file_is_named(folder: Folder, name: str) -> None:
 
 def test_a_key_of_another_certificate_is_named(folder: Folder, authority: trustme.CA) -> None:
     folder.key_file.write_bytes(authority.issue_cert("localhost").private_key_pem.bytes())
-    with pytest.raises(InvalidConfig, match=r"tls\.key_file: .* is not the key of the certificate in") as caught:
+    with pytest.raises(InvalidConfig, match=r"tls\.key_file: .* does not match the certificate in") as caught:
         load_tls(folder.section())
     assert caught.value.definite
     assert caught.value.hint
@@ -166,7 +166,7 @@ async def test_renewed_files_serve_new_connections_and_the_old_ones_go_on(
     stranger.write(authority)
     stranger.ca_file.write_bytes(other.cert_pem.bytes())
     late = LaneChannel(Endpoint("localhost", port), clock=clock, ssl=client_context(stranger.tls()))
-    with pytest.raises(Exception, match="refuses this side's certificate"):
+    with pytest.raises(Exception, match="rejected this side's certificate"):
         await late.connect()
 
     for closing in (channel, late):
@@ -270,7 +270,7 @@ async def test_a_lane_without_tls_says_so_to_a_client_with_it(folder: Folder) ->
     server = LaneServer(clock=clock)
     port = await server.start("localhost", 0)
     channel = LaneChannel(Endpoint("localhost", port), clock=clock, ssl=ClientTls(folder.tls()).context)
-    with pytest.raises(Exception, match="the peer does not speak TLS"):
+    with pytest.raises(Exception, match="the peer does not use TLS"):
         async with asyncio.timeout(2):
             await channel.connect()
     await channel.close()

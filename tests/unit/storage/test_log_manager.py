@@ -26,7 +26,7 @@ def test_directory_of_another_cluster_is_refused_naming_both(storage: Any) -> No
     storage.manager.close(clean=False)
     with pytest.raises(InconsistentClusterId, match=r"cluster-a.*cluster-b"):
         storage.open(cluster_id="cluster-b")
-    with pytest.raises(InconsistentClusterId, match="node 1, this is node 2"):
+    with pytest.raises(InconsistentClusterId, match="node 1, but this is node 2"):
         storage.open(node_id=2)
     storage.open()
 

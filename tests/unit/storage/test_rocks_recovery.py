@@ -150,7 +150,7 @@ def test_a_log_that_was_followed_by_another_must_be_whole(killed: Path) -> None:
     whole = shutil.copytree(killed, killed.with_name("whole"))
     assert found_in(whole) == [*range(SYNCED)]
     path.write_bytes(data[: records[7].position])  # cut behind a record: each log is sound by itself
-    with pytest.raises(StorageFailure, match="changes 8 to 8 are missing"):
+    with pytest.raises(StorageFailure, match="sequence numbers 8 to 8 are missing"):
         RocksKeyValueStore(killed)
 
 
@@ -158,7 +158,7 @@ def test_a_store_without_tables_has_its_first_log(killed: Path) -> None:
     path, data, records = log_of(killed)
     path.with_name("000900.log").write_bytes(data[records[8].position : records[SYNCED].position])
     path.unlink()
-    with pytest.raises(StorageFailure, match="changes 1 to 8 are missing"):
+    with pytest.raises(StorageFailure, match="sequence numbers 1 to 8 are missing"):
         RocksKeyValueStore(killed)
 
 

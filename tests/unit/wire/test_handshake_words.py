@@ -25,15 +25,18 @@ def rpc_error(details: str) -> grpc.aio.AioRpcError:
 @pytest.mark.parametrize(
     ("words", "told"),
     [
-        ("wrong version number", "does not speak TLS"),
-        (PLAIN, "does not speak TLS"),
-        ("tlsv13 alert certificate required", "wants a client certificate"),
+        ("wrong version number", "does not use TLS"),
+        (PLAIN, "does not use TLS"),
+        ("tlsv13 alert certificate required", "requires a client certificate"),
         ("tlsv1 alert unknown ca", "does not trust this side's certificate"),
-        ("certificate verify failed: Hostname mismatch, certificate is not valid for 'x'", "not for this host name"),
-        (OTHER_NAME, "not for this host name"),
+        (
+            "certificate verify failed: Hostname mismatch, certificate is not valid for 'x'",
+            "not valid for this host name",
+        ),
+        (OTHER_NAME, "not valid for this host name"),
         ("certificate verify failed: certificate has expired", "the peer's certificate has expired"),
-        ("certificate verify failed: unable to get local issuer certificate", "not signed by a trusted authority"),
-        (UNTRUSTED, "not signed by a trusted authority"),
+        ("certificate verify failed: unable to get local issuer certificate", "not signed by a trusted CA"),
+        (UNTRUSTED, "not signed by a trusted CA"),
         ("something new", "TLS failed"),
     ],
 )

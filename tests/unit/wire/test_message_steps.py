@@ -121,5 +121,5 @@ def test_damage_is_told(damage) -> None:
 def test_a_request_with_more_fields_than_anybody_needs_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(message_steps, "MESSAGE_FIELDS_MAX", 100_000)
     parse(pb.ProduceRequest(), empty_records(99_000))
-    with pytest.raises(InvalidRequest, match="at most 100000 fields"):
+    with pytest.raises(InvalidRequest, match="more than 100000 fields"):
         parse(pb.ProduceRequest(), empty_records(100_001))
