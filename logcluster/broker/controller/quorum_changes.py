@@ -214,7 +214,10 @@ class QuorumChanges:
                 hint="start the node with its new, empty disk, then try again",
             ) from failure
         if answer.node_id != node_id:
-            raise InvalidRequest(f"the node at {endpoint} is node {answer.node_id}, not node {node_id}")
+            raise InvalidRequest(
+                f"the node at {endpoint} is node {answer.node_id}, not node {node_id}",
+                hint="check the node id and its address",
+            )
         if needs_role and not answer.is_controller:
             raise InvalidRequest(
                 f"node {node_id} does not have the controller role",

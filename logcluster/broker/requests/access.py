@@ -340,7 +340,7 @@ def _refusal(caller: Caller, operation: Operation, name: str) -> LogClusterError
         return ClusterAuthorizationFailed(
             "this cluster requires authentication, but the client sent no credentials",
             principal=caller.principal,
-            hint="connect with a password or a token; see docs/security.md",
+            hint="connect as a user, with a password or a token; see docs/security.md",
         )
     if operation is Operation.IDEMPOTENT_WRITE:
         return ClusterAuthorizationFailed(

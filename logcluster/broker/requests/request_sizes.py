@@ -24,5 +24,5 @@ def large_request_refusal(caller: Caller, *, access: Access, may_have_users: boo
     return ClusterAuthorizationFailed(
         f"requests are limited to {UNAUTHENTICATED_REQUEST_BYTES_MAX:,} bytes until the client has authenticated",
         principal=caller.principal,
-        hint="connect with a password or a token; see docs/security.md",
+        hint="connect as a user, with a password or a token; see docs/security.md",
     )

@@ -161,7 +161,7 @@ def test_what_makes_no_sense_is_refused_with_the_next_step() -> None:
         ):
             with pytest.raises(error, match=words) as caught:
                 await ask(world, change)
-            assert caught.value.hint or words.startswith(("runs", "the node id"))
+            assert caught.value.hint or words.startswith("the node id")
         down(world, 2)
         await world.sleep_ms(2_000)
         with pytest.raises(InvalidRequest, match="a majority of the voters would not be reachable"):
