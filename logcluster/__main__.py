@@ -1,6 +1,7 @@
-"""The console script and `python -m logcluster`: Ctrl-C ends them silently from the first moment on.
+"""Entry point of the console script and of `python -m logcluster`.
 
-Imports next to nothing by itself, because whoever interrupts the imports that follow would see where they were.
+Ctrl-C exits silently from the very start. This module imports almost nothing, because an interrupt during an import
+would print a traceback.
 """
 
 import os
@@ -14,11 +15,11 @@ INTERRUPTED = 130
 
 def main() -> None:
     """Run the command line."""
-    # Who starts us may have it ignored, for a job in the background: so it stays.
+    # A shell starts background jobs with SIGINT ignored. Leave it that way.
     is_interruptible = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if is_interruptible:
         signal.signal(signal.SIGINT, _leave)
-    # grpc reports failed TLS handshakes on standard error by itself; ours say what they mean.
+    # Silence the logs of gRPC about failed TLS handshakes; our own errors explain them.
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
     run = _choose()
     try:
@@ -28,7 +29,7 @@ def main() -> None:
     except KeyboardInterrupt:
         _leave()
     finally:
-        # What is left to do is Python's own end, which tells of every interrupt.
+        # During interpreter shutdown, Python would print a traceback for an interrupt.
         if is_interruptible:
             signal.signal(signal.SIGINT, _leave)
 

@@ -1,7 +1,7 @@
-"""The command line: typer commands over the client and over local processes.
+"""The command line: Typer commands built on the client and on local processes.
 
-May import everything below it; nothing imports it but `logcluster.__main__`. Modules here import only typer and the
-standard library at the top, and the client or rich inside functions, so that `--help` is quick. Start reading at
-`root.py`, or at `serve.py` for how a node begins; what every command shares (global options, errors, exit codes) is in
-`command.py`, printing in `output.py`.
+This package may import everything below it; only `logcluster.__main__` imports it. To keep `--help` fast, its modules
+import only Typer and the standard library at the top, and the client or Rich inside functions. Start reading at
+`root.py`, or at `serve/fast_start.py` for how a node starts. `command.py` has what all commands share (global options,
+errors, exit codes), and `output.py` does the printing.
 """

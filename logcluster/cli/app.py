@@ -1,4 +1,4 @@
-"""The whole command line as one object, for whoever looks at it from within; programs start in `__main__`."""
+"""The complete command tree as one object, for tests and generators. The program itself starts in `__main__`."""
 
 import os
 
@@ -10,6 +10,6 @@ app = root.build()
 
 
 def main() -> None:
-    """What the console scripts call that the first release installed."""
+    """Entry point of the console scripts that the first release installed."""
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")  # as `__main__` does
     root.main()

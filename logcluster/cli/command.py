@@ -1,8 +1,8 @@
-"""What every command shares: global options, error reports, exit codes.
+"""Behavior that all commands share: global options, error reports and exit codes.
 
-`@command(...)` gives a function the global options `--bootstrap`, `-o`, `--timeout`, `--user`, `--tls` and their files,
-which may stand before or after the subcommand (the later one wins), runs it (coroutines too), and turns an error of the
-tree into text or JSON on standard error and an exit code. Standard output carries data only.
+`@command(...)` adds the global options to a function. They can appear before or after the subcommand, and the last
+value applies. The decorator runs the function, which may be a coroutine. It turns a `LogClusterError` into an exit code
+and a text or JSON report on standard error. Standard output carries only data.
 """
 
 from __future__ import annotations
@@ -43,18 +43,18 @@ BOOTSTRAP_VARIABLE: Final = "LOGCLUSTER_BOOTSTRAP"
 TLS_CA_VARIABLE: Final = "LOGCLUSTER_TLS_CA_FILE"
 TLS_CERT_VARIABLE: Final = "LOGCLUSTER_TLS_CERT_FILE"
 TLS_KEY_VARIABLE: Final = "LOGCLUSTER_TLS_KEY_FILE"
-"""The same that configure a node, so that the command line within a node's container reaches the cluster."""
+"""The same variables configure a node, so commands in a node's container reach the cluster without options."""
 USER_VARIABLE: Final = "LOGCLUSTER_USER"
 PASSWORD_VARIABLE: Final = "LOGCLUSTER_PASSWORD_FILE"
 TOKEN_VARIABLE: Final = "LOGCLUSTER_TOKEN_FILE"
-"""No settings of nodes: there are no sections of these names."""
+"""These cannot collide with node settings, because no configuration sections have these names."""
 TIMEOUT_DEFAULT: Final = "30s"
 EXAMPLE_HEADING: Final = "\n\n\b\nExample:\n"
 """Separates a command's description from its examples. The backspace tells Typer not to rewrap them."""
 
 
 class OutputFormat(StrEnum):
-    """How results are printed."""
+    """The value of `--output`."""
 
     TABLE = "table"
     JSON = "json"
@@ -62,24 +62,24 @@ class OutputFormat(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """Global options after defaults and environment."""
+    """The global options, with defaults and environment variables applied."""
 
     bootstrap: str = BOOTSTRAP_DEFAULT
     has_bootstrap: bool = False
-    """Given by option, environment or a node's configuration, not by default."""
+    """Whether the address comes from an option, the environment or a node's configuration, and not from the default."""
     output: OutputFormat = OutputFormat.TABLE
     timeout_ms: int = 30_000
     has_timeout: bool = False
     has_tls: bool = False
-    """Speak TLS; the files say with whom, and who this is."""
+    """Whether to connect with TLS, using the files below."""
     tls_ca: str | None = None
     tls_cert: str | None = None
     tls_key: str | None = None
     user: str | None = None
     password_file: str | None = None
-    """Of the user; None: ask for the password."""
+    """The file with the user's password. If None, the command prompts for it."""
     token_file: str | None = None
-    """Instead of a user."""
+    """The file with a bearer token, used instead of a user."""
 
     @property
     def tls(self) -> Tls | None:
@@ -218,13 +218,13 @@ def with_options(
     timeout: str | None = None,
     **others: Any,
 ) -> Settings:
-    """`settings` with the options that were given.
+    """Return `settings` updated with the options that were given.
 
     Args:
-        others: those of TLS, and of who this is, as far as they were given.
+        others: The TLS and credential options.
 
     Raises:
-        typer.BadParameter: an option's text cannot be read.
+        typer.BadParameter: An option has an invalid value.
     """
     login = {name: others.pop(name, None) for name in LOGIN_OPTIONS}
     settings = _with_login(settings, **login)
@@ -243,10 +243,10 @@ def with_options(
 
 
 def _with_login(settings: Settings, *, user: str | None, password_file: str | None, token_file: str | None) -> Settings:
-    """What is said later replaces all that was said before: another user has another password, and a token is no user.
+    """Apply credential options. Later options replace earlier ones: a new user drops the old password or token.
 
     Raises:
-        typer.BadParameter: a user and a token at once.
+        typer.BadParameter: Both a user and a token are given.
     """
     if token_file is not None:
         if user is not None or password_file is not None:
@@ -348,7 +348,7 @@ def command(
 
 
 def _complete_by_name(parameter: inspect.Parameter) -> None:
-    """Let Tab offer topics for whatever is called `topic`, and so on, unless the parameter says what to offer."""
+    """Choose a completion by the parameter's name, such as `topic`, unless the parameter has its own."""
     for information in getattr(parameter.annotation, "__metadata__", ()):
         if isinstance(information, ParameterInfo) and information.autocompletion is None:
             information.autocompletion = BY_PARAMETER.get(parameter.name)
@@ -388,7 +388,7 @@ def run_reporting(settings: Settings, work: Callable[[], object]) -> None:
 
 
 def report_os_error(settings: Settings, error: OSError) -> ExitCode:
-    """Say what is wrong with a file or the output; nothing when the reader of our output has had enough (`| head`)."""
+    """Report a file or output error and return the exit code. A closed output pipe (`| head`) is not an error."""
     if isinstance(error, BrokenPipeError) and is_closed_pipe(sys.stdout):
         silence(sys.stdout)
         return ExitCode.OK
@@ -404,7 +404,7 @@ def run_coroutine(work: Coroutine[Any, Any, object]) -> None:
 
 
 def report_error(settings: Settings, error: LogClusterError) -> None:
-    """Say on standard error what failed, why, and what to do next; the exit code stands when that cannot be written."""
+    """Print an error and its hint to standard error. A failure to print is ignored, to preserve the exit code."""
     try:
         _print_error(settings, error)
     except OSError:

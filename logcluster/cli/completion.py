@@ -1,6 +1,7 @@
-"""What Tab offers after a command: names that the cluster, or this machine, knows.
+"""Shell completion of names from the cluster or from the local machine.
 
-A shell waits for it and shows whatever it prints, so it is quick, and silent when nobody answers.
+The shell waits for the result and shows everything that is printed. Completion therefore has a short timeout and stays
+silent if the cluster does not respond.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ TIMEOUT_MS: Final = 2_000
 """Longer than a healthy cluster takes, and shorter than people wait for a shell."""
 
 Offered = list[tuple[str, str]]
-"""What may stand there, each with a word about it, which zsh and fish show."""
+"""Completion candidates, each with a short description that zsh and fish display."""
 
 
 def complete_topics(context: typer.Context, incomplete: str) -> Offered:
@@ -75,7 +76,7 @@ def complete_users(context: typer.Context, incomplete: str) -> Offered:
 
 
 def complete_roles(context: typer.Context, incomplete: str) -> Offered:
-    """Roles that somebody has, or that rules are for."""
+    """Roles that are assigned to a user or appear in an ACL."""
 
     async def ask(client: Client) -> Offered:
         return [(role, "") for role in await _roles(client)]
@@ -84,7 +85,7 @@ def complete_roles(context: typer.Context, incomplete: str) -> Offered:
 
 
 def complete_principals(context: typer.Context, incomplete: str) -> Offered:
-    """Users, roles and everybody, as rules name them."""
+    """Users, roles and `User:*`, as ACLs name them."""
     from logcluster.model.rights import EVERYBODY, ROLE
 
     async def ask(client: Client) -> Offered:
@@ -204,10 +205,10 @@ def _ask(context: typer.Context, incomplete: str, question: Callable[[Client], A
 
     settings = _settings(context)
     if settings.user is not None and settings.password_file is None:
-        return []  # a shell that waits for names is no place to ask for a password
+        return []  # completion must not prompt for a password
     try:
         return _beginning_with(incomplete, asyncio.run(ask()))
-    except Exception:  # noqa: BLE001 - there is nobody to tell, and nothing to offer
+    except Exception:  # noqa: BLE001 - completion must fail silently
         return []
 
 

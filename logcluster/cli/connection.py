@@ -1,4 +1,4 @@
-"""Opening a client for one command, and views of the cluster that several commands print."""
+"""Opens the client for a command, and builds the rows that several commands print."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ if TYPE_CHECKING:
     from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
 
 CONNECT_TIMEOUT_MS: Final = 5_000
-"""Unless --timeout is given: nobody waits half a minute to hear that there is no cluster."""
+"""Applies unless --timeout is given, so that an unreachable cluster is reported quickly."""
 
 
 def bootstrap_of(settings: Settings) -> str:
-    """The addresses to begin with.
+    """Return the bootstrap addresses.
 
-    Nobody named one: the dev cluster at the default address is found through any broker that runs, so that each of
-    them can be killed first.
+    If none were given and a dev cluster uses the default address, return all its running brokers, so that commands
+    still work after any one of them is killed.
     """
     if settings.has_bootstrap:
         return settings.bootstrap
@@ -34,9 +34,9 @@ def bootstrap_of(settings: Settings) -> str:
 
 
 def open_client(settings: Settings, *, transport: str = "lane") -> Client:
-    """A client of the cluster that --bootstrap names, for a command that goes on and on; `async with`.
+    """Return a client for a long-running command, for use with `async with`.
 
-    --timeout is for each of its calls.
+    --timeout applies to each of its calls.
     """
     import logcluster
 
@@ -54,13 +54,13 @@ def open_client(settings: Settings, *, transport: str = "lane") -> Client:
 
 @asynccontextmanager
 async def client_within(settings: Settings, *, pause_ms: int = 0) -> AsyncIterator[Client]:
-    """A client for a command that ends: --timeout is for all that happens in the block, however many calls it takes.
+    """Open a client for a finite command. --timeout limits the whole block, however many calls it makes.
 
     Args:
-        pause_ms: how long the block lets pass because it was told to; that comes on top.
+        pause_ms: Time that the block deliberately waits. It is added to the timeout.
 
     Raises:
-        RequestTimedOut: it was not done in time.
+        RequestTimedOut: The block did not complete in time.
     """
     from logcluster.model.errors import RequestTimedOut
 

@@ -1,7 +1,8 @@
-"""`logcluster dev`: a local cluster of real processes, with fault toys.
+"""`logcluster dev`: runs a local cluster of real broker processes and injects simple faults.
 
-The cluster lives in a directory (`dev.json`, and per node: node.toml, data, node.log). Without `--detach` the command
-stays in the foreground and stops the brokers when it is interrupted; with it, the brokers outlive the command.
+The cluster lives in a directory with `dev.json` and, for each node, node.toml, node.log and its data. Without
+`--detach`, the command stays in the foreground and stops the brokers when it is interrupted. With it, the brokers
+outlive the command.
 """
 
 from __future__ import annotations
@@ -244,7 +245,7 @@ async def _report_up(settings: Settings, cluster: DevCluster, ready_ms: int, *, 
 
 
 def _hint_prefix(cluster: DevCluster) -> str:
-    """What tells a command where the cluster is, where it does not find it by itself."""
+    """Return the environment assignment that commands need to find this cluster, or an empty string."""
     from logcluster.devcluster.state import running_with
 
     is_found = running_with(BOOTSTRAP_DEFAULT) == cluster.bootstrap_servers.split(",")

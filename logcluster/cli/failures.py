@@ -1,7 +1,7 @@
-"""How a command fails: exit codes, the command's own error, and trouble with files and output as sentences.
+"""Exit codes, the error class of commands, and readable messages for file and output errors.
 
-An `OSError` says which call failed; a user wants to know which file, why, and what to do. `failure_of` says it.
-An error without a file's name is taken for one of standard output: who writes another file uses `runtime.files`.
+An `OSError` names the system call that failed. `failure_of` instead reports the file, the cause and the remedy. An
+error without a file name is attributed to standard output, so code that writes any other file must use `runtime.files`.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from logcluster.model.errors import (
 
 
 class ExitCode(IntEnum):
-    """What a script can rely on; 4 (denied) and 6 (check failed) are kept free."""
+    """The exit codes that scripts rely on. Codes 4 (denied) and 6 (check failed) are reserved."""
 
     OK = 0
     FAILED = 1
@@ -58,7 +58,7 @@ EXIT_CODE_MEANINGS: Final = {
 
 
 class CommandFailed(LogClusterError):
-    """The command did what it could and the result is bad; ends with the given exit code."""
+    """A failure that the command itself detected, with the exit code to return."""
 
     def __init__(self, message: str, *, exit_code: ExitCode = ExitCode.FAILED, hint: str = "", **facts: object) -> None:
         super().__init__(message, hint=hint, **facts)
@@ -141,7 +141,7 @@ def _name_of(stream: TextIO | None) -> str:
 
 
 def is_closed_pipe(stream: TextIO | None) -> bool:
-    """Whether the reader of this stream has gone (`| head`)."""
+    """Return whether the reader of this stream has closed it (`| head`)."""
     try:
         descriptor = stream.fileno()  # type: ignore[union-attr]
     except (OSError, AttributeError):

@@ -1,7 +1,7 @@
-"""How text files come from other programs: with a byte order mark, in UTF-16, with carriage returns.
+"""Handles byte order marks, UTF-16 and carriage returns in text files that other programs wrote.
 
-What a file declares by its first bytes is followed, and said aloud; anything else is left as it is, since records are
-bytes: text in a legacy code page passes unchanged.
+An encoding that a file declares in its first bytes is honored and reported. All other input passes unchanged, including
+text in legacy code pages, because records are bytes.
 """
 
 from __future__ import annotations
@@ -29,23 +29,23 @@ _UNMARKED_UTF16: Final = {
 
 
 class CarriageReturns(Enum):
-    """What becomes of a carriage return at the end of a line."""
+    """How a carriage return at the end of a line is handled."""
 
     NOTICED = "noticed"
-    """It stays, and the first one is spoken of."""
+    """It is kept, and the first one is reported."""
     KEPT = "kept"
     REMOVED = "removed"
 
 
 class InputRefused(CommandFailed):
-    """The input cannot be read on; what came before it stays sent."""
+    """The rest of the input cannot be read. Records before the error have already been sent."""
 
 
 async def as_utf8(chunks: AsyncIterator[bytes], say: Say) -> AsyncIterator[bytes]:
-    """The same text without a byte order mark, and from UTF-16 in UTF-8; other bytes unchanged.
+    """Remove a byte order mark and convert UTF-16 to UTF-8. Other input passes unchanged.
 
     Raises:
-        InputRefused: it begins with a byte order mark and a line of UTF-16, and continues with something else.
+        InputRefused: The input starts with a byte order mark and a line of UTF-16, but then becomes invalid.
     """
     first = b""
     async for chunk in chunks:

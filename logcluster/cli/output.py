@@ -1,7 +1,7 @@
-"""Printing: tables and JSON on standard output, notes and progress on standard error.
+"""Prints tables and JSON to standard output, and notes and progress to standard error.
 
-Colour and progress appear only on a terminal. JSON is one document per command with stable field names
-(docs/reference/json-output.md); tables are for people and may change.
+Colors and progress bars appear only on a terminal. JSON is one document per command, with stable field names
+(docs/reference/json-output.md). Tables are meant for people and may change.
 """
 
 from __future__ import annotations
@@ -130,7 +130,7 @@ def done(settings: Settings, facts: dict[str, object], text: str) -> None:
 
 
 class ProgressLine(Protocol):
-    """Called with how far the work is."""
+    """Receives the progress of a long operation."""
 
     def update(self, completed: int, *, total: int | None = None, text: str = "") -> None:
         """`completed` of `total` are done; `text` stands at the end of the line."""
@@ -139,7 +139,7 @@ class ProgressLine(Protocol):
 
 class _NoProgress:
     def update(self, completed: int, *, total: int | None = None, text: str = "") -> None:
-        """Nobody looks."""
+        """Discard the update."""
 
 
 @contextmanager
@@ -159,7 +159,7 @@ def _rich_progress(title: str, total: int | None, unit: str) -> Iterator[Progres
     from rich.text import Text
 
     class RateColumn(ProgressColumn):
-        """Units per second over the last seconds."""
+        """A progress column that shows the recent rate in units per second."""
 
         def render(self, task: Task) -> Text:
             speed = task.finished_speed or task.speed
@@ -177,7 +177,7 @@ def _rich_progress(title: str, total: int | None, unit: str) -> Iterator[Progres
     task_id = display.add_task(printable(title), total=total, note="")
 
     class Line:
-        """Adapter to the port above."""
+        """A `ProgressLine` that updates the Rich display."""
 
         def update(self, completed: int, *, total: int | None = None, text: str = "") -> None:
             if total is None:

@@ -1,4 +1,4 @@
-"""Passwords on the command line: from a file, from standard input, or typed without an echo; never from an argument."""
+"""Reads passwords from a file, from standard input or from a hidden prompt, but never from an argument."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ FILE_BYTES_MAX: Final = 64 * 1024
 
 
 def login_options(settings: Settings) -> dict[str, Any]:
-    """Who this is, for `logcluster.connect`; asks for the password of a user without a file, once.
+    """Return the credentials for `logcluster.connect`. Prompts once for the password of a user without a file.
 
     Raises:
-        CommandFailed: there is nobody to ask, or what was given contradicts itself.
+        CommandFailed: There is no terminal to prompt on, or the options conflict.
     """
     if settings.token_file is not None:
         if settings.user is not None:
@@ -48,7 +48,7 @@ def login_options(settings: Settings) -> dict[str, Any]:
 
 @functools.cache
 def _typed_password(user: str) -> str:
-    """Asked for at the terminal, since standard input may carry records."""
+    """Prompt on the terminal, because standard input may carry records."""
     if not has_terminal():
         raise CommandFailed(
             f"no password for {user}, and no terminal to prompt for one",
@@ -59,7 +59,7 @@ def _typed_password(user: str) -> str:
 
 
 def has_terminal() -> bool:
-    """Whether somebody can be asked, wherever standard input comes from."""
+    """Return whether there is a terminal to prompt on, regardless of where standard input comes from."""
     try:
         os.close(os.open(TERMINAL, os.O_RDWR | os.O_NOCTTY))
     except OSError:
@@ -73,8 +73,8 @@ def first_line(path: str | Path) -> str:
         return file.readline(FILE_BYTES_MAX).decode("utf-8-sig").rstrip("\r\n")
 
 
-def without_strange_password(settings: Settings, new_password_file: str | None) -> tuple[Settings, str | None]:
-    """Who gives a password file and no user can only mean the password that is to be."""
+def split_new_password_file(settings: Settings, new_password_file: str | None) -> tuple[Settings, str | None]:
+    """Treat a password file that is given without a user as the file with the new password."""
     if settings.user is None and settings.password_file is not None and new_password_file is None:
         return replace(settings, password_file=None), settings.password_file
     return settings, new_password_file

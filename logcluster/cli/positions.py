@@ -1,7 +1,7 @@
-"""Places in a log as users type them: an end of it, an offset, the last records, a time.
+"""Parses log positions as users type them: the beginning or end, an offset, the last records, or a time.
 
-One reader for `consume --from`, `consume --until` and `group reset --to`. Times without a zone are local, as in every
-other tool on the machine; all times are milliseconds since 1970.
+`consume --from`, `consume --until` and `group reset --to` share this parser. Times without a zone are local. All parsed
+times are milliseconds since the Unix epoch.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ TIME_MS_MAX: Final = 253_402_300_799_999
 _LAST: Final = re.compile(r"(?:end)?-([0-9]+)")
 _SINCE_1970: Final = re.compile(r"@([0-9]+)(\.[0-9]+)?")
 _UNITS: Final = ((10**17, 10**6), (10**14, 10**3), (10**11, 1))
-"""From which number on it counts nanoseconds, microseconds or milliseconds, and how many of them a millisecond has.
+"""For nanoseconds, microseconds and milliseconds: the smallest number read in that unit, and the units per millisecond.
 
-Below are seconds. Each unit covers the years 1973 to 5138, so no time of a record is ever taken for another.
+Smaller numbers are seconds. Each unit covers the years 1973 to 5138, so a record's timestamp is never ambiguous.
 """
 _PLAUSIBLE_MS: Final = range(1_000_000_000_000, 4_102_444_800_000)
-"""2001 to 2099: a number that would be such a time is hardly meant as an offset beyond the end of a log."""
+"""The years 2001 to 2099. An offset beyond the end of a log that falls in this range was probably meant as a time."""
 
 
 class PositionKind(StrEnum):
-    """What a position in a log is given by."""
+    """The way in which a position is specified."""
 
     BEGINNING = "beginning"
     END = "end"
@@ -48,9 +48,9 @@ class Position:
 
     kind: PositionKind
     value: int = 0
-    """Offset, how many of the last records, or milliseconds since 1970: the first record from then on."""
+    """The offset, the number of records before the end, or a timestamp in milliseconds."""
     typed: str = field(default="", compare=False)
-    """What the user wrote, for messages."""
+    """The text that the user typed, for messages."""
 
     @property
     def looks_like_a_time(self) -> bool:

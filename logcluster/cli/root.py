@@ -1,7 +1,8 @@
-"""The root of the command line: which module has which command, and how a command line gets its own.
+"""The root command, and the table that maps each command to its module.
 
-Each group lives in a module of its own, which gives its `typer.Typer`. Only the one that is called is loaded, because
-all together take longer than most commands. Help is plain text, because importing rich would cost as much again.
+Each command group has its own module with a `typer.Typer`. Only the module of the invoked command is imported, because
+importing all of them takes longer than most commands run. Help is plain text, because importing Rich would double that
+time.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ from logcluster.cli.help_layout import Group
 from logcluster.cli.terminal import echo
 
 COMPLETION_VARIABLE: Final = "_LOGCLUSTER_COMPLETE"
-"""Set by the shell that asks what Tab may offer."""
+"""Set by a shell that requests completions."""
 
 
 class Part(NamedTuple):
-    """Commands of one module."""
+    """The top-level commands that one module provides."""
 
     names: tuple[str, ...]
     module: str
@@ -111,7 +112,7 @@ def named_command(arguments: Sequence[str], environment: Mapping[str, str]) -> s
 
 
 def main() -> None:
-    """Everything that `logcluster.__main__` is asked for, but for a plain `serve`."""
+    """Run any command line except a plain `serve`, which `logcluster.__main__` starts directly."""
     if COMPLETION_VARIABLE in os.environ:
         silence(sys.stderr)  # a shell that waits for names would show it
     try:

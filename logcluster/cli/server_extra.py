@@ -1,4 +1,4 @@
-"""Whether the packages of the server extra are there: asked before a command imports code that needs them."""
+"""Checks that the packages of the `server` extra are installed before a command imports code that needs them."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The one place where commands write text. Everything passes `printable`, so users' text stays text.
+"""The only module that writes text for commands. It escapes control characters in everything that it prints.
 
-Record contents that `consume` prints are data, and do not come through here.
+The record contents that `consume` prints are data and bypass this module.
 """
 
 from __future__ import annotations

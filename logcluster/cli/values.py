@@ -1,6 +1,6 @@
-"""Texts that users type on the command line, read into values: durations, sizes, settings, separators.
+"""Parses command-line values: durations, sizes, settings and separators.
 
-Places in a log and times are in `places.py`.
+Log positions and times are parsed in `positions.py`.
 """
 
 from __future__ import annotations

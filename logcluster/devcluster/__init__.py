@@ -1,6 +1,6 @@
-"""Local clusters of real broker processes: plan, start, signal, watch, stop.
+"""Plans, starts, signals, monitors and stops local clusters of real broker processes.
 
-Shared by `logcluster dev` (a cluster that outlives the command) and `logcluster.testing.Cluster` (one that ends
-with the test). May import `client` and `runtime`; never `broker`, `storage` or `node`: brokers run in processes of
-their own. Start reading at `cluster.py`.
+`logcluster dev` uses it for clusters that outlive the command, and `logcluster.testing.Cluster` for clusters that stop
+with the test. It may import `client` and `runtime`, but never `broker`, `storage` or `node`, because brokers run in
+their own processes. Start reading at `cluster.py`.
 """

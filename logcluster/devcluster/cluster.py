@@ -1,7 +1,7 @@
-"""The nodes of a local cluster as processes: start, kill, pause, resume, stop, wait until ready.
+"""Starts, kills, pauses, resumes and stops the processes of a local cluster, and waits until they are ready.
 
-One object owns the processes of one directory. It keeps only what it cannot see in the operating system: plans and
-identities. Nothing here talks to the cluster but the readiness probe.
+One object owns the processes of one directory. It stores only plans and process identities, and reads all other state
+from the operating system. Only the readiness probe contacts the nodes.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ READY_TIMEOUT_MS: Final = 30_000
 
 
 class NodeProcesses:
-    """Processes of a local cluster.
+    """The processes of a local cluster.
 
     Args:
-        plans: every node; ids are unique.
-        identities: processes that already run, by node id (from a state file).
-        dies_with_parent: brokers end with the thread that starts them.
+        plans: The plan of every node. Ids must be unique.
+        identities: Processes that are already running, by node id, from a state file.
+        dies_with_parent: Whether brokers exit when the thread that started them exits.
     """
 
     def __init__(
@@ -67,7 +67,7 @@ class NodeProcesses:
         return plan
 
     def state(self, node_id: int) -> ProcessState:
-        """What the operating system says of the node's process."""
+        """Return the state of the node's process."""
         state = state_of(self.identities.get(node_id))
         if state is ProcessState.STOPPED and node_id in self._children:
             # It is a zombie of ours, so this does not block.
@@ -92,9 +92,9 @@ class NodeProcesses:
         self._spawn(node_id, overrides, is_held=False)
 
     def spawn_noted(self, node_ids: Iterable[int], *, note: Callable[[], None], overrides: Sequence[str] = ()) -> None:
-        """As `spawn`, but `note` writes down who the processes are before any of them becomes a node.
+        """Like `spawn`, but calls `note` to record the processes before any of them starts its node.
 
-        Whatever fails, on a full disk or by a kill -9 of the caller, leaves nodes that are known, or none.
+        After any failure, even a full disk or a kill -9 of the caller, every running node has been recorded.
         """
         held: dict[int, subprocess.Popen[bytes]] = {}
         try:
@@ -136,13 +136,13 @@ class NodeProcesses:
             )
 
     async def kill(self, *node_ids: int) -> None:
-        """kill -9 to all of them at once, and wait until they are gone."""
+        """Send SIGKILL to all the nodes at once, and wait until they have exited."""
         for node_id in node_ids:
             self.signal(node_id, signal.SIGKILL)
         await self._wait_gone(list(node_ids), timeout_ms=STOP_TIMEOUT_MS)
 
     async def pause(self, node_id: int) -> None:
-        """SIGSTOP, and wait until it stands still: it keeps its connections and answers nothing."""
+        """Send SIGSTOP and wait until the node is suspended. It keeps its connections but does not respond."""
         self.signal(node_id, signal.SIGSTOP)
         while self.state(node_id) is ProcessState.RUNNING:
             await self._clock.sleep_ms(1)
@@ -171,7 +171,7 @@ class NodeProcesses:
         return late
 
     async def probe(self, node_id: int, *, timeout_ms: int = PROBE_TIMEOUT_MS) -> Readiness:
-        """Ask a node once whether it is ready; whoever runs nodes on other hosts overrides it. Cancellation: atomic."""
+        """Probe a node's readiness once. Subclasses that run nodes on other hosts override it. Cancellation: atomic."""
         return await readiness(self.plans[node_id], timeout_ms=timeout_ms)
 
     async def wait_ready(
@@ -182,15 +182,15 @@ class NodeProcesses:
         on_ready: Callable[[int], None] | None = None,
         is_stopping: Callable[[], bool] = lambda: False,
     ) -> dict[int, Readiness]:
-        """Wait until each node says that it is ready.
+        """Wait until each node reports that it is ready.
 
         Args:
-            on_ready: told each node once.
-            is_stopping: the wait ends early, with NotReady, when it says so.
+            on_ready: Called once for each node that becomes ready.
+            is_stopping: If it returns True, the wait stops with `NotReady`.
 
         Raises:
-            NotReady: a node ended; the message holds the end of its log.
-            RequestTimedOut: not ready in time; the message holds the nodes' reasons.
+            NotReady: A node exited. The message includes the last lines of its log.
+            RequestTimedOut: The timeout expired. The message includes each node's reasons.
         """
         ready: dict[int, Readiness] = {}
         last: dict[int, Readiness] = {}
@@ -214,7 +214,7 @@ class NodeProcesses:
             await self._clock.sleep_ms(POLL_INTERVAL_MS)
 
     def remove_files(self) -> None:
-        """Delete every node's directory, and the cluster's secret; the processes must be gone."""
+        """Delete every node's directory and the cluster secret. The processes must have exited."""
         for plan in self.plans.values():
             shutil.rmtree(plan.directory, ignore_errors=True)
             plan.secret_path.unlink(missing_ok=True)
@@ -238,7 +238,7 @@ class NodeProcesses:
         return RequestTimedOut(f"not ready after {timeout_ms / 1000:g} s\n" + "\n".join(parts))
 
     async def _wait_gone(self, node_ids: list[int], *, timeout_ms: int) -> list[int]:
-        """Wait until the processes are gone; returns those that are not."""
+        """Wait until the processes have exited. Returns those that are still running at the timeout."""
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
         while True:
             left = [node_id for node_id in node_ids if self.state(node_id) is not ProcessState.STOPPED]
@@ -248,8 +248,10 @@ class NodeProcesses:
 
 
 def check_ports(plans: Sequence[NodePlan]) -> None:
-    """Raises:
-    InvalidRequest: somebody listens on one of the ports.
+    """Check that the ports of the nodes are free.
+
+    Raises:
+        InvalidRequest: A port is in use.
     """
     taken = [port for plan in plans for port in plan.ports if not port_is_free(plan.host, port)]
     if taken:

@@ -1,8 +1,8 @@
-"""Where the nodes of a local cluster listen and keep their files, and the node.toml of each.
+"""The ports, directories and node.toml of each node in a local cluster.
 
-Node *i* of a dev cluster listens on gRPC `port + 10*i`, lane `+1`, HTTP `+2`, for Kafka's clients `+3`; a test cluster
-takes free ports.
-The first three nodes are controllers and brokers, further ones brokers only.
+Node *i* of a dev cluster listens for gRPC on `port + 10*i`, and on the next three ports for the lane, HTTP and Kafka
+clients. A test cluster uses free ports instead. The first three nodes are controllers and brokers; further nodes are
+brokers only.
 """
 
 from __future__ import annotations
@@ -117,10 +117,10 @@ def dev_ports(first_port: int, count: int) -> list[NodePorts]:
 
 
 def free_ports(count: int, randomness: Random, *, host: str = "127.0.0.1") -> list[NodePorts]:
-    """Ports of `count` nodes on which nobody listens now.
+    """Return ports for `count` nodes that are currently free.
 
     Raises:
-        InvalidRequest: a thousand tries found too few.
+        InvalidRequest: A thousand attempts found too few.
     """
     found: list[NodePorts] = []
     for _ in range(1000):

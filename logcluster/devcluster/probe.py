@@ -1,6 +1,6 @@
-"""Ask a node over its HTTP port whether it is ready; needs neither a client nor a broker package.
+"""Probes a node's readiness over HTTP, without importing the client or the broker.
 
-The question is one GET of /readyz: 200 means ready, any other answer carries the reasons.
+The probe is one GET of /readyz. Status 200 means ready; any other response contains the reasons.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ PROBE_TIMEOUT_MS: Final = 1_000
 
 @dataclass(frozen=True, slots=True)
 class Readiness:
-    """What a node says of itself; `facts` is the JSON it answered, empty when it did not answer."""
+    """The result of a readiness probe. `facts` is the JSON response, or empty if the node did not respond."""
 
     is_ready: bool
     facts: dict[str, object] = field(default_factory=dict)
@@ -33,10 +33,10 @@ class Readiness:
 async def readiness(
     plan: NodePlan, *, timeout_ms: int = PROBE_TIMEOUT_MS, connection: socket.socket | None = None
 ) -> Readiness:
-    """Probe one node; not ready when nobody answers in time. Cancellation: atomic.
+    """Probe one node. It counts as not ready if it does not respond in time. Cancellation: atomic.
 
     Args:
-        connection: to its HTTP port, where that is not to be reached from here; closed at the end.
+        connection: An open connection to its HTTP port, if that is not reachable from here. It is closed afterwards.
     """
     return await readiness_at(plan.host, plan.ports.http, timeout_ms=timeout_ms, connection=connection)
 
@@ -44,7 +44,7 @@ async def readiness(
 async def readiness_at(
     host: str, port: int, *, timeout_ms: int = PROBE_TIMEOUT_MS, connection: socket.socket | None = None
 ) -> Readiness:
-    """As `readiness`, of whoever has this HTTP port."""
+    """Like `readiness`, for the node at this HTTP address."""
     try:
         async with asyncio.timeout(timeout_ms / 1000):
             status, body = await _get(host, port, "/readyz", connection)

@@ -1,7 +1,7 @@
-"""One broker process: spawn it, recognise it again, signal it.
+"""Spawns, identifies and signals one broker process.
 
-A process is known by pid *and* start time, so that a reused pid is never taken for ours and never signalled.
-Source of both: /proc/PID/stat (proc(5)), fields 3 and 22.
+A process is identified by its pid *and* its start time, so a process that reuses the pid is never signalled. Both come
+from /proc/PID/stat (proc(5), fields 3 and 22).
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from logcluster.devcluster.layout import NodePlan
 LOG_TAIL_BYTES: Final = 64 * 1024
 TLS_VARIABLES: Final = "LOGCLUSTER_TLS_"
 PARENT_PID_VARIABLE: Final = "DEVCLUSTER_PARENT_PID"
-"""Tells a node who started it, which the operating system forgets with that process."""
+"""Passes the parent's pid to a node, because the operating system forgets it when the parent exits."""
 HELD: Final = ("/bin/sh", "-c", 'read -r go && exec "$@" </dev/null', "logcluster")
-"""Becomes the command after it, with the same pid and start time, once a line arrives; ends when none can arrive."""
+"""Waits for a line, then executes the command with the same pid and start time. Exits if its input is closed."""
 
 
 class ProcessState(StrEnum):
@@ -41,7 +41,7 @@ class ProcessState(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ProcessIdentity:
-    """A process that cannot be mistaken for a later one with the same pid."""
+    """A pid and a start time, which together distinguish a process from a later one with the same pid."""
 
     pid: int
     start_ticks: int
@@ -56,7 +56,7 @@ def identify(pid: int) -> ProcessIdentity | None:
 
 
 def state_of(identity: ProcessIdentity | None) -> ProcessState:
-    """Whether that very process runs, is paused (SIGSTOP), or is gone."""
+    """Return whether this exact process is running, paused (SIGSTOP) or stopped."""
     if identity is None:
         return ProcessState.STOPPED
     fields = _stat_fields(identity.pid)
@@ -66,7 +66,7 @@ def state_of(identity: ProcessIdentity | None) -> ProcessState:
 
 
 def send_signal(identity: ProcessIdentity | None, number: signal.Signals) -> bool:
-    """Signal that very process; False when it is gone."""
+    """Signal this exact process. Returns False if it has exited."""
     if identity is None or state_of(identity) is ProcessState.STOPPED:
         return False
     try:
@@ -82,14 +82,14 @@ def own_command(*words: str) -> list[str]:
 
 
 def own_environment(inherited: Mapping[str, str]) -> dict[str, str]:
-    """The environment in which `own_command` finds this very program, and knows who started it."""
+    """Return an environment in which `own_command` runs this copy of the package and knows its parent's pid."""
     package_root = str(Path(logcluster.__file__).resolve().parent.parent)
     path = os.pathsep.join(filter(None, [package_root, inherited.get("PYTHONPATH", "")]))
     return {**inherited, "PYTHONPATH": path, "PYTHONUNBUFFERED": "1", PARENT_PID_VARIABLE: str(os.getpid())}
 
 
 def inherited_environment() -> dict[str, str]:
-    """What nodes are told of this environment: not how its command line reaches a cluster with TLS."""
+    """Return the environment for nodes, without the TLS variables that are meant for the command line."""
     return {name: value for name, value in os.environ.items() if not name.startswith(TLS_VARIABLES)}
 
 
@@ -123,7 +123,7 @@ def spawn_node(
 
 
 def find_node(plan: NodePlan) -> ProcessIdentity | None:
-    """The process that serves this node, looked for among all that run; None when there is none."""
+    """Search all running processes for the one that serves this node. Returns None if there is none."""
     path = os.fsencode(plan.config_path)
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():
@@ -137,7 +137,7 @@ def find_node(plan: NodePlan) -> ProcessIdentity | None:
 def release(child: subprocess.Popen[bytes]) -> None:
     """Let a held process become its node."""
     assert child.stdin is not None
-    with suppress(BrokenPipeError), child.stdin:  # who killed it meanwhile is told by its state
+    with suppress(BrokenPipeError), child.stdin:  # if it was killed meanwhile, its state shows that
         child.stdin.write(b"go\n")
 
 
@@ -171,14 +171,14 @@ def _stat_fields(pid: int) -> list[str] | None:
 
 @dataclass(frozen=True, slots=True)
 class ProcessUsage:
-    """What a process has used so far."""
+    """The CPU time and memory that a process has used."""
 
     cpu_ms: int
     resident_size_bytes: int
 
 
 def usage_of(identity: ProcessIdentity | None) -> ProcessUsage | None:
-    """Processor time and memory of that very process; None when it is gone."""
+    """Return the CPU time and memory of this exact process, or None if it has exited."""
     if identity is None or state_of(identity) is ProcessState.STOPPED:
         return None
     fields = _stat_fields(identity.pid)

@@ -1,7 +1,7 @@
-"""The state file of a dev cluster: which nodes it has and which processes they are.
+"""The state file of a dev cluster, which lists its nodes and their processes.
 
-`dev.json` is replaced atomically, and found again from the nodes' own files where it is damaged all the same. A lock
-file keeps two `logcluster dev` commands from changing one cluster at once.
+`dev.json` is replaced atomically. If it is damaged anyway, it is rebuilt from the nodes' own files. A lock file
+prevents two `logcluster dev` commands from changing one cluster at the same time.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def default_directory() -> Path:
 
 
 class DevCluster:
-    """A dev cluster as its directory describes it; `processes` acts on it, `save` remembers what changed."""
+    """A dev cluster as stored in its directory. `processes` controls it, and `save` persists changes."""
 
     def __init__(self, directory: Path, *, cluster_id: str, processes: NodeProcesses) -> None:
         self.directory = directory
@@ -61,7 +61,7 @@ class DevCluster:
 
     @property
     def kafka_bootstrap_servers(self) -> str:
-        """Where clients of Apache Kafka begin, separated by commas."""
+        """The bootstrap addresses for Kafka clients, separated by commas."""
         return ",".join(plan.kafka_endpoint for plan in self.plans)
 
     @property
@@ -124,7 +124,7 @@ class DevCluster:
 
     @classmethod
     def _found_again(cls, directory: Path) -> DevCluster | None:
-        """The cluster as its nodes' directories and the running processes tell it; any one node.toml is enough."""
+        """Rebuild the cluster from the node directories and running processes. One readable node.toml is enough."""
         node_ids = [int(path.name[5:]) for path in directory.glob("node-*") if path.name[5:].isdigit()]
         for node_id in sorted(node_ids):
             try:
@@ -174,9 +174,9 @@ def _machines_of(directory: Path, node_ids: Iterable[int]) -> int:
 
 
 def running_with(address: str) -> list[str]:
-    """Addresses of the running brokers of the dev cluster that has `address`, those that answer first.
+    """Return the addresses of the live brokers in the dev cluster that has `address`, with paused ones last.
 
-    Empty when the directory's cluster has no such address, or does not run.
+    The list is empty if the dev cluster has no such address or is not running.
     """
     try:
         cluster = DevCluster.load(chosen_directory())

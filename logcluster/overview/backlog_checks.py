@@ -1,6 +1,6 @@
-"""What `logcluster doctor` says of work that waits for somebody: prepared transactions, queues, dead letters.
+"""The checks of `logcluster doctor` for pending work: prepared transactions, queues and dead letters.
 
-Each is a warning at worst. The questions are those of the client; judging is pure.
+The worst result is a warning. The data is fetched through the client, and evaluated by pure functions.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ if TYPE_CHECKING:
 
 UNDECIDED_MS_MAX: Final = 60 * 60 * 1000
 GROUPS_MAX: Final = 100
-"""Queues of more groups are not looked at: each has to be asked for."""
+"""The maximum number of groups whose queues are checked, because each needs its own request."""
 
 
 class Question(NamedTuple):
-    """Something to ask a client, and what follows from the answer.
+    """A query through the client, and the function that evaluates its result.
 
     Attributes:
-        judge: is given the answer, and the time.
-        command: shows the same, and may take longer.
+        judge: Receives the result and the current time.
+        command: A command that shows the same information with a longer timeout.
     """
 
     name: str
@@ -41,7 +41,7 @@ async def _prepared(client: Client) -> list[PreparedFacts]:
 
 
 def undecided(found: Sequence[PreparedFacts], now_ms: int) -> list[Check]:
-    """Whether prepared transactions wait for long, or nobody is asked any more: their records may be missing."""
+    """Warn about prepared transactions that are old or no longer checked back. Their records may be missing."""
     name = "transactions-undecided"
     waiting = [
         facts for facts in found if facts.next_question_ms is None or now_ms - facts.prepared_ms > UNDECIDED_MS_MAX
@@ -119,5 +119,5 @@ QUESTIONS: Final = (
 
 
 def not_answered(question: Question, problem: str) -> Check:
-    """There was no answer in time: there may just be much to count."""
+    """Return the warning for a query that timed out, which may only mean that there is a lot to count."""
     return warned(question.name, "", f"not checked: {problem}", f"run `{question.command}`, which has a longer timeout")

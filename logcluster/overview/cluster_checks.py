@@ -1,6 +1,6 @@
-"""What `logcluster doctor` concludes from what it has seen of a cluster: pure, one function for each check.
+"""Evaluates the cluster checks of `logcluster doctor`, with one pure function for each check.
 
-A result says what was found and what to do next. Nothing here asks anybody; `cli.doctor.network` does that.
+A result states what was found and what to do next. `cli.doctor.network` makes the requests.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ OVERDUE_MS_MAX: Final = 10_000
 
 
 class Status(StrEnum):
-    """How a check ended."""
+    """The outcome of a check."""
 
     OK = "ok"
     WARNING = "warning"
@@ -38,7 +38,7 @@ class Check:
 
     name: str
     subject: str
-    """What was looked at: an address, a broker, a path; empty for the cluster as a whole."""
+    """The address, broker or path that was checked. Empty for the cluster as a whole."""
     status: Status
     found: str
     next_step: str = ""
@@ -71,11 +71,11 @@ def failed(name: str, subject: str, found: str, next_step: str) -> Check:
 
 
 def advertised_host(subject: str, broker: BrokerFacts, addresses: Sequence[str], *, is_far: bool) -> Check:
-    """Whether the address that a broker tells its clients can be meant for them.
+    """Check that clients can use the host that a broker advertises.
 
     Args:
-        addresses: what its host resolves to here.
-        is_far: some bootstrap address lies outside of this machine, so the cluster does too.
+        addresses: The addresses to which the host resolves on this machine.
+        is_far: Whether a bootstrap address is remote, and therefore the cluster too.
     """
     name = "advertised-dns"
     shown = f"{broker.host} resolves to {', '.join(addresses)}" if list(addresses) != [broker.host] else broker.host
@@ -89,10 +89,10 @@ def advertised_host(subject: str, broker: BrokerFacts, addresses: Sequence[str],
 
 
 def cluster_ids(found: Mapping[str, str]) -> Check:
-    """Whether all say the same id of the cluster.
+    """Check that all responses have the same cluster id.
 
     Args:
-        found: what each one said, by broker or address; empty while it does not know.
+        found: The reported id by broker or address. It is empty if that broker does not know it yet.
     """
     name = "cluster-id"
     if not found:
@@ -102,26 +102,26 @@ def cluster_ids(found: Mapping[str, str]) -> Check:
         by_id.setdefault(cluster_id, []).append(who)
     if len(by_id) == 1 and "" not in by_id:
         return passed(name, "", f"{next(iter(by_id))}, in {count(len(found), 'response')}")
-    told = "; ".join(f"{cluster_id or 'none yet'}: {names(who)}" for cluster_id, who in sorted(by_id.items()))
+    summary = "; ".join(f"{cluster_id or 'none yet'}: {names(who)}" for cluster_id, who in sorted(by_id.items()))
     if "" in by_id and len(by_id) <= 2:
         return warned(
-            name, "", told, "a broker that has just started learns the id from the others; run the check again"
+            name, "", summary, "a broker that has just started learns the id from the others; run the check again"
         )
     return failed(
         name,
         "",
-        f"responses came from different clusters: {told}",
+        f"responses came from different clusters: {summary}",
         "correct --bootstrap, cluster.id and quorum.voters of the nodes",
     )
 
 
 def quorum(before: QuorumFacts, now: QuorumFacts, unreachable: Mapping[int, str]) -> list[Check]:
-    """Whether the metadata quorum has a leader, and each voter follows it.
+    """Check that the metadata quorum has a leader and that each voter follows it.
 
     Args:
-        before: an earlier look, by which a voter that stands still is told from one that is just a moment behind.
-        unreachable: why a voter did not answer from here, by node id. Alone it is no proof, because voters may have
-            addresses for one another that are closed to us.
+        before: An earlier sample, which distinguishes a stuck voter from one that is briefly behind.
+        unreachable: The connection error from this machine, by node id. This alone is not a failure, because voters
+            may use addresses that only other nodes can reach.
     """
     if now.leader_id is None:
         step = "start a majority of the voters in quorum.voters, and check that they can reach each other's lane port"

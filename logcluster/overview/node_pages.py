@@ -1,7 +1,7 @@
-"""What nodes say at their HTTP ports, asked for without a library, as the user that this is.
+"""A minimal HTTP client that fetches pages from nodes with the caller's credentials.
 
-A password or token goes out with TLS only, or within this machine. Whether the port speaks TLS (`tls.http`) is found
-out by trying: with TLS wanted, it comes first.
+A password or token is sent only over TLS or to a loopback address. If TLS is configured, it is tried first, because the
+HTTP port may or may not use it (`tls.http`).
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ _HTTP_OK: Final = "200"
 
 
 class NodePages:
-    """Asks nodes for pages.
+    """Fetches pages from the HTTP ports of nodes.
 
     Args:
-        authorization: gives the header's value for the next request; empty: nobody says who this is.
-        context: of TLS, for the next connection; None: plain text.
+        authorization: Returns the Authorization header for the next request, or an empty string for none.
+        context: Returns the TLS context for the next connection. If None, connections use plaintext.
     """
 
     def __init__(
@@ -33,10 +33,10 @@ class NodePages:
         self._context = context
 
     async def fetch(self, host: str, port: int, path: str) -> str:
-        """GET by HTTP/1.0, so that the answer is what comes until the end of the connection.
+        """GET a page with HTTP/1.0, so that the response lasts until the connection closes.
 
         Raises:
-            OSError: nobody listens there, or the answer is not a good one.
+            OSError: The connection failed, or the status is not 200.
         """
         if not port:
             raise OSError("the broker has no HTTP port")
@@ -75,7 +75,7 @@ class NodePages:
 
 
 def is_private(writer: asyncio.StreamWriter) -> bool:
-    """Whether nobody on the way can read what is written."""
+    """Return whether the connection is encrypted or stays on this machine."""
     if writer.get_extra_info("ssl_object") is not None:
         return True
     return is_local(writer.get_extra_info("peername")[0])

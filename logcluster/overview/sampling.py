@@ -1,7 +1,7 @@
-"""One snapshot of a cluster: metadata, the metrics of every broker, and the lag of every group.
+"""Takes a snapshot of a cluster: its metadata, the metrics of every broker, and the lag of every group.
 
-Brokers and groups are asked at the same time, each with a time limit of its own: one that does not answer is shown as
-such and holds up nobody for longer than that.
+Brokers and groups are queried concurrently, each with its own timeout. One that does not respond is marked as such, and
+delays the snapshot by no more than that timeout.
 """
 
 from __future__ import annotations
@@ -35,11 +35,12 @@ Result = TypeVar("Result")
 
 
 class Sampler:
-    """Takes snapshots of a client's cluster.
+    """Takes snapshots of the cluster that a client is connected to.
 
     Args:
-        timeout_ms: for each broker's metrics, the list of groups, and their lag; at most `ANSWER_TIMEOUT_MS_MAX`.
-        pages: where the metrics are.
+        timeout_ms: The limit for each broker's metrics, the list of groups, and each group's lag. It is capped at
+            `ANSWER_TIMEOUT_MS_MAX`.
+        pages: The HTTP client that fetches the metrics.
     """
 
     def __init__(self, client: Client, clock: Clock, *, timeout_ms: int, pages: NodePages | None = None) -> None:
@@ -49,7 +50,7 @@ class Sampler:
         self._timeout_s = min(timeout_ms, ANSWER_TIMEOUT_MS_MAX) / 1000
         self._listings: list[GroupListing] = []
         """The groups of the last list that came."""
-        self._turns = asyncio.Semaphore(ASKED_AT_A_TIME)
+        self._concurrency = asyncio.Semaphore(ASKED_AT_A_TIME)
 
     async def sample(self) -> Snapshot:
         """See everything once.
@@ -85,14 +86,14 @@ class Sampler:
             return BrokerSnapshot(facts=facts, at_ms=self._clock.monotonic_ms(), metrics=metrics)
         except (OSError, TimeoutError) as error:
             reason = f"no metrics from {facts.host}:{facts.http_port}: {str(error) or 'timed out'}"
-        # The HTTP port may be closed to us, by a network policy for example, while the broker is well.
+        # The HTTP port may be blocked, for example by a network policy, while the broker is healthy.
         memory_bytes = None
         is_reachable = True
         try:
             async with asyncio.timeout(min(self._timeout_s, STATUS_TIMEOUT_S_MAX)):
                 memory_bytes = (await self._client.admin.node_status(facts.broker_id)).resident_size_bytes
         except ClusterAuthorizationFailed as error:
-            reason = error.message  # it answers, and not to us
+            reason = error.message  # the broker is up but denies the request
         except (LogClusterError, OSError, TimeoutError):
             is_reachable = False
         return BrokerSnapshot(
@@ -109,7 +110,9 @@ class Sampler:
         brokers: Mapping[int, BrokerSnapshot],
         known: Mapping[TopicPartition, EndOffset],
     ) -> dict[TopicPartition, EndOffset]:
-        """Ask for what the metrics leave out (`metrics.per_partition_max`), of topics whose leaders all answer."""
+        """Fetch the end offsets that the metrics omit (`metrics.per_partition_max`), where all leaders
+        are reachable.
+        """
         missing = [
             topic.name
             for topic in topics.values()
@@ -126,7 +129,7 @@ class Sampler:
 
     async def _ask_end_offsets(self, topic: str) -> list[EndOffset]:
         try:
-            async with asyncio.timeout(self._timeout_s), self._turns:
+            async with asyncio.timeout(self._timeout_s), self._concurrency:
                 offsets = await self._client.admin.list_offsets(topic)
         except (LogClusterError, TimeoutError):
             return []
@@ -143,16 +146,16 @@ class Sampler:
         except TimeoutError:
             error_text = "not all brokers listed their groups in time"
         asked = {
-            listing.group: self._look_at_group(listing, is_asked=number < GROUPS_ASKED_MAX)
+            listing.group: self._sample_group(listing, is_asked=number < GROUPS_ASKED_MAX)
             for number, listing in enumerate(self._listings)
         }
         return list((await _all_of(asked)).values()), error_text
 
-    async def _look_at_group(self, listing: GroupListing, *, is_asked: bool) -> GroupSnapshot:
+    async def _sample_group(self, listing: GroupListing, *, is_asked: bool) -> GroupSnapshot:
         lags = None
         if is_asked:
             try:
-                async with asyncio.timeout(self._timeout_s), self._turns:
+                async with asyncio.timeout(self._timeout_s), self._concurrency:
                     lags = tuple(await self._client.admin.groups.lag(listing.group))
             except (LogClusterError, TimeoutError):
                 pass  # shown as not known
@@ -168,7 +171,7 @@ class Sampler:
 def end_offsets_of(
     topics: Mapping[str, TopicFacts], brokers: Mapping[int, BrokerSnapshot]
 ) -> dict[TopicPartition, EndOffset]:
-    """Ends of the logs, as the metrics of the leaders say."""
+    """Return the end offsets from the metrics of the leaders."""
     found = {}
     for topic in topics.values():
         for partition in topic.partitions:
@@ -186,7 +189,7 @@ def _is_reachable(brokers: Mapping[int, BrokerSnapshot], broker_id: int | None) 
 
 
 async def _all_of(works: Mapping[Key, Coroutine[None, None, Result]]) -> dict[Key, Result]:
-    """Do everything at the same time; results in the order of the works."""
+    """Run the coroutines concurrently, and return their results by key in the same order."""
     async with TaskScope("top/ask", on_fault=lambda _name, _error: None) as scope:
         tasks = {key: scope.spawn(work, name=str(key)) for key, work in works.items()}
         if tasks:

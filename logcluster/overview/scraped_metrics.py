@@ -1,7 +1,7 @@
-"""What a broker says at /metrics, read back: the text format of Prometheus, as far as `logcluster top` needs it.
+"""Parses the part of the Prometheus text format that `logcluster top` needs. Performs no I/O.
 
-Pure. prometheus-client belongs to the server; the command line reads the few lines it needs itself. Lines that cannot
-be read are skipped: a newer broker may say more than this code knows.
+prometheus-client is a server dependency, so this module does not use it. Lines that cannot be parsed are skipped,
+because a newer broker may expose more than this code understands.
 """
 
 from __future__ import annotations
@@ -44,11 +44,11 @@ WANTED: Final = frozenset({
 
 @dataclass(frozen=True, slots=True)
 class Metrics:
-    """The series of one answer.
+    """The series of one scrape.
 
     Args:
-        series: by metric name, then by labels.
-        declared: metrics that the answer names, also those without a series yet.
+        series: The values by metric name, then by labels.
+        declared: All metrics that the scrape declares, including those without a series yet.
     """
 
     series: Mapping[str, Mapping[Labels, float]] = field(default_factory=dict)
@@ -76,7 +76,7 @@ class Metrics:
 
 
 def parse_metrics(text: str) -> Metrics:
-    """Read an answer; only the metrics in `WANTED` are kept."""
+    """Parse a scrape, keeping only the metrics in `WANTED`."""
     series: dict[str, dict[Labels, float]] = {}
     declared = set()
     for line in text.splitlines():
@@ -108,7 +108,7 @@ def _unescaped(match: re.Match[str]) -> str:
 
 
 def increase(before: Metrics, after: Metrics, name: str, **labels: str) -> float | None:
-    """How far a counter went between two answers; None: it started over, or is not known."""
+    """Return a counter's increase between two scrapes, or None if it was reset or is unknown."""
     earlier, later = before.total(name, **labels), after.total(name, **labels)
     if earlier is None or later is None or is_restart(before, after) or later < earlier:
         return None
@@ -116,16 +116,16 @@ def increase(before: Metrics, after: Metrics, name: str, **labels: str) -> float
 
 
 def is_restart(before: Metrics, after: Metrics) -> bool:
-    """Whether the answers are of two processes, one after the other."""
+    """Return whether the process restarted between two scrapes."""
     # The start time is worked out from the machine's uptime, and may differ by a clock tick.
     earlier, later = before.total(START_TIME), after.total(START_TIME)
     return earlier is not None and later is not None and abs(later - earlier) > 0.5
 
 
 def event_loop_lag(before: Metrics, after: Metrics) -> tuple[float | None, float | None]:
-    """Mean lag between two answers, and a bound that the worst one kept; seconds.
+    """Return the mean lag between two scrapes and an upper bound for the longest lag, in seconds.
 
-    What is worse than the last bound counts as that bound. None: nothing was measured in between.
+    A lag above the last bucket counts as that bucket's bound. Both are None if nothing was measured.
     """
     count = increase(before, after, f"{EVENT_LOOP_LAG}_count")
     seconds = increase(before, after, f"{EVENT_LOOP_LAG}_sum")

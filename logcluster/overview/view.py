@@ -1,8 +1,8 @@
-"""Two snapshots of a cluster, compared: the rows that `logcluster top` shows. Pure.
+"""Compares two snapshots of a cluster to compute the rows that `logcluster top` shows. Performs no I/O.
 
-Invariant: what cannot be known is None, never a guess. A counter that started over (its process restarted) has no rate
-for one snapshot; a partition that did not exist at the earlier snapshot is counted from zero; a broker that does not
-answer keeps what the metadata says of it and nothing else.
+Invariant: an unknown value is None, never an estimate. A counter that was reset by a restart has no rate for one
+snapshot. A partition that did not exist in the earlier snapshot is counted from zero. For a broker that does not
+respond, only its metadata is shown.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class EndOffset(NamedTuple):
-    """Where a partition's log ended, and when that was seen (clock that does not go back)."""
+    """A partition's end offset, and the monotonic time at which it was read."""
 
     offset: int
     at_ms: int
@@ -30,21 +30,21 @@ class EndOffset(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BrokerSnapshot:
-    """One broker at one time; `metrics` is None when it gave none."""
+    """The state of one broker in a snapshot. `metrics` is None if it returned none."""
 
     facts: BrokerFacts
     at_ms: int
     metrics: Metrics | None = None
     is_reachable: bool = True
     memory_bytes: int | None = None
-    """Where it answered by other means than its metrics."""
+    """From the broker's status over gRPC, if it returned no metrics."""
     error: str | None = None
     """Why there are no metrics."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupSnapshot:
-    """One group at one time; `lags` is None when nobody said."""
+    """The state of one group in a snapshot. `lags` is None if the lag is unknown."""
 
     group: str
     state: str
@@ -55,7 +55,7 @@ class GroupSnapshot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Snapshot:
-    """Everything that was seen at one time. `at_ms` is of a clock that does not go back, `time_ms` since 1970."""
+    """The state of a cluster at one time. `at_ms` is monotonic time, and `time_ms` is Unix time."""
 
     at_ms: int
     time_ms: int
@@ -71,7 +71,7 @@ class Snapshot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BrokerRow:
-    """One broker; rates are per second between the two snapshots."""
+    """One broker in a view. Rates are per second between the two snapshots."""
 
     broker_id: int
     state: str
@@ -98,7 +98,7 @@ class BrokerRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PartitionCounts:
-    """All partitions, internal ones included; `under_min_in_sync` is None when no broker gave metrics."""
+    """Counts of all partitions, including internal ones. `under_min_in_sync` is None if no broker returned metrics."""
 
     count: int
     offline: int
@@ -108,7 +108,7 @@ class PartitionCounts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopicRow:
-    """What came into one topic per second; sums over the partitions of which it is known."""
+    """The write rates of one topic, summed over the partitions for which they are known."""
 
     topic: str
     internal: bool
@@ -121,7 +121,7 @@ class TopicRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupRow:
-    """How far one group is behind and where that is going."""
+    """The lag of one group and its trend."""
 
     group: str
     state: str
@@ -132,7 +132,7 @@ class GroupRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class View:
-    """Two snapshots, compared."""
+    """The result of comparing two snapshots."""
 
     time_ms: int
     seconds: float
@@ -160,7 +160,7 @@ def compare_snapshots(before: Snapshot, after: Snapshot) -> View:
             for broker_id, broker in sorted(after.brokers.items())
         ),
         partitions=_partition_counts(after),
-        topics=tuple(sorted((_topic_row(before, after, facts) for facts in after.topics.values()), key=_coolness)),
+        topics=tuple(sorted((_topic_row(before, after, facts) for facts in after.topics.values()), key=_busiest_first)),
         groups=tuple(_group_rows(before.groups, after.groups)),
         groups_error=after.groups_error,
     )
@@ -280,7 +280,7 @@ def _sum_of_known(rates: Sequence[float | None]) -> float | None:
     return sum(known) if known else None
 
 
-def _coolness(row: TopicRow) -> tuple[float, float, str]:
+def _busiest_first(row: TopicRow) -> tuple[float, float, str]:
     return -(row.records_per_second or 0), -(row.bytes_per_second or 0), row.topic
 
 

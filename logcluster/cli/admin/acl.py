@@ -1,4 +1,4 @@
-"""`logcluster acl`: who may do what."""
+"""`logcluster acl`: adds, lists, removes and checks ACLs."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from logcluster.cli.admin.acl_text import (
-    Thing,
+    Resource,
     operations_of,
     pairs_of,
     pattern_of,
     principal_of,
+    resource_text,
+    resources_of,
     rule_json,
     rule_text,
-    thing_text,
-    things_of,
     word,
 )
 from logcluster.cli.admin.group_text import count_text
@@ -101,16 +101,24 @@ async def add(
     `read` on its topic and its group; a producer needs `write` on its topic. Deny ACLs take precedence over allow ACLs.
     """
     wanted = operations_of(operations or ())
-    things = things_of(topics, groups, transactional_ids, cluster=cluster)
+    resources = resources_of(topics, groups, transactional_ids, cluster=cluster)
     if not wanted:
         raise typer.BadParameter("an operation is required, for example --operation read")
-    if not things:
+    if not resources:
         raise typer.BadParameter("a resource is required: --topic, --group, --transactional-id or --cluster")
     permission = Permission.DENY if deny else Permission.ALLOW
     rules = [
-        Acl(who, host, permission, operation, thing.resource_type, pattern_of(thing, is_prefix=prefix), thing.name)
+        Acl(
+            who,
+            host,
+            permission,
+            operation,
+            resource.resource_type,
+            pattern_of(resource, is_prefix=prefix),
+            resource.name,
+        )
         for who in dict.fromkeys(principal_of(text) for text in principals)
-        for operation, thing in pairs_of(wanted, things)
+        for operation, resource in pairs_of(wanted, resources)
     ]
     async with client_within(settings) as client:
         await client.admin.create_acls(rules)
@@ -144,8 +152,8 @@ async def ls(
     With a resource option such as --topic, lists every ACL that applies to the resource, including wildcard and prefix
     ACLs.
     """
-    things = things_of(topics, groups, transactional_ids, cluster=cluster)
-    filters = _filters(principals, operations, things, prefix=prefix, is_match=not prefix)
+    resources = resources_of(topics, groups, transactional_ids, cluster=cluster)
+    filters = _filters(principals, operations, resources, prefix=prefix, is_match=not prefix)
     async with client_within(settings) as client:
         found = await _rules(client, filters)
     print_rows(settings, [rule_json(rule) for rule in found], COLUMNS)
@@ -179,8 +187,8 @@ async def rm(
     Filters that are omitted match everything. Names must match exactly as `acl ls` shows them: `--topic orders` does
     not remove an ACL for '*'. Prints the matching ACLs and, on a terminal, asks for confirmation.
     """
-    things = things_of(topics, groups, transactional_ids, cluster=cluster)
-    filters = _filters(principals, operations, things, prefix=prefix, is_match=False)
+    resources = resources_of(topics, groups, transactional_ids, cluster=cluster)
+    filters = _filters(principals, operations, resources, prefix=prefix, is_match=False)
     if filters == [{}]:
         raise typer.BadParameter("at least one filter is required: a principal, an operation or a resource")
     async with client_within(settings) as client:
@@ -229,26 +237,28 @@ async def check(
     Shows the ACL that decides each result. Exits with code 1 if any operation is denied.
     """
     wanted = operations_of(operations or ())
-    things = things_of(topics, groups, transactional_ids, cluster=cluster)
-    if not wanted or not things:
+    resources = resources_of(topics, groups, transactional_ids, cluster=cluster)
+    if not wanted or not resources:
         raise typer.BadParameter(
             "an operation and a resource are required, for example --operation read --topic orders"
         )
     who = "" if principal is None else principal_of(principal)
     rows: list[dict[str, Any]] = []
     async with client_within(settings) as client:
-        for operation, thing in pairs_of(wanted, things):
-            answer = await client.admin.check_acl(operation, thing.resource_type, thing.name, principal=who, host=host)
+        for operation, resource in pairs_of(wanted, resources):
+            answer = await client.admin.check_acl(
+                operation, resource.resource_type, resource.name, principal=who, host=host
+            )
             rows.append(
                 {
                     "allowed": answer.is_allowed,
                     "principal": who or None,
                     "operation": word(operation),
-                    "resource_type": word(thing.resource_type),
-                    "resource_name": thing.name,
+                    "resource_type": word(resource.resource_type),
+                    "resource_name": resource.name,
                     "reason": answer.reason,
                     "rule": None if answer.rule is None else rule_json(answer.rule),
-                    "resource": thing_text(thing.resource_type, thing.name),
+                    "resource": resource_text(resource.resource_type, resource.name),
                     "decided_by": answer.reason if answer.rule is None else rule_text(answer.rule),
                 }
             )
@@ -256,8 +266,10 @@ async def check(
 
 
 def _print_answers(settings: Settings, rows: Sequence[dict[str, Any]], who: str) -> None:
-    """Raises:
-    CommandFailed: an answer is no; says what would change it.
+    """Print the results of `acl check`.
+
+    Raises:
+        CommandFailed: An operation is denied. The hint explains how to allow it.
     """
     if settings.is_json:
         shown_only = ("resource", "decided_by")
@@ -284,7 +296,7 @@ def _print_answers(settings: Settings, rows: Sequence[dict[str, Any]], who: str)
 def _filters(
     principals: Sequence[str] | None,
     operations: Sequence[str] | None,
-    things: Sequence[Thing],
+    resources: Sequence[Resource],
     *,
     prefix: bool,
     is_match: bool,
@@ -293,9 +305,9 @@ def _filters(
     whose: list[dict[str, Any]] = [{"principal": principal_of(text)} for text in principals or ()]
     which: list[dict[str, Any]] = [{"operation": operation} for operation in operations_of(operations or ())]
     about: list[dict[str, Any]] = [
-        {"resource_type": thing.resource_type, "resource_name": thing.name}
-        | ({"is_match": True} if is_match else {"pattern_type": pattern_of(thing, is_prefix=prefix)})
-        for thing in things
+        {"resource_type": resource.resource_type, "resource_name": resource.name}
+        | ({"is_match": True} if is_match else {"pattern_type": pattern_of(resource, is_prefix=prefix)})
+        for resource in resources
     ]
     return [{**one, **two, **three} for one in whose or [{}] for two in which or [{}] for three in about or [{}]]
 
@@ -308,7 +320,7 @@ async def _rules(client: Client, filters: Sequence[dict[str, Any]]) -> list[Acl]
 
 
 async def _unknown_users(client: Client, rules: Sequence[Acl]) -> list[str]:
-    """Users whom the cluster does not know by name; nobody when it does not tell."""
+    """Return the users in `rules` that do not exist, or nothing if the users cannot be listed."""
     named = {rule.principal.removeprefix(USER) for rule in rules if rule.principal.startswith(USER)}
     named = {name for name in named if "=" not in name}  # the subject of a certificate is not misspelt as a user
     with suppress(LogClusterError):

@@ -1,4 +1,4 @@
-"""Rules of the access list as people type and read them."""
+"""Parses ACLs from command-line arguments and formats them for output."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ _OF_CLUSTER_FOR_CLIENTS: Final = (
 )
 
 
-class Thing(NamedTuple):
-    """What a rule or a question is about."""
+class Resource(NamedTuple):
+    """The resource that an ACL or a permission check refers to."""
 
     resource_type: ResourceType
     name: str
@@ -74,65 +74,66 @@ def operations_of(texts: Iterable[str]) -> list[AclOperation]:
     return list(found)
 
 
-def things_of(
+def resources_of(
     topics: Sequence[str] | None,
     groups: Sequence[str] | None,
     transactional_ids: Sequence[str] | None,
     *,
     cluster: bool,
-) -> list[Thing]:
+) -> list[Resource]:
     """Everything that was named.
 
     Raises:
         typer.BadParameter: a name is none.
     """
-    found = [Thing(ResourceType.TOPIC, name) for name in topics or ()]
-    for thing in found:
-        if thing.name.endswith(ANY) and thing.name != ANY:
-            start = thing.name.removesuffix(ANY)
+    found = [Resource(ResourceType.TOPIC, name) for name in topics or ()]
+    for resource in found:
+        if resource.name.endswith(ANY) and resource.name != ANY:
+            start = resource.name.removesuffix(ANY)
             raise typer.BadParameter(
-                f"{thing.name!r} is not a valid topic name; to match a prefix, use --topic {start} --prefix"
+                f"{resource.name!r} is not a valid topic name; to match a prefix, use --topic {start} --prefix"
             )
-    found += [Thing(ResourceType.GROUP, name) for name in groups or ()]
-    found += [Thing(ResourceType.TRANSACTIONAL_ID, name) for name in transactional_ids or ()]
-    if any(not thing.name for thing in found):
+    found += [Resource(ResourceType.GROUP, name) for name in groups or ()]
+    found += [Resource(ResourceType.TRANSACTIONAL_ID, name) for name in transactional_ids or ()]
+    if any(not resource.name for resource in found):
         raise typer.BadParameter("a resource name must not be empty; use '*' to match all names")
-    return [*found, Thing(ResourceType.CLUSTER, CLUSTER_NAME)] if cluster else found
+    return [*found, Resource(ResourceType.CLUSTER, CLUSTER_NAME)] if cluster else found
 
 
-def pairs_of(operations: Sequence[AclOperation], things: Sequence[Thing]) -> list[tuple[AclOperation, Thing]]:
-    """Each operation with each thing that knows it, so that one line can name a consumer's topic and group.
+def pairs_of(operations: Sequence[AclOperation], resources: Sequence[Resource]) -> list[tuple[AclOperation, Resource]]:
+    """Each operation with each resource that knows it, so that one line can name a consumer's topic and group.
 
     Raises:
-        typer.BadParameter: an operation or a thing is left over.
+        typer.BadParameter: an operation or a resource is left over.
     """
     pairs = [
-        (operation, thing)
-        for thing, operation in product(things, operations)
-        if operation is AclOperation.ALL or operation in OPERATIONS_OF[thing.resource_type]
+        (operation, resource)
+        for resource, operation in product(resources, operations)
+        if operation is AclOperation.ALL or operation in OPERATIONS_OF[resource.resource_type]
     ]
     for operation in operations:
         if all(used is not operation for used, _ in pairs):
-            kinds = " or ".join(f"a {kind_text(thing.resource_type)}" for thing in things)
+            kinds = " or ".join(f"a {kind_text(resource.resource_type)}" for resource in resources)
             raise typer.BadParameter(f"--operation {word(operation)} does not apply to {kinds}")
-    for thing in things:
-        if all(used is not thing for _, used in pairs):
-            known = ", ".join(word(one) for one in AclOperation if one in OPERATIONS_OF[thing.resource_type])
+    for resource in resources:
+        if all(used is not resource for _, used in pairs):
+            known = ", ".join(word(one) for one in AclOperation if one in OPERATIONS_OF[resource.resource_type])
             raise typer.BadParameter(
-                f"none of the operations applies to a {kind_text(thing.resource_type)}; valid operations: {known}, all"
+                f"none of the operations applies to a {kind_text(resource.resource_type)}; "
+                f"valid operations: {known}, all"
             )
     return pairs
 
 
-def pattern_of(thing: Thing, *, is_prefix: bool) -> PatternType:
-    """How a rule names the thing.
+def pattern_of(resource: Resource, *, is_prefix: bool) -> PatternType:
+    """How a rule names the resource.
 
     Raises:
         typer.BadParameter: it cannot be a beginning.
     """
-    if not is_prefix or thing.resource_type is ResourceType.CLUSTER:
+    if not is_prefix or resource.resource_type is ResourceType.CLUSTER:
         return PatternType.LITERAL
-    if thing.name == ANY:
+    if resource.name == ANY:
         raise typer.BadParameter("'*' already matches all names; omit --prefix")
     return PatternType.PREFIXED
 
@@ -142,7 +143,7 @@ def kind_text(resource_type: ResourceType) -> str:
     return resource_type.name.lower().replace("_", " ")
 
 
-def thing_text(resource_type: ResourceType, name: str, pattern_type: PatternType = PatternType.LITERAL) -> str:
+def resource_text(resource_type: ResourceType, name: str, pattern_type: PatternType = PatternType.LITERAL) -> str:
     """For example "topic orders", "topics billing.*", "every topic", "the cluster"."""
     if resource_type is ResourceType.CLUSTER:
         return "the cluster"
@@ -155,7 +156,7 @@ def thing_text(resource_type: ResourceType, name: str, pattern_type: PatternType
 
 def rule_text(rule: Acl) -> str:
     """`allow User:alice read of topic orders`."""
-    what = thing_text(rule.resource_type, rule.resource_name, rule.pattern_type)
+    what = resource_text(rule.resource_type, rule.resource_name, rule.pattern_type)
     where = "" if rule.host == ANY else f" from {rule.host}"
     return f"{word(rule.permission)} {rule.principal} {word(rule.operation)} on {what}{where}"
 
@@ -174,9 +175,9 @@ def rule_json(rule: Acl) -> dict[str, object]:
 
 
 def rules_for_everybody() -> list[Acl]:
-    """What keeps clients going that do not say who they are: all but altering the cluster."""
-    things = (ResourceType.TOPIC, ResourceType.GROUP, ResourceType.TRANSACTIONAL_ID)
-    of_all = [(AclOperation.ALL, resource_type, ANY) for resource_type in things]
+    """Return the ACLs that let anonymous clients do everything except alter the cluster."""
+    resources = (ResourceType.TOPIC, ResourceType.GROUP, ResourceType.TRANSACTIONAL_ID)
+    of_all = [(AclOperation.ALL, resource_type, ANY) for resource_type in resources]
     of_cluster = [(operation, ResourceType.CLUSTER, CLUSTER_NAME) for operation in _OF_CLUSTER_FOR_CLIENTS]
     return [
         Acl(EVERYBODY, ANY, Permission.ALLOW, operation, resource_type, PatternType.LITERAL, name)

@@ -1,4 +1,4 @@
-"""`logcluster broker`, `partition` and `cluster`: who is there, who leads what, and is all well."""
+"""`logcluster broker`, `partition` and `cluster`: brokers, partition leadership and cluster health."""
 
 from __future__ import annotations
 
@@ -267,7 +267,7 @@ async def _stalled_queues(client: Client, *, timeout_ms: int) -> list[str] | Non
 
 
 async def _sees_every_topic(client: Client) -> bool:
-    """False when topics may be hidden for want of a right: what is not seen looks healthy."""
+    """Return False if missing permissions may hide topics, which would make the cluster look healthier than it is."""
     from logcluster.model.errors import LogClusterError
     from logcluster.model.rights import ANY, AclOperation, ResourceType
 
@@ -341,7 +341,7 @@ async def cluster_wait(
     problem = "no broker responded"
     while (left_ms := deadline_ms - clock.monotonic_ms()) > 0:
         try:
-            # Whoever does not answer now may be gone soon: no single look has all the time for connecting.
+            # Keep the short connect timeout, so that one unresponsive broker cannot use up all the time.
             async with client_within(replace(settings, timeout_ms=left_ms, has_timeout=False)) as client:
                 health = await _health(client)
         except UnavailableError as error:

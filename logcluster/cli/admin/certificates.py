@@ -70,7 +70,7 @@ async def principal(
     from logcluster.rpc.certificates import Certificates
 
     der = _read_der(file)
-    _expires_ms(der)  # refuses what is no certificate
+    _expires_ms(der)  # validates the certificate
     known = Certificates()
     if config is not None:
         node = load(config, environment=os.environ)
@@ -166,7 +166,7 @@ def _read_der(path: Path) -> bytes:
 
 
 def _expires_ms(der: bytes) -> int:
-    """Only those who know it spare the cluster from remembering the fingerprint for ever."""
+    """Return the expiry time, or 0 if unknown. The cluster stores a fingerprint without an expiry time forever."""
     try:
         from cryptography import x509  # with logcluster[server] only
     except ImportError:

@@ -1,4 +1,4 @@
-"""`logcluster dlq`: records that groups could not process. See them, send them back, or give them up."""
+"""`logcluster dlq`: lists, redrives and purges the records that groups could not process."""
 
 from __future__ import annotations
 
@@ -192,7 +192,7 @@ async def purge(
 
 @contextmanager
 def _reporting_progress(title: str, verb: str) -> Iterator[OnProgress]:
-    """Show how far the work is; if it ends early, say what was done until then, since that stays."""
+    """Show progress. If the block fails, report the work that was already done, because it is not rolled back."""
     count = 0
     with progress(title, unit="records") as bar:
 

@@ -1,14 +1,13 @@
-"""`logcluster broker drain`: leaderships go elsewhere, and the cluster can do without the broker for a while.
+"""`logcluster broker drain`: moves leadership off a broker so that it can be stopped safely.
 
-Two things are waited for: the broker leads nothing that another in-sync replica could lead, and every partition keeps
-`min.insync.replicas` in-sync replicas without it. What no waiting can bring (too few other replicas) is said, not
-waited for.
+The command waits for two conditions: the broker leads no partition that another in-sync replica could lead, and every
+partition has `min.insync.replicas` in-sync replicas without it. Partitions with too few other replicas can never meet
+the second condition, so they are reported and not waited for.
 
-With `--self` it is the last act of a node before its own restart, the preStop hook of a pod. The drain is then taken
-back when the command ends, in case that no restart follows; the controlled shutdown that does follow moves away
-whatever may have come back in between. It begins only when the others are in sync, so that what may take long is done
-before, and it lasts until the node's restart at most: killed in the middle, it leaves nothing behind. A drain that an
-operator asked for is left alone.
+With `--self`, a node drains itself just before its restart, typically in a pod's preStop hook. The drain is undone when
+the command exits, in case no restart follows; the controlled shutdown then moves any leadership that has returned. This
+drain starts only when the other replicas are in sync, so the slow part comes first. It also expires when the node
+restarts, so killing the command leaves nothing behind. It does not affect a drain that an operator requested.
 """
 
 from __future__ import annotations
@@ -42,15 +41,15 @@ ANY_ADDRESS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Standing:
-    """What keeps a broker from being taken away, by partition names."""
+class DrainBlockers:
+    """The names of the partitions that prevent a broker from being stopped safely."""
 
     movable: tuple[str, ...]
-    """It leads them, and another in-sync replica could."""
+    """The broker leads these partitions, and another in-sync replica could lead them."""
     short: tuple[str, ...]
-    """Without it they would have too few in-sync replicas, and enough others exist."""
+    """These would have too few in-sync replicas without the broker, although they have enough other replicas."""
     dependent: tuple[str, ...]
-    """There are too few other replicas, in sync or not: without it they refuse writes with acks=all."""
+    """These have too few other replicas, so they reject writes with acks=all without the broker."""
 
     @property
     def is_free(self) -> bool:
@@ -60,18 +59,20 @@ class Standing:
         """Why not yet."""
         parts = []
         if self.movable:
-            parts.append(f"{_who(broker_ids)} still lead{'' if len(broker_ids) > 1 else 's'} {_names(self.movable)}")
+            parts.append(
+                f"{_brokers_text(broker_ids)} still lead{'' if len(broker_ids) > 1 else 's'} {_names(self.movable)}"
+            )
         if self.short:
             without = "them" if len(broker_ids) > 1 else "it"
             parts.append(f"too few replicas would be in sync without {without}: {_names(self.short)}")
         return "; ".join(parts) or "the state of the partitions is not known yet"
 
 
-def standing(topics: Iterable[TopicFacts], min_in_sync: Mapping[str, int], *broker_ids: int) -> Standing:
-    """Look at every partition that the broker has a replica of; of several brokers, as if they stopped together.
+def drain_blockers(topics: Iterable[TopicFacts], min_in_sync: Mapping[str, int], *broker_ids: int) -> DrainBlockers:
+    """Classify the partitions that have a replica on the brokers, as if all of the brokers stopped together.
 
     Args:
-        min_in_sync: by topic name; a topic that is missing counts as 1.
+        min_in_sync: `min.insync.replicas` by topic name. A missing topic counts as 1.
     """
     movable, short, dependent = [], [], []
     for topic in topics:
@@ -88,7 +89,7 @@ def standing(topics: Iterable[TopicFacts], min_in_sync: Mapping[str, int], *brok
                 short.append(name)
             if partition.leader_id in broker_ids and others_in_sync:
                 movable.append(name)
-    return Standing(movable=tuple(movable), short=tuple(short), dependent=tuple(dependent))
+    return DrainBlockers(movable=tuple(movable), short=tuple(short), dependent=tuple(dependent))
 
 
 def register(group: typer.Typer) -> None:
@@ -161,7 +162,11 @@ async def broker_drain(
             for one in broker_ids:
                 await client.admin.drain_broker(one, drain=False)
             _report(
-                settings, broker_ids, leaders=0, is_draining=False, text=f"{_who(broker_ids)} can lead partitions again"
+                settings,
+                broker_ids,
+                leaders=0,
+                is_draining=False,
+                text=f"{_brokers_text(broker_ids)} can lead partitions again",
             )
             return
         watch = Watch(settings, client, broker_ids, until_restart=is_self)
@@ -177,7 +182,7 @@ async def broker_drain(
             if len(broker_ids) > 1
             else "is draining; partitions it still leads"
         )
-        text = f"{_who(broker_ids)} {does}: {leaders}"
+        text = f"{_brokers_text(broker_ids)} {does}: {leaders}"
         _report(settings, broker_ids, leaders=leaders, is_draining=not is_self, text=text)
 
 
@@ -194,7 +199,7 @@ def own_configuration(path: Path | None) -> NodeConfig:
 
 
 def own_settings(settings: Settings, node: NodeConfig) -> Settings:
-    """Talk to this node's own listeners, as the node itself, unless a bootstrap was named, or TLS or a user told of."""
+    """Connect to this node's own listeners with its own credentials, unless the options specify others."""
     secret_file = node.security.secret_file
     if secret_file and settings.user is None and settings.token_file is None:
         settings = replace(settings, user=NODE_USER, password_file=secret_file)
@@ -231,7 +236,7 @@ async def _registered(client: Client, broker_ids: Sequence[int]) -> Sequence[int
 
 
 class Watch:
-    """Looks at the partitions of the brokers of one node again and again, until --timeout is over."""
+    """Polls the partitions of one node's brokers until a condition holds or --timeout expires."""
 
     def __init__(self, settings: Settings, client: Client, broker_ids: Sequence[int], *, until_restart: bool) -> None:
         from logcluster.runtime.clock import SystemClock
@@ -244,29 +249,29 @@ class Watch:
         self._min_in_sync: dict[str, int] = {}
 
     async def drain(self) -> int:
-        """Ask for the drain, also again: replicas that have caught up can take over. How many it still leads."""
+        """Request the drain, and return how many partitions the brokers still lead. May be repeated."""
         leaders = 0
         for broker_id in self._broker_ids:
             leaders += await self._client.admin.drain_broker(broker_id, until_restart=self._until_restart)
         return leaders
 
-    async def until(self, holds: Callable[[Standing], bool], *, drain: bool = False) -> Standing:
-        """Wait until what is seen is so.
+    async def until(self, holds: Callable[[DrainBlockers], bool], *, drain: bool = False) -> DrainBlockers:
+        """Poll until `holds` returns True.
 
         Args:
-            drain: ask for the drain again while it leads something: replicas that have caught up can take over now.
+            drain: Repeat the drain request while leadership can move, because replicas may have caught up.
 
         Raises:
-            RequestTimedOut: not within --timeout; says which partitions it was.
+            RequestTimedOut: --timeout expired. The message names the remaining partitions.
         """
         from logcluster.model.errors import RequestTimedOut
 
-        seen: Standing | None = None
+        seen: DrainBlockers | None = None
         left_ms = max(0, self._deadline_ms - self._clock.monotonic_ms())
         try:
             async with asyncio.timeout(left_ms / 1000):
                 while True:
-                    seen = await self._look()
+                    seen = await self._poll()
                     if holds(seen):
                         return seen
                     if drain and seen.movable:
@@ -281,17 +286,21 @@ class Watch:
             ) from error
 
     async def until_free(self) -> int:
-        """Wait until all partitions can do without the broker; returns how many it leads for want of others.
+        """Wait until the broker can be stopped safely. Returns how many partitions it leads because no other broker
+        can.
 
         Raises:
-            RequestTimedOut: as `until`.
+            RequestTimedOut: --timeout expired.
         """
         seen = await self.until(lambda found: found.is_free, drain=True)
         if seen.dependent:
-            note(f"{_names(seen.dependent)}: too few other replicas to accept writes without {_who(self._broker_ids)}")
+            note(
+                f"{_names(seen.dependent)}: too few other replicas to accept writes without "
+                f"{_brokers_text(self._broker_ids)}"
+            )
         return await self.drain()
 
-    async def _look(self) -> Standing:
+    async def _poll(self) -> DrainBlockers:
         topics = (await self._client.admin.list_topics(include_internal=True)).values()
         for topic in topics:
             is_hosted = any(
@@ -299,7 +308,7 @@ class Watch:
             )
             if is_hosted and topic.name not in self._min_in_sync:
                 self._min_in_sync[topic.name] = await self._ask_min_in_sync(topic.name)
-        return standing(topics, self._min_in_sync, *self._broker_ids)
+        return drain_blockers(topics, self._min_in_sync, *self._broker_ids)
 
     async def _ask_min_in_sync(self, topic: str) -> int:
         from logcluster.model.errors import UnknownTopicOrPartition
@@ -317,7 +326,7 @@ def _report(settings: Settings, broker_ids: Sequence[int], *, leaders: int, is_d
     done(settings, facts, text)
 
 
-def _who(broker_ids: Collection[int]) -> str:
+def _brokers_text(broker_ids: Collection[int]) -> str:
     return f"broker{'s' if len(broker_ids) > 1 else ''} {', '.join(map(str, broker_ids))}"
 
 

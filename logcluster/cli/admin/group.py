@@ -1,6 +1,6 @@
-"""`logcluster group`: who reads what in a consumer group, how far behind it is, why it rebalanced, and setting it back.
+"""`logcluster group`: shows the members, lag and events of consumer groups, and resets their offsets.
 
-Commands and their options; texts are in `group_text.py`, what runs until Ctrl-C is in `group_watch.py`.
+This module defines the commands. `group_text.py` formats the output, and `group_watch.py` has the live views.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ INTERVAL_MS_MIN: Final = 10
 
 
 class GroupStateChoice(StrEnum):
-    """What a group can be doing."""
+    """The value of `group ls --state`."""
 
     EMPTY = "empty"
     ASSIGNING = "assigning"
@@ -225,7 +225,7 @@ async def reset(
         print_table(CHANGE_COLUMNS, [change_row(change) for change in changes])
         if not changes or not confirm(f"Reset these offsets of {group}?"):
             raise CommandFailed("nothing was changed", exit_code=ExitCode.FAILED)
-        # Opened again: the time for thinking about it is not the cluster's.
+        # A new client, so that the time at the prompt does not count against --timeout.
         async with client_within(settings) as client:
             changes = await client.admin.groups.reset(group, to=point, topics=chosen, dry_run=False)
     _print_changes(settings, group, changes, dry_run=dry_run)

@@ -1,6 +1,7 @@
-"""What `logcluster group reset` is told: where to, and which partitions; read into what the client takes.
+"""Parses the arguments of `logcluster group reset` into the values that the client expects.
 
-Places are those of `places.py`, but for `-5`: here it shifts what is committed, and `end-5` means the last five.
+Positions are those of `positions.py`, except that `-5` shifts the committed offset. `end-5` selects the last five
+records.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Groups, members, lags, events and resets as rows for tables and JSON, and as lines; no input or output here.
+"""Formats groups, members, lag, events and resets as table rows, JSON and lines of text. Performs no I/O.
 
-JSON rows carry numbers with their units in the names; tables carry what people read.
+JSON rows contain numbers, with units in the field names. Table rows contain formatted text.
 """
 
 from __future__ import annotations
@@ -124,7 +124,7 @@ def _base64(data: bytes) -> str | None:
 
 
 def group_line(facts: GroupFacts) -> str:
-    """What is to be said of a group in one line."""
+    """Summarize a group in one line."""
     epochs = f"epoch {facts.group_epoch}"
     if facts.assignment_epoch != facts.group_epoch:
         epochs += f" (assignment epoch {facts.assignment_epoch})"
@@ -143,9 +143,9 @@ def _hidden_text(count: int) -> str:
 
 
 def member_name(member_id: str, instance_id: str | None = None, client_id: str = "") -> str:
-    """A member as tables call it: its instance or client, and the beginning of its id.
+    """Return a member's short name: its instance or client id, and the first characters of its member id.
 
-    In classic groups the name of the client is a part of the id, in front of what tells it from others.
+    In classic groups, the member id starts with the client id, so the unique part after it is used.
     """
     named = _NAMED_MEMBER_ID.fullmatch(member_id)
     label = instance_id or client_id or (named[1] if named else "")
@@ -278,7 +278,7 @@ def event_json(event: GroupEvent) -> dict[str, object]:
 
 
 def event_line(event: GroupEvent) -> str:
-    """One event: when, what, who, why, and what became of the partitions."""
+    """Format an event as one line, with its time, kind, member, reason and partition counts."""
     parts = [f"{event.sequence:>5}  {time_text(event.time_ms)}  epoch {event.group_epoch:<4}  {event.kind:<14}"]
     if event.member_id:
         who = member_name(event.member_id, event.instance_id)

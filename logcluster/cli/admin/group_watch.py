@@ -1,7 +1,7 @@
-"""Looking at a group again and again: lag, state and events, live.
+"""Live views of a group's lag, state and events.
 
-On a terminal the screen is drawn again when something changed. Elsewhere, and with -o json, every change is a line of
-its own, so that it can be piped and kept. All loops end with Ctrl-C, or with an error.
+On a terminal, the screen is redrawn when something changes. Otherwise, and with -o json, each change is one line, so
+the output can be piped and stored. All loops run until Ctrl-C or an error.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ EVENTS_SHOWN: Final = 12
 
 
 class Screen:
-    """The terminal, drawn again only when something changed."""
+    """A terminal that is redrawn only when its content changes."""
 
     def __init__(self) -> None:
         self._shown: object = None
@@ -55,7 +55,7 @@ class Screen:
 
 
 def open_screen(settings: Settings) -> Screen | None:
-    """The screen, when standard output is a terminal and people look at it."""
+    """Return a `Screen` if standard output is a terminal and the format is not JSON."""
     return Screen() if sys.stdout.isatty() and not settings.is_json else None
 
 
@@ -66,13 +66,13 @@ def print_json_line(value: object) -> None:
 
 
 async def lag_sample(client: Client, group: str, clock: Clock) -> LagSample:
-    """One look at a group's lag."""
+    """Take one sample of a group's lag."""
     lags = await client.admin.groups.lag(group)
     return LagSample(at_ms=clock.monotonic_ms(), lags=tuple(lags))
 
 
 async def lag_report(client: Client, group: str, clock: Clock, *, interval_ms: int) -> LagReport:
-    """Two looks, `interval_ms` apart, compared; with 0 one look, and no trend."""
+    """Compare two samples taken `interval_ms` apart. With 0, take one sample and report no trend."""
     first = await lag_sample(client, group, clock)
     if interval_ms == 0:
         return compare(first, first)

@@ -1,6 +1,6 @@
-"""`logcluster queue`: what there is to do in the queues of a group, who does it, and how its records are delivered.
+"""`logcluster queue`: shows the backlog and workers of a group's queues, and manages delivery.
 
-Commands and their options; texts are in `queue_text.py`.
+This module defines the commands. `queue_text.py` formats the output.
 """
 
 from __future__ import annotations
@@ -295,7 +295,7 @@ async def unset(
     """Reset group settings to their defaults."""
     async with client_within(settings) as client:
         await client.admin.alter_group_config(group, unset=keys, validate_only=dry_run)
-    _changed(settings, group, [f"{key} to its default" for key in keys], {}, keys, dry_run)
+    _changed(settings, group, [f"{key} reset to its default" for key in keys], {}, keys, dry_run)
 
 
 def _changed(

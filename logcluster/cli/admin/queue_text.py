@@ -1,6 +1,6 @@
-"""Queues, their workers and records as rows for tables and JSON, and as lines; no input or output here.
+"""Formats queues, workers and records as table rows, JSON and lines of text. Performs no I/O.
 
-What users have written (reasons, keys, names of clients) is shown on one line, and without what a terminal would obey.
+User-supplied text (reasons, keys, client names) is shown on one line, with control characters escaped.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ def total_json(facts: QueueFacts, *, now_ms: int) -> dict[str, object]:
 
 
 def total_line(facts: QueueFacts, *, now_ms: int) -> str:
-    """The same in words."""
+    """Summarize all queues of a group in one line."""
     parts = [f"{count_text(facts.depth, 'record')} unfinished"]
     if facts.depth:
         parts.append(f"{facts.in_flight_count:,} in flight")
@@ -120,7 +120,7 @@ def stall_lines(stalls: Iterable[QueueStall]) -> list[str]:
 
 
 def partition_row(item: QueuePartitionFacts, *, now_ms: int) -> dict[str, object]:
-    """The same for people."""
+    """Format one partition of a queue as a table row."""
     return partition_json(item) | {"oldest": span_text(age_ms(item.oldest_timestamp_ms, now_ms))}
 
 
@@ -137,7 +137,7 @@ def session_json(session: QueueSessionFacts) -> dict[str, object]:
 
 
 def session_row(session: QueueSessionFacts) -> dict[str, object]:
-    """The same for people."""
+    """Format a worker as a table row."""
     names = [plain(session.client_id), plain(session.session_id[:_ID_LETTERS])]
     return session_json(session) | {
         "worker": "/".join(name for name in names if name),
@@ -179,7 +179,7 @@ def queued_json(item: QueuedRecord) -> dict[str, object]:
 
 
 def queued_row(item: QueuedRecord, *, now_ms: int) -> dict[str, object]:
-    """The same for people."""
+    """Format an unfinished record as a table row."""
     record, state = item.record, item.state.replace("_", " ")
     if item.session_id is not None:
         state += f", {plain(item.session_id[:_ID_LETTERS])}"

@@ -1,4 +1,4 @@
-"""`logcluster cluster quorum`: who votes in the metadata quorum, and how a voter that is gone is replaced."""
+"""`logcluster cluster quorum`: shows and changes the voters of the metadata quorum."""
 
 from __future__ import annotations
 
@@ -102,10 +102,10 @@ async def quorum_remove(settings: Settings, node_id: NodeArgument) -> None:
 
 
 async def missing_voters(client: Client) -> dict[int, str]:
-    """Voters without which the quorum has to do now, and why; empty when nobody can tell.
+    """Return the unavailable voters with their states, or nothing if the quorum cannot be described.
 
     Raises:
-        ClusterAuthorizationFailed: somebody can, and not to us.
+        ClusterAuthorizationFailed: The caller may not describe the quorum.
     """
     from logcluster.model.errors import ClusterAuthorizationFailed, LogClusterError
 

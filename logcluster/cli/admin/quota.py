@@ -1,4 +1,4 @@
-"""`logcluster quota`: how much users, clients and topics may take."""
+"""`logcluster quota`: sets, lists and removes quotas."""
 
 from __future__ import annotations
 
@@ -168,10 +168,10 @@ def quota_rows(found: Mapping[QuotaKey, Mapping[str, float]], *, user: str | Non
 
 
 def _key(user: str | None, client_id: str | None, address: str | None, topic_prefix: str | None) -> QuotaKey:
-    """Whom the quota is for; `*` becomes the empty text that stands for each one without its own.
+    """Build the key of a quota. `*` becomes the empty string, which denotes the default quota.
 
     Raises:
-        typer.BadParameter: nobody was named, or nobody by name.
+        typer.BadParameter: No option is given, or a name is empty.
     """
     given = (user, client_id, address, topic_prefix)
     if all(text is None for text in given):

@@ -1,4 +1,4 @@
-"""`logcluster schedule`: records that wait for their time."""
+"""`logcluster schedule`: lists and cancels scheduled records."""
 
 from __future__ import annotations
 

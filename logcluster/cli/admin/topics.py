@@ -17,7 +17,7 @@ from logcluster.model.errors import TopicAuthorizationFailed
 topics = new_group("Create, inspect, change and delete topics.")
 
 REPLICAS_DEFAULT: Final = 3
-"""Of the cluster, which decides; here only to say what it would do."""
+"""The cluster's default. The cluster applies it; this copy is used only to report a dry run."""
 
 NewNameArgument = Annotated[str, typer.Argument(metavar="NAME", help="Name of the topic.")]
 NameArgument = Annotated[str, typer.Argument(metavar="NAME", help="Name of the topic.", autocompletion=complete_topics)]
@@ -71,7 +71,7 @@ async def create(
     if dry_run:
         row |= {"partitions": partitions, "replication_factor": replicas}
     verb = "would create" if dry_run else "created"
-    text = f"{verb} {name}   {row['partitions']} partitions x {row['replication_factor']} replicas"
+    text = f"{verb} {name}   {_shape(row)}"
     done(settings, {**row, "dry_run": dry_run}, text if dry_run else f"{text}   (try: logcluster produce {name})")
 
 
@@ -112,8 +112,7 @@ async def describe(settings: Settings, name: NameArgument) -> None:
         return
     summary = topic_row(facts)
     echo(
-        f"{name}   {summary['partitions']} partitions x {summary['replication_factor']} replicas   "
-        f"id {summary['topic_id']}",
+        f"{name}   {_shape(summary)}   id {summary['topic_id']}",
         "",
     )
     columns = ["partition", "leader", "leader_epoch", "replicas", "in_sync_replicas", "log_start_offset"]
@@ -160,7 +159,9 @@ async def alter(
             await client.admin.create_partitions(name, partitions, validate_only=dry_run)
         facts = await client.admin.describe_topic(name)
     verb = "would change" if dry_run else "changed"
-    parts = [f"{key}={value}" for key, value in changes.items()] + [f"{key} to its default" for key in unset or ()]
+    parts = [f"{key}={value}" for key, value in changes.items()] + [
+        f"{key} reset to its default" for key in unset or ()
+    ]
     if partitions is not None:
         parts.append(f"{partitions} partitions")
     done(
@@ -185,6 +186,12 @@ async def delete(
     async with client_within(settings) as client:
         await client.admin.delete_topic(name, missing_ok=if_exists)
     done(settings, {"name": name, "deleted": True}, f"deleted {name}")
+
+
+def _shape(row: dict[str, object]) -> str:
+    """For example, `6 partitions x 1 replica`."""
+    counts = {"partition": row["partitions"], "replica": row["replication_factor"]}
+    return " x ".join(f"{count} {noun}{'' if count == 1 else 's'}" for noun, count in counts.items())
 
 
 def _confirm(settings: Settings, name: str, *, yes: bool) -> None:

@@ -1,4 +1,4 @@
-"""`logcluster txn`: which transactions are open, what they wait for, and aborting them from outside."""
+"""`logcluster txn`: shows transactions, and lets an operator commit or abort them."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ LINE_LENGTH_MAX: Final = 200
 
 
 class TransactionStateChoice(StrEnum):
-    """What a transactional id can be doing."""
+    """The value of `txn ls --state`."""
 
     EMPTY = "empty"
     ONGOING = "ongoing"
@@ -154,7 +154,7 @@ async def abort(
 
 
 async def _state_of(client: Client, transactional_id: str) -> TransactionFacts | TransactionListing:
-    """An operator may abort a transaction without the right to see what it wrote to."""
+    """Describe a transaction, or fall back to its listing: aborting needs no permission on its topics and groups."""
     try:
         return (await client.admin.transactions.describe(transactional_id))[0]
     except (TopicAuthorizationFailed, GroupAuthorizationFailed):
@@ -165,7 +165,7 @@ async def _state_of(client: Client, transactional_id: str) -> TransactionFacts |
 
 
 async def _describe_prepared(settings: Settings, token: str) -> bool:
-    """Show a prepared transaction; False: the text is no token, but an id that looks like one."""
+    """Show a prepared transaction. Returns False if `token` is only a transactional id that resembles a token."""
     async with client_within(settings) as client:
         waiting = client.resume(token)
         try:
@@ -186,7 +186,7 @@ def _show_records(records: Sequence[ConsumerRecord]) -> None:
 
 
 async def _abort_prepared(settings: Settings, token: str, *, is_sure: bool) -> bool:
-    """Abort a prepared transaction; False: the text is no token, but an id that looks like one."""
+    """Abort a prepared transaction. Returns False if `token` is only a transactional id that resembles a token."""
     async with client_within(settings) as client:
         waiting = client.resume(token)
         try:
@@ -199,7 +199,7 @@ async def _abort_prepared(settings: Settings, token: str, *, is_sure: bool) -> b
 
 
 async def _confirm_decision(settings: Settings, what: str, waiting: PreparedTransaction, *, is_sure: bool) -> None:
-    """Ask on a terminal, and show what it is about."""
+    """On a terminal, show the first records and ask for confirmation."""
     if is_sure or settings.is_json or not sys.stdin.isatty():
         return
     facts = await waiting.describe()
@@ -223,7 +223,7 @@ def prepared_json(facts: PreparedFacts) -> dict[str, object]:
 
 
 def prepared_text(facts: PreparedFacts) -> dict[str, object]:
-    """The same for people."""
+    """Format a prepared transaction as a table row."""
     next_ms = facts.next_question_ms
     if next_ms is None:
         question = "never"
@@ -274,7 +274,7 @@ def facts_json(facts: TransactionFacts) -> dict[str, object]:
 
 
 def facts_text(facts: TransactionFacts) -> dict[str, object]:
-    """The same for people."""
+    """Format a transactional id as labelled lines."""
     shown: dict[str, object] = {"transactional_id": facts.transactional_id, "state": facts.state}
     if facts.started_ms is not None:
         shown["open_for"] = f"{span_text(facts.open_ms)}, since {time_text(facts.started_ms)}"

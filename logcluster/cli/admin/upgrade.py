@@ -1,4 +1,4 @@
-"""`logcluster cluster upgrade`: let the cluster write what came with newer versions, once every node knows it."""
+"""`logcluster cluster upgrade`: raises the feature level once every node supports it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`logcluster user`: who is known by name, passwords and roles."""
+"""`logcluster user`: manages users, passwords and roles."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from logcluster.cli.command import Settings, command, new_group
 from logcluster.cli.completion import complete_roles, complete_users
 from logcluster.cli.connection import client_within
 from logcluster.cli.output import done, note, print_facts, print_json, print_rows, print_table, require_yes
-from logcluster.cli.passwords import NewPasswordFileOption, login_options, new_password, without_strange_password
+from logcluster.cli.passwords import NewPasswordFileOption, login_options, new_password, split_new_password_file
 from logcluster.cli.terminal import echo
 from logcluster.model.caller import KAFKAS_ANONYMOUS
 from logcluster.model.errors import LogClusterError, UserNotFound
@@ -76,7 +76,7 @@ async def create(
     """
     if no_password and new_password_file is not None:
         raise typer.BadParameter("--no-password and --new-password-file cannot be combined")
-    settings, new_password_file = without_strange_password(settings, new_password_file)
+    settings, new_password_file = split_new_password_file(settings, new_password_file)
     async with client_within(settings) as client:
         is_first = not await client.admin.users()
         kept = [] if not is_first else await client.admin.acls(principal=EVERYBODY)
@@ -109,14 +109,14 @@ async def create(
 
 
 async def _open_for_everybody(client: Client, existing: Sequence[Acl]) -> list[Acl]:
-    """Add what existing clients need, before anybody asks for it; returns the rules that are new."""
+    """Add the ACLs that existing clients need before access control starts. Returns those that were added."""
     new = [rule for rule in rules_for_everybody() if rule not in existing]
     await client.admin.create_acls(new)
     return new
 
 
 async def _close_again(client: Client, opened: Sequence[Acl]) -> None:
-    """There is no user after all: rules that nobody asked for would open the door behind the next first one."""
+    """Remove the ACLs after the user could not be created. They would leave the cluster open after the next attempt."""
     for rule in opened:
         await client.admin.delete_acls(**rule._asdict())
 
@@ -200,8 +200,8 @@ async def passwd(settings: Settings, name: NameArgument, new_password_file: Pass
 
     Connections that authenticated with the old password are closed.
     """
-    settings, new_password_file = without_strange_password(settings, new_password_file)
-    login_options(settings)  # who is asked for two passwords is asked for the own one first
+    settings, new_password_file = split_new_password_file(settings, new_password_file)
+    login_options(settings)  # prompt for the caller's password before the new one
     password = new_password(name, new_password_file)
     async with client_within(settings) as client:
         await client.admin.set_password(name, password)

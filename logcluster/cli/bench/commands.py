@@ -1,4 +1,4 @@
-"""`logcluster bench`: the options of each benchmark; the work is in `workloads`, `failover` and `start`."""
+"""The options of each `logcluster bench` command. `workloads`, `failover` and `start` implement them."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ app = new_group(
 
 
 class FlushMode(StrEnum):
-    """When a replica counts a record as its own."""
+    """The value of `--flush-mode`."""
 
     SYNC = "sync"
     ASYNC = "async"
 
 
 class Transport(StrEnum):
-    """Which carrier the client uses."""
+    """The value of `--transport`."""
 
     LANE = "lane"
     GRPC = "grpc"

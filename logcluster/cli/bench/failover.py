@@ -1,8 +1,8 @@
-"""How long writes stop when a leader is killed with -9, and whether anything acknowledged gets lost.
+"""Measures how long writes pause when a leader is killed, and verifies that no acknowledged record is lost.
 
-One partition, a fixed rate of acknowledged writes. For each kill: the longest time between two acknowledgements from
-just before the kill until writes flow again. At the end everything is read back: each acknowledged value must be
-there, once, in order.
+The benchmark writes to one partition at a fixed rate. For each kill, it records the longest gap between two
+acknowledgements from just before the kill until writes resume. Finally it reads the partition back: each acknowledged
+value must appear once and in order.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ RECOVERY_MS_MAX: Final = 30_000
 
 
 class _Writer:
-    """Sends numbers at a fixed rate; remembers what was acknowledged, and when."""
+    """Sends consecutive numbers at a fixed rate, and records which were acknowledged and when."""
 
     def __init__(self, producer: Any, topic: str, rate: int) -> None:
         self._producer = producer
@@ -40,7 +40,7 @@ class _Writer:
         self.sent = 0
 
     async def run(self, scope: TaskScope) -> None:
-        """Send until told to stop; every record is awaited by a task of its own."""
+        """Send until `is_stopping` is set. Each record is awaited in its own task."""
         start_ns = perf_counter_ns()
         while not self.is_stopping:
             due_ns = start_ns + self.sent * self._interval_ns

@@ -1,7 +1,7 @@
-"""What every benchmark shares: the cluster under test, repeated runs, percentiles, the report.
+"""Code that all benchmarks share: the cluster under test, repeated runs, percentiles and the report.
 
-A benchmark is a coroutine that runs once and returns figures by name. It is repeated `runs` times; the report gives
-the median of each figure and keeps the single runs. Without --bootstrap the cluster is a temporary one of its own.
+A benchmark is a coroutine that runs once and returns named figures. It is repeated `runs` times, and the report
+contains the median of each figure and the individual runs. Without --bootstrap, it runs on a temporary cluster.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ BROKERS_DEFAULT: Final = 3
 
 @dataclass(slots=True)
 class Target:
-    """The cluster under test; `cluster` is None when it is not its own."""
+    """The cluster under test. `cluster` is None unless the benchmark started it."""
 
     bootstrap: str
     client_options: dict[str, Any] = field(default_factory=dict)
@@ -41,7 +41,7 @@ class Target:
         return logcluster.connect(self.bootstrap, **self.client_options)
 
     def server_usage(self) -> Figures:
-        """Processor seconds and memory of the brokers so far; empty for not its own cluster."""
+        """Return the brokers' CPU seconds and memory so far, or nothing for an external cluster."""
         from logcluster.devcluster.processes import usage_of
 
         if self.cluster is None:

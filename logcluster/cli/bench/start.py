@@ -1,4 +1,4 @@
-"""Figures that need no load: time to start, memory and processor time at rest, a large topic, import time."""
+"""Benchmarks without load: startup time, idle memory and CPU time, creating a large topic, and import time."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def _process_ms(source: str) -> float:
 
 
 async def idle_once(target: Target, *, seconds: float, large: int = LARGE_TOPIC_PARTITIONS) -> Figures:
-    """Memory without topics, processor time with 200 idle partitions, time to create a topic of 1,000."""
+    """Measure memory without topics, CPU time with 200 idle partitions, and the time to create a large topic."""
     clock = SystemClock()
     figures: Figures = {}
     usage = target.server_usage()

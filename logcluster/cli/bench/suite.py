@@ -1,4 +1,4 @@
-"""`logcluster bench all`: every benchmark into one document."""
+"""`logcluster bench all`: runs every benchmark and prints one report."""
 
 from __future__ import annotations
 

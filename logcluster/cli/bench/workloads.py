@@ -1,7 +1,7 @@
-"""The workloads: each makes a topic of its own, runs once, removes the topic and returns figures.
+"""The benchmark workloads. Each creates a topic, runs once, deletes the topic and returns its figures.
 
-Values are random bytes that compress about as well as text (half of each is a repeated pattern). Rates count
-acknowledged records; durations include the last acknowledgement.
+Values are half random bytes and half a repeated pattern, so they compress about as well as text. Rates count
+acknowledged records, and durations include the last acknowledgement.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ VALUES: Final = 64
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopicShape:
-    """The topic a workload writes to."""
+    """The settings of the topic that a workload writes to."""
 
     partitions: int = 6
     replication_factor: int = 3
@@ -141,10 +141,10 @@ async def batches_once(
 
 
 class LeaderCalls:
-    """Produce calls to whoever leads a partition, which may change between two of them.
+    """Sends Produce calls to the current leader of a partition, which may change between calls.
 
     Args:
-        find: the call of each partition's leader.
+        find: Returns the Produce method of each partition's leader.
     """
 
     def __init__(self, find: Callable[[], Awaitable[list[Any]]]) -> None:

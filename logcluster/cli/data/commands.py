@@ -1,4 +1,4 @@
-"""`logcluster produce` and `logcluster consume`: their options; the work is in `produce.py` and `consume.py`."""
+"""The options of `logcluster produce` and `logcluster consume`. `produce.py` and `consume.py` implement them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from logcluster.runtime.clock import SystemClock
 
 
 class CompressionChoice(StrEnum):
-    """Codecs of a record batch."""
+    """The value of `--compression`."""
 
     NONE = "none"
     ZSTD = "zstd"
@@ -30,14 +30,14 @@ class CompressionChoice(StrEnum):
 
 
 class InputFormat(StrEnum):
-    """What a line of input is."""
+    """The format of each input line."""
 
     LINE = "line"
     JSON = "json"
 
 
 class IsolationChoice(StrEnum):
-    """Which records of transactions a consumer reads."""
+    """The value of `--isolation`."""
 
     READ_UNCOMMITTED = "read_uncommitted"
     READ_COMMITTED = "read_committed"

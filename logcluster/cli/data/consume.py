@@ -1,7 +1,8 @@
-"""`logcluster consume`: records to standard output, by value, by format or as JSON lines.
+"""`logcluster consume`: prints records as values, by a template, or as JSON lines.
 
-Batches are written whole, so that a pipe gets few large writes; on a terminal every record appears at once. While
-nothing comes, it is looked whether the output is still read: `consume t | head -1` ends on a quiet topic, too.
+Each batch is written at once, so a pipe receives few large writes and a terminal shows every record immediately. While
+no records arrive, the command checks whether its output is still open, so that `consume t | head -1` also exits on an
+idle topic.
 """
 
 from __future__ import annotations
@@ -26,13 +27,13 @@ if TYPE_CHECKING:
     from logcluster.client.records import Point, Points
 
 BATCH_RECORDS_MAX: Final = 10_000
-LOOK_MS: Final = 200
-"""How often it is looked whether the output has a reader, while no record comes."""
+POLL_MS: Final = 200
+"""How often to check that the output is still open while no records arrive."""
 
 
 @dataclass(frozen=True, slots=True)
 class ConsumeOptions:
-    """What the command line says about where to begin, where to stop, and how to print."""
+    """The options of `consume`: where to start, where to stop, and how to print."""
 
     topic: str
     start: Position
@@ -46,20 +47,20 @@ class ConsumeOptions:
 
 
 class _Range(NamedTuple):
-    """Where a consumer begins and ends."""
+    """The start and end of a consumer's range."""
 
     start: Point
     until: Points | None
     first_offsets: Mapping[tuple[str, int], int] | None = None
-    """Where to go once it is open: a start by partition would keep it from reading partitions that are added."""
+    """Offsets to seek to after opening. A per-partition start would exclude partitions that are added later."""
 
 
 async def consume(settings: Settings, options: ConsumeOptions) -> None:
-    """Print records until the end that was asked for, or until Ctrl-C.
+    """Print records until the requested end, or until Ctrl-C.
 
     Raises:
-        OffsetOutOfRange: the log has no such offset to begin at, or none will ever be the one to end at.
-        CommandFailed: with `--timeout` and an end: nothing came for so long.
+        OffsetOutOfRange: The start offset does not exist, or the end offset is probably a timestamp.
+        CommandFailed: There is an end, and no record arrived within an explicit `--timeout`.
     """
     async with open_client(settings) as client:
         await client.admin.describe_topic(options.topic)
@@ -114,15 +115,15 @@ async def _print_records(settings: Settings, client: Client, options: ConsumeOpt
 
 
 async def _copy(consumer: Consumer, format_record: Formatter, silence_ms_max: int | None) -> None:
-    """Write records as they come, until the consumer's end or until nobody reads them any more."""
+    """Write records as they arrive, until the consumer stops or the output is closed."""
     from logcluster.runtime.clock import SystemClock
 
     clock = SystemClock()
     output = sys.stdout.buffer
     count = 0
     last_ms = clock.monotonic_ms()
-    look_ms = LOOK_MS if silence_ms_max is None else max(1, min(LOOK_MS, silence_ms_max))
-    async for batch in consumer.batches(max_records=BATCH_RECORDS_MAX, max_wait_ms=look_ms):
+    poll_ms = POLL_MS if silence_ms_max is None else max(1, min(POLL_MS, silence_ms_max))
+    async for batch in consumer.batches(max_records=BATCH_RECORDS_MAX, max_wait_ms=poll_ms):
         if batch:
             output.write(b"".join([format_record(record) for record in batch]))
             output.flush()
@@ -144,10 +145,10 @@ async def _copy(consumer: Consumer, format_record: Formatter, silence_ms_max: in
 
 
 async def _range(client: Client, options: ConsumeOptions) -> _Range:
-    """Turn what was typed into what the client takes; asks for offsets only when they are needed for that.
+    """Convert positions into the client's start and end. Fetches offsets only if the conversion needs them.
 
     Raises:
-        OffsetOutOfRange: the end was given as a time without its @.
+        OffsetOutOfRange: The end is a timestamp without its @.
     """
     start, until, topic = options.start, options.until, options.topic
     is_until_doubtful = until is not None and until.looks_like_a_time

@@ -1,10 +1,7 @@
-r"""How a consumed record becomes bytes on standard output: percent verbs as in kcat and rpk, or JSON lines.
+"""Formats consumed records for standard output, by a template as in kcat and rpk, or as JSON lines.
 
-A format is compiled once into a list of pieces; per record it is a join.
-
-    %t topic   %p partition   %o offset   %T timestamp in ms   %k key   %v %s value   %h headers k=v,k=v
-    %K key length   %S value length (-1: none)   %% a percent sign   \n \t \r \0 \\ \xNN
-    %k{hex} %v{hex} %k{base64} %v{base64}
+A template is compiled once into a list of pieces, which are joined for each record. The help of `consume --format`
+lists the placeholders.
 """
 
 from __future__ import annotations
@@ -23,7 +20,7 @@ Formatter = Callable[["RecordView"], bytes]
 
 
 class RecordView(Protocol):
-    """What formatting reads of a record."""
+    """The fields of a record that formatting uses."""
 
     @property
     def topic(self) -> str: ...

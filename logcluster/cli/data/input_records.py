@@ -1,7 +1,7 @@
-"""What a line of input says: a value, perhaps with its key, or a whole record as `consume -o json` writes it.
+"""Parses an input line into a record: a value with an optional key, or an object as `consume -o json` prints it.
 
-Invariant: reading what `formats.json_line` has written gives the same key, value, headers and time, to the byte, and
-tells what is absent from what is empty.
+Invariant: parsing the output of `formats.json_line` reproduces the key, value, headers and timestamp exactly, and
+distinguishes absent values from empty ones.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _KNOWN_FIELDS: Final = frozenset(
 
 
 class InputRecord(NamedTuple):
-    """One record, in the order in which a producer takes its fields."""
+    """One record, with its fields in the order of the producer's arguments."""
 
     value: bytes | None
     key: bytes | None = None
@@ -42,7 +42,7 @@ ReadRecord = Callable[[bytes], InputRecord | None]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LineReader:
-    """Each line is a value, or a key and a value."""
+    """Parses each line as a value, or as a key and a value."""
 
     key: bytes | None = None
     key_separator: bytes | None = None
@@ -60,13 +60,13 @@ class LineReader:
 
 
 class JsonReader:
-    """Each line is an object with the fields of `consume -o json`; only `value` must be there.
+    """Parses each line as an object with the fields of `consume -o json`. Only `value` is required.
 
     Args:
-        headers: put behind those of every record.
-        partition: for all records; None: by key.
-        is_partition_kept: each record goes to the partition that it names.
-        say: called once for every field that is left out.
+        headers: Headers to append to those of every record.
+        partition: The partition for all records. If None, the key decides.
+        is_partition_kept: Whether each record goes to the partition in its `partition` field.
+        say: Called once for each unknown field.
     """
 
     def __init__(
@@ -135,7 +135,7 @@ def _bytes(document: dict[str, object], name: str) -> bytes | None:
         if text is not None:
             raise InputRefused(f"{name} and {name}_base64 are both set", hint="omit one of them, or set it to null")
         try:
-            return base64.b64decode(encoded, validate=True)  # type: ignore[arg-type]  # what is no text is refused, too
+            return base64.b64decode(encoded, validate=True)  # type: ignore[arg-type]  # TypeError is handled below
         except (ValueError, TypeError) as error:
             raise InputRefused(f"{name}_base64 is not valid base64: {_excerpt(encoded)}") from error
     if text is None:

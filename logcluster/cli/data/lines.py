@@ -1,6 +1,6 @@
-"""Lines of a file or of standard input, in chunks, without blocking the event loop on a slow pipe or a terminal.
+"""Reads the lines of a file or of standard input in chunks, without blocking the event loop on a pipe or terminal.
 
-Invariant: a byte is copied a fixed number of times, however long its line is.
+Invariant: each byte is copied a fixed number of times, regardless of the length of its line.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ LINE_BYTES_MAX: Final = BATCH_SIZE_BYTES_MAX
 
 
 class LineSplitter:
-    """Cuts chunks into lines."""
+    """Splits a stream of chunks into lines."""
 
     def __init__(self, size_bytes_max: int) -> None:
         self._size_bytes_max = size_bytes_max

@@ -1,7 +1,7 @@
-"""`logcluster produce`: a record a line, pipelined, until the input ends or the first record fails.
+"""`logcluster produce`: sends one record per line, pipelined, until the input ends or a record fails.
 
-Standard output stays empty (or holds one JSON summary with -o json); the summary for people, notices about the input
-and the progress bar go to standard error. Whatever ends the work, it is said what became of the records sent so far.
+Standard output stays empty, except for the summary with -o json. The text summary, notices about the input and the
+progress bar go to standard error. However the command stops, it reports the outcome of the records sent so far.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ if TYPE_CHECKING:
 Item = TypeVar("Item")
 TURN_LINES: Final = 2_000
 """After so many lines the event loop gets its turn to send."""
-LOOK_MS: Final = 100
-"""How often outcomes are looked at while the input has nothing new."""
-_SILENCE_HINT: Final = "check the brokers with `logcluster cluster health`, or increase --timeout"
+POLL_MS: Final = 100
+"""How often to collect outcomes while no new input arrives."""
+_TIMEOUT_HINT: Final = "check the brokers with `logcluster cluster health`, or increase --timeout"
 DELIVERY_TIMEOUT_MS_MAX: Final = 24 * 60 * 60 * 1000
 
 
 class Notices:
-    """What was noticed about the input: said at once, or kept for the summary with -o json."""
+    """Notices about the input. They are printed immediately, or kept for the summary with -o json."""
 
     def __init__(self, settings: Settings) -> None:
         self._is_json = settings.is_json
@@ -52,7 +52,7 @@ class Notices:
 
 @dataclass(slots=True, kw_only=True)
 class ProduceOptions:
-    """What the command line says about the records."""
+    """The options of `produce`."""
 
     topic: str
     path: Path | None
@@ -69,7 +69,7 @@ class ProduceOptions:
 
 @dataclass(slots=True)
 class Tally:
-    """Records sent and their outcomes; outcomes are taken in the order of sending."""
+    """Counts of the records sent and their outcomes. Outcomes are collected in send order."""
 
     sent: int = 0
     acked: int = 0
@@ -157,8 +157,8 @@ async def _send_all(
     """Send every line, until the first failure.
 
     Raises:
-        InputRefused: a line says no record, or the input cannot be read on.
-        OSError: the input cannot be read.
+        InputRefused: A line is invalid, or the input cannot be decoded.
+        OSError: The input cannot be read.
     """
     from logcluster.runtime.clock import SystemClock
 
@@ -193,7 +193,7 @@ async def _while_delivered(source: AsyncGenerator[Item, None], tally: Tally, bar
     try:
         while True:
             reading = scope.spawn(next_item(), name="read")
-            while not (await asyncio.wait({reading}, timeout=LOOK_MS / 1000))[0]:
+            while not (await asyncio.wait({reading}, timeout=POLL_MS / 1000))[0]:
                 tally.collect()
                 if tally.first_error is not None:
                     return
@@ -207,10 +207,10 @@ async def _while_delivered(source: AsyncGenerator[Item, None], tally: Tally, bar
 
 
 def _record_on(line: bytes, options: ProduceOptions, tally: Tally) -> InputRecord | None:
-    """The record that the next line says, if any.
+    """Parse the next line. Returns None if it contains no record.
 
     Raises:
-        InputRefused: it cannot be read; names the line.
+        InputRefused: The line is invalid. The message includes its number.
     """
     tally.line_count += 1
     if line[-1:] == b"\r" and options.carriage_returns is not CarriageReturns.KEPT:
@@ -232,7 +232,7 @@ def _record_on(line: bytes, options: ProduceOptions, tally: Tally) -> InputRecor
 def _is_taken(producer: Producer, options: ProduceOptions, record: InputRecord, tally: Tally) -> bool:
     """Hand a record to the producer; False when it has no space, and will have some after the oldest outcome."""
     if options.timing.keys() & {"delay_ms", "deliver_at_ms"}:
-        record = record._replace(timestamp_ms=None)  # it gets that of its delivery
+        record = record._replace(timestamp_ms=None)  # a scheduled record gets its delivery time
     try:
         future = producer.send_nowait(options.topic, *record, **options.timing)
         tally.pending.append((tally.line_count, future))
@@ -254,10 +254,10 @@ async def _oldest_outcome(tally: Tally) -> None:
 
 
 def _report(settings: Settings, options: ProduceOptions, tally: Tally, *, seconds: float) -> None:
-    """Say what became of the records.
+    """Print the summary.
 
     Raises:
-        CommandFailed: not all of the input was written.
+        CommandFailed: Not all of the input was written.
     """
     facts: dict[str, object] = {
         "topic": options.topic,
@@ -283,7 +283,7 @@ def _report(settings: Settings, options: ProduceOptions, tally: Tally, *, second
         why, hint = error.message, error.hint
         if isinstance(error, RequestTimedOut):
             why = "timed out waiting for the acknowledgement"
-            hint = _SILENCE_HINT if hint in {"", error.default_hint} else hint
+            hint = _TIMEOUT_HINT if hint in {"", error.default_hint} else hint
         raise CommandFailed(
             f"{tally.failed} of {tally.sent} records failed{doubt}; first failure at line {tally.first_failed_line}: "
             f"{why}",
@@ -292,7 +292,7 @@ def _report(settings: Settings, options: ProduceOptions, tally: Tally, *, second
         )
     refusal = tally.refusal
     if refusal is not None:
-        # Under the name that every failure of this kind has; the summary above says what was acknowledged.
+        # Reported as CommandFailed, like a failed record. The summary above has the acknowledged count.
         failure = CommandFailed(f"{refusal.message}; records sent before the error: {tally.sent}", hint=refusal.hint)
         failure.facts |= refusal.facts
         raise failure

@@ -1,7 +1,7 @@
-"""What goes into a debug bundle: facts asked of a cluster and the ends of logs, redacted, in one archive.
+"""Builds a debug bundle: cluster state and the ends of logs, redacted, in one archive.
 
-A part that nobody answers is noted in the archive instead, because a bundle is wanted most when a cluster is ill.
-Records are never asked for; metadata of committed offsets is left out, because applications write it.
+If a request fails, its error is stored instead, because bundles are needed most when a cluster is broken. Records are
+never read. The metadata of committed offsets is omitted, because applications write it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from logcluster.client.client import Client
 
 GROUP_FAILURES_MAX: Final = 3
-"""After so many groups without an answer the others are not asked: each may take its time."""
+"""After this many failures, the remaining groups are skipped, because each may take a full timeout."""
 LOG_BYTES_MAX: Final = 4 * 1024 * 1024
 PACKAGES: Final = (
     "logcluster",
@@ -87,7 +87,7 @@ def machine_part() -> Part:
 
 
 async def cluster_parts(client: Client, *, has_groups: bool) -> list[Part]:
-    """Everything that the cluster is asked for."""
+    """Collect the files that describe the cluster."""
     parts = [
         await _asked("metadata.json", "cluster, brokers, topics, partitions", lambda: _metadata(client)),
         await _asked("quorum.json", "metadata quorum and its voters", lambda: _quorum(client)),
@@ -102,7 +102,7 @@ async def cluster_parts(client: Client, *, has_groups: bool) -> list[Part]:
 
 
 def unreachable_parts(error: LogClusterError, *, has_groups: bool) -> list[Part]:
-    """In place of `cluster_parts`, when nobody answers."""
+    """Return placeholders for `cluster_parts` when no broker responds."""
     wanted = [*OF_CLUSTER, *(OF_GROUPS if has_groups else ())]
     return [document(name, "unavailable: no broker responded", error_json(error), error.message) for name in wanted]
 
@@ -115,7 +115,7 @@ async def _asked(name: str, what: str, ask: Callable[[], Awaitable[object]]) -> 
 
 
 def error_json(error: LogClusterError) -> dict[str, object]:
-    """What stands where an answer should."""
+    """Return the document that is stored in place of a failed response."""
     return {"error": {"name": type(error).__name__, "code": error.code, "message": error.message}}
 
 
@@ -147,7 +147,7 @@ async def _replicas(client: Client) -> object:
 
 
 async def _of_each_broker(client: Client, ask: Callable[[int], Awaitable[object]]) -> Mapping[str, object]:
-    """By broker id, its answer or why there is none."""
+    """Return each broker's response or error, by broker id."""
     found: dict[str, object] = {}
     for broker in await client.admin.list_brokers():
         try:

@@ -1,4 +1,4 @@
-"""`logcluster debug`: help to find out what is wrong; so far, bundles for bug reports."""
+"""`logcluster debug`: creates bundles for bug reports."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from logcluster.model.errors import LogClusterError
 from logcluster.runtime.clock import SystemClock
 
 ANSWER_TIMEOUT_MS: Final = 5_000
-"""For one answer, unless --timeout says otherwise: a cluster without quorum is no reason to wait for long."""
+"""The limit for each request unless --timeout is given, so that a cluster without a quorum causes no long wait."""
 app = new_group("Collect diagnostics for bug reports.")
 
 
@@ -94,7 +94,7 @@ def write(path: Path, content: bytes) -> None:
 
 
 def report(settings: Settings, path: Path, parts: list[Part]) -> None:
-    """Say what the bundle holds, and what it lacks."""
+    """Print the contents of the bundle and the parts that are missing."""
     rows = [part.row() for part in parts]
     if settings.is_json:
         print_json({"path": str(path), "size_bytes": path.stat().st_size, "files": rows})

@@ -1,6 +1,7 @@
-"""Taking secrets out of what goes into a bug report: values under telling names, private keys, credentials in text.
+"""Removes secrets from bug reports: values with sensitive names, private keys, and credentials in text.
 
-Pure. Rather too much than too little: a field named `key` may hold a record's key, so it goes as well.
+The functions are pure and err on the side of removing too much. For example, a field named `key` is redacted because it
+may hold a record's key.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""What `logcluster doctor` says of refusals: who this is to the cluster, what it may do, and what to type about it.
+"""The checks of `logcluster doctor` for authentication and permissions, and its advice when access is denied.
 
-Pure but for the token's file, which only the client can look into: why a broker did not believe somebody, it keeps to
-itself.
+The functions are pure, except that they read the token file. A broker does not reveal why authentication failed, so
+only the client can tell that a token has expired.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from logcluster.cli.admin.acl_text import Thing, rule_text, thing_text, word
+from logcluster.cli.admin.acl_text import Resource, resource_text, rule_text, word
 from logcluster.cli.admin.group_text import count_text
 from logcluster.model.caller import ANONYMOUS
 from logcluster.model.errors import AuthenticationFailed, TlsHandshakeFailed
@@ -29,23 +29,23 @@ if TYPE_CHECKING:
 LOGIN: Final = "login"
 ANONYMOUS_ACCESS: Final = "anonymous-access"
 RIGHTS: Final = "rights"
-_NO_RIGHT: Final = "AuthorizationFailed"
-"""How the names of all errors end that say so."""
-_WAYS_IN: Final = (
+_DENIED_SUFFIX: Final = "AuthorizationFailed"
+"""The suffix of the names of all authorization errors."""
+_CREDENTIAL_OPTIONS: Final = (
     "--user NAME, --token-file FILE, or --tls-cert and --tls-key; the cluster's administrator issues credentials"
 )
 WANTED: Final[dict[ResourceType, tuple[AclOperation, ...]]] = {
     ResourceType.TOPIC: (AclOperation.READ, AclOperation.WRITE),
     ResourceType.GROUP: (AclOperation.READ,),
 }
-"""What clients do with each kind of thing."""
+"""The operations that clients need on each type of resource."""
 
 Answers = Sequence[tuple[AclOperation, "AclDecision"]]
 
 
 def is_about_rights(problem: str) -> bool:
-    """Whether a call was refused for want of a right: there is somebody, and all is well with the way there."""
-    return _NO_RIGHT in problem
+    """Return whether a call was denied by the ACLs, which proves that the broker is reachable."""
+    return _DENIED_SUFFIX in problem
 
 
 def is_refusal(problem: str) -> bool:
@@ -60,10 +60,10 @@ def next_step(problem: str, otherwise: str, settings: Settings, now_ms: int) -> 
     if AuthenticationFailed.__name__ in problem and "certificate" in problem and settings.tls_cert is not None:
         return f"replace the certificate {settings.tls_cert}; `logcluster certificate ls` lists blocked certificates"
     if AuthenticationFailed.__name__ in problem:
-        return _better_proof(settings, now_ms)
+        return _credential_advice(settings, now_ms)
     if is_about_rights(problem):
         if settings.user is None and settings.token_file is None and settings.tls_cert is None:
-            return f"authenticate with {_WAYS_IN}"
+            return f"authenticate with {_CREDENTIAL_OPTIONS}"
         return (
             "run the check as a super user, or have one run "
             f"`{_grant(settings.user or 'NAME', 'describe', '--cluster')}`"
@@ -71,7 +71,7 @@ def next_step(problem: str, otherwise: str, settings: Settings, now_ms: int) -> 
     return otherwise
 
 
-def _better_proof(settings: Settings, now_ms: int) -> str:
+def _credential_advice(settings: Settings, now_ms: int) -> str:
     if settings.token_file is not None:
         expired_ms = _token_end_ms(settings.token_file)
         if expired_ms is not None and expired_ms < now_ms:
@@ -82,11 +82,11 @@ def _better_proof(settings: Settings, now_ms: int) -> str:
             f"check the user name and password; a super user can verify that {settings.user} exists with `logcluster "
             f"user ls`, and set a new password with `logcluster user passwd {settings.user}`"
         )
-    return f"authenticate with {_WAYS_IN}"
+    return f"authenticate with {_CREDENTIAL_OPTIONS}"
 
 
 def _token_end_ms(path: str) -> int | None:
-    """When a token says that it ends; None: it does not say, or is none. Nothing is verified."""
+    """Return the token's unverified expiry time, or None if it has none or cannot be parsed."""
     try:
         payload = Path(path).read_text(encoding="ascii").strip().split(".")[1]
         claims = json.loads(base64.urlsafe_b64decode(payload + "=" * (-len(payload) % 4)))
@@ -96,30 +96,30 @@ def _token_end_ms(path: str) -> int | None:
 
 
 async def ask_who(client: Client) -> CallerFacts:
-    """Who this is to the broker."""
+    """Return the caller's identity as the broker sees it."""
     return await client.admin.who_am_i()
 
 
 def login(found: CallerFacts, *, is_far: bool) -> Check:
-    """Whether the cluster knows who is asking, or lets in everybody.
+    """Check whether the caller is authenticated, and whether the cluster is open to everyone.
 
     Args:
-        is_far: the cluster can be reached from other machines than its own.
+        is_far: Whether the cluster is reachable from other machines.
     """
     if found.requires_authentication and found.principal == ANONYMOUS:
-        return failed(LOGIN, "", "the cluster requires authentication", f"authenticate with {_WAYS_IN}")
+        return failed(LOGIN, "", "the cluster requires authentication", f"authenticate with {_CREDENTIAL_OPTIONS}")
     if not found.rights_apply and not found.requires_authentication:
-        told = "there are no users: anyone who can reach the cluster has full access"
+        found_text = "there are no users: anyone who can reach the cluster has full access"
         if is_far:
             return warned(
                 LOGIN,
                 "",
-                told,
+                found_text,
                 "create users and ACLs, or restrict access to the cluster's ports; see docs/security.md",
             )
-        return passed(LOGIN, "", told)
+        return passed(LOGIN, "", found_text)
     if found.principal == ANONYMOUS:
-        step = f"authenticate with {_WAYS_IN}"
+        step = f"authenticate with {_CREDENTIAL_OPTIONS}"
         return warned(LOGIN, "", "you are not authenticated and have only the permissions of anonymous callers", step)
     roles = f", with the roles {', '.join(found.roles)}" if found.roles else ""
     may = ", a super user" if found.is_super else roles
@@ -142,29 +142,31 @@ def anonymous_access(rules: Sequence[Acl], nodes: Sequence[str]) -> Check:
     )
 
 
-async def ask_rights(client: Client, thing: Thing) -> Answers:
-    """What the caller may do with a thing, of all that clients do."""
+async def ask_rights(client: Client, resource: Resource) -> Answers:
+    """What the caller may do with a resource, of all that clients do."""
     return [
-        (operation, await client.admin.check_acl(operation, thing.resource_type, thing.name))
-        for operation in WANTED[thing.resource_type]
+        (operation, await client.admin.check_acl(operation, resource.resource_type, resource.name))
+        for operation in WANTED[resource.resource_type]
     ]
 
 
-def rights(thing: Thing, answers: Answers, who: str) -> Check:
-    """Whether the caller may do anything with a thing; which rules decide."""
-    subject = thing_text(thing.resource_type, thing.name)
-    told = "; ".join(
+def rights(resource: Resource, answers: Answers, who: str) -> Check:
+    """Whether the caller may do anything with a resource; which rules decide."""
+    subject = resource_text(resource.resource_type, resource.name)
+    found_text = "; ".join(
         f"{word(operation)}: {'yes' if answer.is_allowed else 'no'}, "
         f"{answer.reason if answer.rule is None else rule_text(answer.rule)}"
         for operation, answer in answers
     )
     if any(answer.is_allowed for _, answer in answers):
-        return passed(RIGHTS, subject, told)
+        return passed(RIGHTS, subject, found_text)
     if any(answer.rule is not None for _, answer in answers):
-        return failed(RIGHTS, subject, told, "a deny ACL overrides all allow ACLs; remove it with `logcluster acl rm`")
-    granted = _grant(who, word(answers[0][0]), f"--{word(thing.resource_type)} {shlex.quote(thing.name)}")
-    return failed(RIGHTS, subject, told, f"have a super user run `{granted}`")
+        return failed(
+            RIGHTS, subject, found_text, "a deny ACL overrides all allow ACLs; remove it with `logcluster acl rm`"
+        )
+    granted = _grant(who, word(answers[0][0]), f"--{word(resource.resource_type)} {shlex.quote(resource.name)}")
+    return failed(RIGHTS, subject, found_text, f"have a super user run `{granted}`")
 
 
-def _grant(who: str, operation: str, thing: str) -> str:
-    return f"logcluster acl add {shlex.quote(who)} --operation {operation} {thing}"
+def _grant(who: str, operation: str, resource: str) -> str:
+    return f"logcluster acl add {shlex.quote(who)} --operation {operation} {resource}"

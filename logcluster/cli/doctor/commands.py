@@ -1,7 +1,6 @@
-"""`logcluster doctor`: what keeps this machine from using the cluster, or the cluster from being well.
+"""`logcluster doctor`: the command and its output.
 
-The command and its output; the course of the checks is in `examination.py`, what they conclude in
-`overview`, and a node's own machine in `node.py`.
+`examination.py` runs the checks, `logcluster.overview` evaluates them, and `node.py` checks the local machine.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from typing import Annotated, Final
 
 import typer
 
-from logcluster.cli.admin.acl_text import things_of
+from logcluster.cli.admin.acl_text import resources_of
 from logcluster.cli.command import CommandFailed, Settings, command
 from logcluster.cli.connection import bootstrap_of
 from logcluster.cli.doctor.examination import Examination
@@ -75,14 +74,14 @@ async def doctor(
 
     --timeout applies to each check (default: 3s).
     """
-    things = things_of(topics, groups, None, cluster=False)
+    resources = resources_of(topics, groups, None, cluster=False)
     timeout_ms = settings.timeout_ms if settings.has_timeout else CHECK_TIMEOUT_MS
     results: list[Check] = []
     if config is not None:
         require_server_extra("logcluster doctor --config")
         settings, results = await _own_node(settings, config, timeout_ms)
     network = open_network(timeout_ms, settings)
-    examination = Examination(network, SystemClock(), timeout_ms=timeout_ms, settings=settings, things=things)
+    examination = Examination(network, SystemClock(), timeout_ms=timeout_ms, settings=settings, resources=resources)
     try:
         results += await examination.run(bootstrap_of(settings))
     finally:
@@ -91,7 +90,7 @@ async def doctor(
 
 
 async def _own_node(settings: Settings, path: Path, timeout_ms: int) -> tuple[Settings, list[Check]]:
-    """Checks of this machine, and settings that ask its node unless a bootstrap was named."""
+    """Check this machine. Also returns settings that connect to its node, unless a bootstrap address is set."""
     from logcluster.cli.admin.drain import own_settings
 
     node, check = read_config(path, os.environ)

@@ -1,6 +1,6 @@
-"""The course of `logcluster doctor`: each address is asked, then the cluster as one of them describes it.
+"""Runs the checks of `logcluster doctor`: first each bootstrap address, then the cluster that they describe.
 
-A check that fails or takes too long is a result like any other; the rest runs all the same.
+A check that fails or times out is an ordinary result, and the remaining checks still run.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from logcluster.cli.admin.acl_text import Thing
+from logcluster.cli.admin.acl_text import Resource
 from logcluster.cli.command import Settings
 from logcluster.cli.doctor.access import (
     LOGIN,
@@ -69,21 +69,21 @@ OF_THE_CLUSTER: Final = (
 
 
 class Examination:
-    """One round of checks over a cluster.
+    """One run of all checks against a cluster.
 
     Args:
-        timeout_ms: for each check.
-        settings: who this says it is.
-        things: topics and groups that it wants to use.
+        timeout_ms: The time limit of each check.
+        settings: The global options, which include the caller's credentials.
+        resources: The topics and groups on which to check the caller's permissions.
     """
 
     def __init__(
-        self, network: Network, clock: Clock, *, timeout_ms: int, settings: Settings, things: Sequence[Thing] = ()
+        self, network: Network, clock: Clock, *, timeout_ms: int, settings: Settings, resources: Sequence[Resource] = ()
     ) -> None:
         self._network = network
         self._clock = clock
         self._settings = settings
-        self._things = things
+        self._resources = resources
         self._timeout_ms = timeout_ms
         self._answers: dict[Endpoint, Answer] = {}
         self._cluster_ids: dict[str, str] = {}
@@ -143,7 +143,7 @@ class Examination:
     async def _first(
         self, asked: Sequence[Endpoint], ask: Callable[[Endpoint], Awaitable[Result]]
     ) -> tuple[Result | None, str]:
-        """The first answer of several brokers, or why the last one gave none."""
+        """Return the first successful response of several brokers, or the last error."""
         problem = ""
         for endpoint in asked:
             found, problem = await self._try(ask(endpoint))
@@ -193,7 +193,7 @@ class Examination:
         return results
 
     async def _port(self, broker: BrokerFacts, carrier: Carrier, endpoint: Endpoint) -> Check:
-        """Whether the broker itself is what answers at an address that it advertises."""
+        """Check that an advertised address belongs to the broker that advertises it."""
         name, subject = f"advertised-{carrier}", f"broker {broker.broker_id}"
         step = (
             f"start broker {broker.broker_id} if it is down; otherwise make {endpoint} reachable from here, or correct "
@@ -252,7 +252,7 @@ class Examination:
         return [*partitions(topics, min_in_sync), *unknown]
 
     async def _transactions(self, brokers: Sequence[BrokerFacts]) -> Check:
-        """Every broker is asked, since each knows those that it coordinates."""
+        """Check the open transactions. Every broker is queried, because each knows only those that it coordinates."""
         found: list[TransactionFacts] = []
         for broker in brokers:
             if not broker.is_active:
@@ -264,7 +264,7 @@ class Examination:
         return transactions(found)
 
     async def _access(self, endpoint: Endpoint, *, nodes: Sequence[Endpoint]) -> list[Check]:
-        """Who this is to the cluster, and whether it may do what it wants to."""
+        """Check the caller's authentication and its permissions on the requested resources."""
         found, problem = await self._try(self._network.ask(endpoint, ask_who))
         if found is None:
             if UnsupportedVersion.__name__ in problem:
@@ -275,12 +275,12 @@ class Examination:
         if found.rights_apply:
             self._is_restricted = not found.is_super
             results += await self._anonymous_access(endpoint, nodes)
-        for thing in self._things:
-            answers, problem = await self._try(self._network.ask(endpoint, partial(ask_rights, thing=thing)))
+        for resource in self._resources:
+            answers, problem = await self._try(self._network.ask(endpoint, partial(ask_rights, resource=resource)))
             if answers is None:
-                results.append(not_checked(RIGHTS, f"{thing.name}: {problem}"))
+                results.append(not_checked(RIGHTS, f"{resource.name}: {problem}"))
             else:
-                results.append(rights(thing, answers, found.principal))
+                results.append(rights(resource, answers, found.principal))
         return results
 
     async def _anonymous_access(self, asked: Endpoint, endpoints: Sequence[Endpoint]) -> list[Check]:
@@ -299,7 +299,7 @@ class Examination:
         return next_step(problem, otherwise, self._settings, self._clock.now_ms())
 
     async def _work(self, endpoint: Endpoint, question: Question) -> list[Check]:
-        """Whether something waits for somebody."""
+        """Run one of the checks for pending work."""
         found, problem = await self._try(self._network.ask(endpoint, question.ask))
         if not problem:
             return question.judge(found, self._clock.now_ms())

@@ -1,6 +1,6 @@
-"""How `logcluster doctor` asks: names, ports, and single calls to one address, without retries or a cache.
+"""Network access for `logcluster doctor`: name lookups, connections and single calls, without retries or caching.
 
-A client would go on to the next broker when one does not answer; here each address has to answer for itself.
+A normal client fails over to the next broker. Here, each address is tested on its own.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ MIN_IN_SYNC = "min.insync.replicas"
 
 
 class Network(Protocol):
-    """What checks need of the world; each method raises OSError or LogClusterError when it gets no answer."""
+    """The network operations that checks need. Each method raises `OSError` or `LogClusterError` on failure."""
 
     async def resolve(self, host: str) -> list[str]:
         """IP addresses of a host."""
@@ -38,7 +38,7 @@ class Network(Protocol):
         ...
 
     async def metadata(self, endpoint: Endpoint) -> Answer:
-        """Brokers and all topics, asked over gRPC."""
+        """Fetch the brokers and all topics over gRPC."""
         ...
 
     async def identity(self, endpoint: Endpoint, carrier: Carrier) -> tuple[int, str]:
@@ -46,19 +46,19 @@ class Network(Protocol):
         ...
 
     async def quorum(self, endpoint: Endpoint) -> QuorumFacts:
-        """The metadata quorum, asked over gRPC."""
+        """Describe the metadata quorum over gRPC."""
         ...
 
     async def min_in_sync(self, endpoint: Endpoint, topic: str) -> int:
-        """`min.insync.replicas` of a topic, asked over gRPC."""
+        """Fetch a topic's `min.insync.replicas` over gRPC."""
         ...
 
     async def open_transactions(self, endpoint: Endpoint) -> list[TransactionFacts]:
-        """Transactions that are open or being ended, of those that a broker coordinates, asked over gRPC."""
+        """Fetch the incomplete transactions that a broker coordinates, over gRPC."""
         ...
 
     async def ask(self, endpoint: Endpoint, question: Callable[[Client], Awaitable[Result]]) -> Result:
-        """What a client finds out that begins with this broker, over gRPC."""
+        """Run `question` with a gRPC client that bootstraps from this broker."""
         ...
 
     async def close(self) -> None:
@@ -67,15 +67,15 @@ class Network(Protocol):
 
 
 class RealNetwork:
-    """This machine's resolver and sockets, and the calls of the product.
+    """The `Network` that uses this machine's resolver and sockets.
 
     Args:
-        timeout_ms: deadline of one call; who waits for it bounds the rest.
-        tls: None: plain text.
-        login: who this is, as `logcluster.connect` takes it.
+        timeout_ms: The deadline of one call. The caller limits all other waiting.
+        tls: The TLS settings, or None for plaintext.
+        login: The credentials, as keyword arguments of `logcluster.connect`.
 
     Raises:
-        InvalidConfig: a file that TLS needs cannot be used.
+        InvalidConfig: A TLS file cannot be used.
     """
 
     def __init__(self, *, timeout_ms: int, tls: Tls | None = None, login: Mapping[str, Any] | None = None) -> None:
@@ -169,7 +169,7 @@ class RealNetwork:
     async def _first_call(
         self, endpoint: Endpoint, method: Callable[..., Awaitable[Result]], request: object
     ) -> Result:
-        """A call to an address that may not have answered yet: when it hangs up, see whether TLS is why."""
+        """Make the first call to an address. If the connection is closed, check whether TLS is the cause."""
         from logcluster.client.connections import call
         from logcluster.rpc.tls import diagnose
 
@@ -191,7 +191,7 @@ class RealNetwork:
 
 
 def reason_of(error: OSError | UnicodeError | LogClusterError, timeout_ms: int) -> str:
-    """Why there was no answer, in few words."""
+    """Describe a failure in a few words."""
     if isinstance(error, socket.gaierror):
         return f"cannot be resolved: {error.strerror}"
     if isinstance(error, UnicodeError):

@@ -1,4 +1,4 @@
-"""What `logcluster doctor --config` looks at on the machine of a node: file, data directory, disk, limits."""
+"""The checks of `logcluster doctor --config` on a node's machine: configuration, data directory, disk and limits."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ DISK_FREE_BYTES_MIN: Final = 256 * MIB
 DISK_FREE_SHARE_WARNED: Final = 0.1
 DAY_S: Final = 24 * 60 * 60
 CERTIFICATE_DAYS_WARNED: Final = 14
-"""As the alert says. Automatic renewal comes earlier."""
+"""Matches the alert. Automatic renewal happens earlier."""
 OPEN_FILES_MIN: Final = 1_024
 OPEN_FILES_WANTED: Final = 16_384
 """Every replica keeps its newest segment open, and every client its connections."""
 
 
 def read_config(path: Path, environment: Mapping[str, str]) -> tuple[NodeConfig | None, Check]:
-    """The configuration as `serve` would read it, or None, and what is to be said of it."""
+    """Load the configuration as `serve` would. Returns it, or None if it is invalid, with the check's result."""
     from logcluster.config import load
 
     try:
@@ -62,7 +62,7 @@ def node_checks(config: NodeConfig | None) -> list[Check]:
 
 
 async def token_checks(config: NodeConfig | None, timeout_ms: int) -> list[Check]:
-    """What `issuer_keys` says, if the node takes tokens."""
+    """Run `issuer_keys` with a timeout, if the node accepts tokens."""
     if config is None or not config.security.oidc_issuer:
         return []
     security, worker = config.security, ThreadedDisk(threads_max=1, name="doctor")
@@ -89,7 +89,7 @@ def issuer_keys(security: SecuritySection) -> Check:
 
 
 def cluster_secret(path: str) -> Check:
-    """Whether the file of `security.secret_file` can be used, and who may read it."""
+    """Check that `security.secret_file` is usable and not readable by other users."""
     from logcluster.rpc.cluster_secret import is_read_by_others, read_secrets
 
     name = "cluster-secret"

@@ -1,4 +1,4 @@
-"""`logcluster generate`: files for other tools, written from answers."""
+"""`logcluster generate`: writes configuration files for other tools."""
 
 from __future__ import annotations
 
@@ -177,10 +177,10 @@ def read_manifests(directory: Path, *, kinds: Collection[str] = (".yaml", ".toml
 def write_files(
     directory: Path, files: dict[str, str], *, keep: set[str], private: Collection[str] = frozenset()
 ) -> None:
-    """Write the texts; those of `keep` that exist stay, for what people have added there.
+    """Write the files. Existing files in `keep` are preserved, because users may have edited them.
 
     Args:
-        private: those that nobody else may read.
+        private: The files that only their owner may read.
     """
     from logcluster.runtime.files import write_whole
 

@@ -1,7 +1,7 @@
-"""What `logcluster generate k8s` writes: from a few answers to the files of a kustomize overlay. Pure.
+"""Turns the options of `logcluster generate k8s` into the files of a kustomize overlay. Performs no I/O.
 
-The overlay is complete in itself: it holds a copy of `deploy/k8s/base`. Some answers can never be changed once a
-cluster exists, and are refused: fewer brokers (partitions would lose replicas), other voters, another cluster id.
+The overlay is self-contained, with a copy of `deploy/k8s/base`. Changes that an existing cluster cannot follow are
+rejected: fewer brokers (partitions would lose replicas), different voters, or a different cluster id.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ IMAGE: Final = re.compile(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Answers:
-    """What the overlay is made of; kept beside it as `answers.json`."""
+    """The parameters of an overlay, stored next to it as `answers.json`."""
 
     image: str
     namespace: str = "logcluster"
@@ -62,8 +62,10 @@ class Answers:
         return replace(self, cluster_id=self.cluster_id or self.namespace, voters=self.voters or voters)
 
     def check(self) -> None:
-        """Raises:
-        InvalidRequest: an answer is not possible; names it.
+        """Validate the parameters.
+
+        Raises:
+            InvalidRequest: A parameter is invalid.
         """
         problems = [
             (bool(NAME.fullmatch(self.namespace)), f"namespace {self.namespace!r} is not a valid namespace name"),
@@ -87,8 +89,10 @@ class Answers:
             )
 
     def check_follows(self, before: Answers) -> None:
-        """Raises:
-        InvalidRequest: a cluster that was made with the answers `before` cannot become this one.
+        """Check that a cluster created with `before` can be changed to these parameters.
+
+        Raises:
+            InvalidRequest: It cannot.
         """
         if self.brokers < before.brokers:
             raise InvalidRequest(

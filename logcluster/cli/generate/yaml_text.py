@@ -1,7 +1,7 @@
-"""YAML of plain values, as a person would write it; enough for the manifests that `generate k8s` writes.
+"""A minimal writer of readable YAML, sufficient for the manifests of `generate k8s`.
 
-Dictionaries, lists, texts, numbers, booleans. Texts that YAML might read as something else are quoted as JSON, which
-YAML understands.
+It supports mappings, lists, strings, numbers and booleans. Strings that YAML could misread are quoted as JSON, which is
+valid YAML.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""`logcluster serve --check`: everything that is wrong with a node's configuration, on this machine, without a cluster.
+"""`logcluster serve --check`: reports all errors in a node's configuration on this machine, without a cluster.
 
-It starts nothing and writes nothing. What the configuration says of itself is found in `config/__init__.py`; here is
-what only this machine can tell: ports, names, certificates, and whose the data directory is.
+It starts nothing and writes nothing. `logcluster.config` validates the settings themselves. This module adds the checks
+that depend on the machine: ports, host names, certificates, and the owner of the data directory.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from logcluster.cli.output import print_json
 from logcluster.cli.terminal import echo
 from logcluster.model.errors import CorruptLog, InconsistentClusterId, InvalidConfig, StorageFailure
 from logcluster.model.ids import Endpoint
-from logcluster.overview.cluster_checks import Check, Status, count, failed, not_checked, passed, warned
+from logcluster.overview.cluster_checks import Check, Status, count, failed, passed, warned
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.process import event_loop_factory
 from logcluster.runtime.scope import TaskScope
@@ -78,7 +78,7 @@ def report(settings: Settings, examined: Examined, subject: str, checks: Sequenc
 
 
 async def machine_checks(examined: Examined, config: NodeConfig, *, timeout_ms: int) -> list[Check]:
-    """What this machine says of the values that are allowed; the others were named already."""
+    """Check the valid settings against this machine. Invalid settings have already been reported."""
     wrong = examined.wrong
     found = event_loop(config.node.event_loop)
     is_running = False
@@ -91,7 +91,7 @@ async def machine_checks(examined: Examined, config: NodeConfig, *, timeout_ms: 
         if "listeners.connections_max" not in wrong:
             found.append(open_files(config))
     if is_running:
-        found.append(not_checked("listeners", f"a node is running on {config.data.dir} and may be using the ports"))
+        found.append(_ports_not_checked(config))
     elif "listeners.host" not in wrong:
         found += listeners(config, wrong)
     if not examined.mistakes:
@@ -113,8 +113,13 @@ async def machine_checks(examined: Examined, config: NodeConfig, *, timeout_ms: 
         return [*found, *[await task for task in tasks]]
 
 
+def _ports_not_checked(config: NodeConfig) -> Check:
+    found = f"ports not checked: a node is running on {config.data.dir} and may be using them"
+    return warned("listeners", "", found, "to check the ports, stop the node and run this command again")
+
+
 def event_loop(kind: str) -> list[Check]:
-    """A mistake when the event loop that is asked for is not installed."""
+    """Return a failed check if the configured event loop is not installed."""
     try:
         event_loop_factory(kind)
     except InvalidConfig as error:
@@ -135,7 +140,7 @@ def beside(config: NodeConfig, wrong: frozenset[str]) -> list[Check]:
     directory = Path(config.data.dir)
     found = [data_directory(directory), *owner(directory, config)]
     if in_use(directory):
-        return [*found, not_checked("listeners", f"a node is running on {config.data.dir} and may be using the ports")]
+        return [*found, _ports_not_checked(config)]
     return [*found, *listeners(config, wrong)]
 
 
@@ -149,12 +154,12 @@ def left_behind(config: NodeConfig) -> list[Check]:
     found = []
     for path in sorted(Path(config.data.dir).glob("broker-*")):
         if str(path) not in known and (path / IDENTITY_FILE).exists():
-            told = f"{path} contains the data of a broker that node.processes={config.node.processes} does not start"
+            problem = f"{path} contains the data of a broker that node.processes={config.node.processes} does not start"
             found.append(
                 warned(
                     "data-directory",
                     str(path),
-                    told,
+                    problem,
                     "increase node.processes, or the replicas of that broker stay offline",
                 )
             )
@@ -162,7 +167,7 @@ def left_behind(config: NodeConfig) -> list[Check]:
 
 
 def owner(directory: Path, config: NodeConfig) -> list[Check]:
-    """Whether the directory is another cluster's or another node's; nothing when it is nobody's yet."""
+    """Check that the directory belongs to this cluster and node. Returns nothing if it is not initialized."""
     from logcluster.storage.checkpoints import IDENTITY_FILE
     from logcluster.storage.log_directory import identify_directory
     from logcluster.storage.posix_filesystem import PosixFilesystem
@@ -185,7 +190,7 @@ def owner(directory: Path, config: NodeConfig) -> list[Check]:
 
 
 def in_use(directory: Path) -> bool:
-    """Whether a process holds the directory's lock; asked of the kernel, so that no start is disturbed."""
+    """Return whether a process holds the directory's lock. Reads /proc/locks, so a starting node is not disturbed."""
     from logcluster.storage.checkpoints import LOCK_FILE
 
     try:
@@ -258,7 +263,7 @@ def voter_hosts(config: NodeConfig) -> Iterable[str]:
 
 
 def own_voter(config: NodeConfig, wrong: frozenset[str]) -> list[Check]:
-    """Whether the others look for this node where it listens; a port may be mapped on the way."""
+    """Warn if `quorum.voters` lists this node with a port other than its lane port."""
     if not wrong.isdisjoint({"node.id", "listeners.lane_port"}):
         return []
     try:

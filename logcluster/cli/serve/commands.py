@@ -1,4 +1,4 @@
-"""`logcluster serve` for the full command line: help, `--check`, and every mistake. Plain lines go to `serve.py`."""
+"""The Typer command for `logcluster serve`, which handles help, `--check` and errors. See also `fast_start.py`."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""`logcluster serve` without the libraries of the command line, which cost a broker a third of its start and 20 MB.
+"""Starts `logcluster serve` without the command-line libraries, which cost a third of the startup time and 20 MB.
 
-Only plain command lines are read here, as supervisors and manifests write them. All others are left to
-`commands.py`: questions for help, global options, and every mistake, so that one place words errors.
+Only simple command lines, as supervisors and manifests write them, are parsed here. Help, global options and all errors
+are left to `commands.py`, so that errors are worded in one place.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ CONFIG_VARIABLE: Final = "LOGCLUSTER_CONFIG"
 
 
 class ServeOptions(NamedTuple):
-    """What `serve` is told."""
+    """The options of `serve`."""
 
     config: Path | None
     overrides: list[str]
@@ -55,7 +55,7 @@ def read_plain(arguments: Sequence[str], environment: Mapping[str, str]) -> Serv
 
 
 def prepare(arguments: Sequence[str], environment: Mapping[str, str]) -> Callable[[], None] | None:
-    """What runs the node that a plain line asks for; None: the full command line has to, or to say what is wrong."""
+    """Return a function that runs the node, or None if the full command line must handle the arguments or an error."""
     options = read_plain(arguments, environment)
     if options is None:
         return None
@@ -98,9 +98,9 @@ def run(node: NodeConfig, options: ServeOptions) -> int:
 
 
 def stop_with_parent() -> bool:
-    """Ask the kernel for SIGTERM when the starting thread ends: prctl(2), PR_SET_PDEATHSIG.
+    """Request SIGTERM when the parent thread exits: prctl(2), PR_SET_PDEATHSIG.
 
-    Returns whether the parent still runs; known only if it has told its pid.
+    Returns whether the parent is still running. This can be detected only if the parent passed its pid.
     """
     import ctypes
     import signal
@@ -115,7 +115,7 @@ def stop_with_parent() -> bool:
 
 
 def _report(error: BaseException) -> int:
-    """Say it as every command does; returns the exit code."""
+    """Report an error in the same way as other commands, and return the exit code."""
     import typer
 
     from logcluster.cli.command import initial_settings, run_reporting

@@ -1,12 +1,12 @@
-"""`logcluster serve` with `node.processes`: starts a broker for each, and looks after them until a signal.
+"""Supervises the brokers of `logcluster serve` with `node.processes` until a signal arrives.
 
-A broker that ends is started again, after a pause that grows while it does not last. The others go on meanwhile: one
-damaged disk does not cost a machine all of its brokers. Only when none of them ever lasted there is nothing to look
-after, and this process ends with the exit code of the first. After a signal all are stopped at once, each as if it were
-alone, and the exit code is 0 when all of them were there and stopped cleanly.
+A broker that exits is restarted after a pause, which grows while it keeps failing. The others continue, so one damaged
+disk does not take down all brokers of a machine. If all brokers have exited and none ever ran stably, the supervisor
+exits with the first broker's exit code. On a signal, all brokers are stopped at once, each as if it ran alone. The exit
+code is then 0 if all were running and stopped cleanly.
 
-Each broker is `logcluster serve` with the same file and options, and `node.process`. It stops by itself when this
-process is killed.
+Each broker is `logcluster serve` with the same file and options, plus `node.process`. It stops if the supervisor is
+killed.
 """
 
 from __future__ import annotations
@@ -31,19 +31,19 @@ log = logs.get_logger("processes")
 PAUSE_MS_MIN: Final = 1_000
 PAUSE_MS_MAX: Final = 60_000
 LASTING_MS: Final = 60_000
-"""A broker that ran for so long is started again without delay, as if it had never failed."""
+"""A broker that ran for this long counts as stable, and its restart pause is reset."""
 STOPPED_BY: Final = {-signal.SIGTERM, -signal.SIGINT}
-"""Of a broker that had not begun to listen to signals: it had nothing to hand over."""
+"""Return codes of a broker that was stopped before it handled signals. It had no leadership to hand over."""
 
 
 @dataclass(slots=True)
 class BrokerProcess:
-    """What is known of one broker.
+    """The supervisor's state for one broker.
 
     Attributes:
-        exit_code: how it ended last; None while it runs, and before its first start.
-        has_lasted: it ran for a while, at least once.
-        pause_ms: before its next start.
+        exit_code: Its last exit code. None while it runs and before its first start.
+        has_lasted: Whether it has run stably at least once.
+        pause_ms: The pause before its next start.
     """
 
     config: NodeConfig
@@ -65,10 +65,10 @@ class BrokerProcess:
 
 
 class Supervisor:
-    """Keeps brokers running until `stop`.
+    """Keeps brokers running until `stop` is called.
 
     Args:
-        environment: of the brokers.
+        environment: The environment variables of the brokers.
     """
 
     def __init__(
@@ -82,9 +82,9 @@ class Supervisor:
     async def run(self) -> int:
         """Run all until `stop`, or until none can be started; returns the exit code."""
         async with TaskScope("processes") as scope:
-            keepers = [scope.spawn(self._keep(one), name=f"broker-{one.config.node.id}") for one in self._brokers]
-            for keeper in keepers:
-                await keeper
+            tasks = [scope.spawn(self._supervise(one), name=f"broker-{one.config.node.id}") for one in self._brokers]
+            for task in tasks:
+                await task
         return next((one.exit_code for one in self._brokers if one.exit_code), 0)
 
     def stop(self) -> None:
@@ -93,7 +93,7 @@ class Supervisor:
         for one in self._brokers:
             _terminate(one.child)
 
-    async def _keep(self, one: BrokerProcess) -> None:
+    async def _supervise(self, one: BrokerProcess) -> None:
         while not self._stopping.is_set():
             started_ms = self._clock.monotonic_ms()
             child = await self._start(one)

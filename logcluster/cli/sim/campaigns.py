@@ -1,7 +1,7 @@
-"""The work behind `logcluster sim`: campaigns with progress, shrinking, replay files, catalogues.
+"""Implements `logcluster sim`: campaigns with progress, shrinking, replay files and catalogues.
 
-Nothing here imports the world: runs happen in worker processes (`logcluster.sim.campaign`), and what arrives are
-reports. Ctrl-C ends a campaign at once and keeps what was done.
+This module does not import the simulated world. Runs execute in worker processes (`logcluster.sim.campaign`), which
+return reports. Ctrl-C stops a campaign immediately and keeps the completed results.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 SHRINK_RUNS_MAX: Final = 300
 NOTE_EVERY_MS: Final = 60_000
-"""How often a long campaign says how far it is where no progress bar can be shown."""
+"""How often a long campaign prints its progress when there is no terminal."""
 
 CATALOGUES: Final[Mapping[str, tuple[str, str]]] = {
     "ablations": ("logcluster.sim.ablations", "ABLATIONS"),
@@ -52,13 +52,13 @@ _FIELDS: Final = (
     "source",
     "dormant",
 )
-"""What entries say of themselves, in the order of the columns."""
+"""The attributes of catalogue entries to show, in column order."""
 _TABLE_COLUMNS: Final[Mapping[str, Sequence[str]]] = {
     "ablations": ("name", "promise", "safeguard"),
     "dormant-ablations": ("name", "promise", "safeguard", "dormant"),
     "scenarios": ("name", "ablation", "title", "source"),
 }
-"""Of catalogues that say more than a line has room for; JSON has everything."""
+"""The columns for catalogues whose attributes do not all fit on a line. JSON has all of them."""
 
 
 def catalogue(what: str) -> Mapping[str, Any]:
@@ -71,7 +71,7 @@ def catalogue(what: str) -> Mapping[str, Any]:
 
 
 def catalogue_rows(what: str) -> list[dict[str, object]]:
-    """The entries of a catalogue, with what each says about itself."""
+    """Return the entries of a catalogue with their attributes."""
     rows: list[dict[str, object]] = []
     for name, entry in catalogue(what).items():
         row: dict[str, object] = {"name": name}
@@ -104,7 +104,7 @@ def check_names(what: str, names: Iterable[str]) -> None:
 
 @dataclass(slots=True)
 class Done:
-    """What a campaign got through."""
+    """The completed runs of a campaign."""
 
     reports: list[SeedReport]
     elapsed_ms: int
@@ -112,7 +112,7 @@ class Done:
 
 
 class _Tally:
-    """Counts for the progress line."""
+    """The counters that the progress line shows."""
 
     def __init__(self, line: ProgressLine, total: int, started_ms: int) -> None:
         self.line = line

@@ -1,7 +1,7 @@
-"""`logcluster sim`: run seeds of the deterministic simulator, hunt its ablations, list what it knows.
+"""`logcluster sim`: runs seeds and ablations of the deterministic simulator, and lists its catalogues.
 
-The work is in `campaigns`, what people read in `text`. Runs happen in worker processes, also a single one, so that
-a run that dies or hangs is a finding like any other.
+`campaigns` implements the commands, and `text` formats the output. Even a single run executes in a worker process, so a
+run that crashes or hangs is reported as a finding.
 """
 
 from __future__ import annotations
@@ -39,14 +39,14 @@ _RANGE: Final = re.compile(r"(\d+)\.\.(\d+)")
 
 
 class Mode(StrEnum):
-    """How far the faults go."""
+    """The value of `--mode`, which sets the severity of the faults."""
 
     PROMISED = "promised"
     BEYOND = "beyond"
 
 
 class Catalogue(StrEnum):
-    """What can be listed."""
+    """The catalogues that `sim list` can show."""
 
     ABLATIONS = "ablations"
     ANOMALIES = "anomalies"
@@ -62,7 +62,7 @@ class Catalogue(StrEnum):
 
 
 class Core(StrEnum):
-    """A pure core that is simulated by itself."""
+    """A pure core that can be simulated on its own."""
 
     RAFT = "raft"
     REPLICATION = "replication"

@@ -1,4 +1,4 @@
-"""What the simulator found, as people read it: one seed, many seeds, the end of a timeline."""
+"""Formats simulator results as text: single seeds, campaigns and timelines."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""`logcluster top`: the whole cluster at a glance, again and again.
+"""`logcluster top`: the command and its refresh loop.
 
-Snapshots are taken in `overview.sampling`, compared in `overview.view` and written in `text.py`. On a terminal the
-screen is drawn again; elsewhere every snapshot is a block of text, and with -o json an object on a line.
+`overview.sampling` takes the snapshots, `overview.view` compares them, and `text.py` prints the result. On a terminal,
+the screen is redrawn. Otherwise, each snapshot is a block of text, or one line with -o json.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`logcluster top` for people and for programs: what is wrong, tables, JSON. Pure, but for printing."""
+"""Finds the problems in a view of `logcluster top`, and prints the view as tables or JSON."""
 
 from __future__ import annotations
 

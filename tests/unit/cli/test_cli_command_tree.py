@@ -83,6 +83,24 @@ def test_command_and_group_take_the_global_options(path: tuple[str, ...]) -> Non
     assert options >= GLOBAL_OPTIONS
 
 
+@pytest.mark.parametrize("path", [(), ("topic",), ("topic", "create")], ids=" ".join)
+def test_help_lists_the_global_options_in_their_own_section(path: tuple[str, ...]) -> None:
+    own, _, shared = CliRunner().invoke(app, [*path, "--help"]).stdout.partition("Global options:")
+
+    assert "--help" in own and "--bootstrap" not in own
+    assert all(option in shared for option in GLOBAL_OPTIONS)
+
+
+def test_no_summary_is_cut_off_in_a_list_of_commands() -> None:
+    groups = [(), *(path for path in TREE if path not in LEAVES)]
+    pages = [CliRunner().invoke(app, [*path, "--help"], terminal_width=78).stdout for path in groups]
+
+    lines = [line for page in pages for line in page.partition("Commands:")[2].splitlines()]
+
+    assert len(lines) > len(TREE)
+    assert [line for line in lines if line.endswith("...")] == []
+
+
 @pytest.mark.parametrize("path", list(TREE), ids=" ".join)
 def test_every_parameter_says_what_it_is(path: tuple[str, ...]) -> None:
     silent = [parameter.name for parameter in TREE[path].params if not getattr(parameter, "help", None)]

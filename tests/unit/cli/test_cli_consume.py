@@ -167,7 +167,7 @@ async def test_quiet_topic_ends_with_the_reader_of_the_output(
         looks += 1
         return is_closed_pipe(stream)
 
-    monkeypatch.setattr(consume_module, "LOOK_MS", 5)
+    monkeypatch.setattr(consume_module, "POLL_MS", 5)
     monkeypatch.setattr(consume_module, "is_closed_pipe", look)
     read_end, write_end = os.pipe()
     with os.fdopen(write_end, "w") as output:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from logcluster.cli.admin.drain import Standing, own_configuration, own_settings, standing
+from logcluster.cli.admin.drain import DrainBlockers, drain_blockers, own_configuration, own_settings
 from logcluster.cli.app import app
 from logcluster.cli.command import Settings
 from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
@@ -32,8 +32,8 @@ def topic(*in_sync: tuple[int, ...], leader: int | None = 1, replicas: tuple[int
     return TopicFacts(name="orders", topic_id=b"x", partitions=partitions)
 
 
-def seen(*in_sync: tuple[int, ...], least: int = 2, **options: object) -> Standing:
-    return standing([topic(*in_sync, **options)], {"orders": least}, 1)  # type: ignore[arg-type]
+def seen(*in_sync: tuple[int, ...], least: int = 2, **options: object) -> DrainBlockers:
+    return drain_blockers([topic(*in_sync, **options)], {"orders": least}, 1)  # type: ignore[arg-type]
 
 
 def test_a_broker_is_free_when_it_leads_nothing_and_two_others_are_in_sync() -> None:
@@ -61,13 +61,13 @@ def test_too_few_other_replicas_are_reported_and_not_waited_for(replicas: tuple[
 
 
 def test_partitions_without_a_replica_here_do_not_count() -> None:
-    assert seen((2,), replicas=(2, 3), leader=2) == Standing(movable=(), short=(), dependent=())
+    assert seen((2,), replicas=(2, 3), leader=2) == DrainBlockers(movable=(), short=(), dependent=())
 
 
 def test_brokers_of_one_machine_are_looked_at_as_if_they_stopped_together() -> None:
     topics = [topic((1, 2, 3), (1, 2, 3, 4), replicas=(1, 2, 3, 4))]
-    assert standing(topics, {"orders": 2}, 1).short == ()
-    both = standing(topics, {"orders": 2}, 1, 2)
+    assert drain_blockers(topics, {"orders": 2}, 1).short == ()
+    both = drain_blockers(topics, {"orders": 2}, 1, 2)
     assert (both.short, both.movable) == (("orders-0",), ("orders-0", "orders-1"))
     assert "brokers 1, 2 still lead orders-0, orders-1; too few replicas would be in sync without them" in (
         both.describe(1, 2)

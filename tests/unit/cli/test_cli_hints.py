@@ -182,7 +182,9 @@ def test_hints_of_dev_commands_name_the_same_directory(tmp_path):
 
     up = CliRunner().invoke(app, ["dev", "up", "-n", "1", "--port", "20000", "--data", str(directory)])
     pause = CliRunner().invoke(app, ["dev", "pause", "1", "--data", str(directory)])
+    down = CliRunner().invoke(app, ["dev", "down", "--data", str(directory)])
 
+    assert f"logcluster dev down --purge --data '{directory}'" in down.stdout
     assert f"`logcluster dev down --purge --data '{directory}'`" in up.stderr
     assert f"`logcluster dev start 1 --data '{directory}'`" in pause.stderr
 
