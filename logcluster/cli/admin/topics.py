@@ -31,7 +31,7 @@ ConfigOption = Annotated[
         autocompletion=complete_settings,
     ),
 ]
-DryRunOption = Annotated[bool, typer.Option("--dry-run", help="Validate the request without changing anything.")]
+DryRunOption = Annotated[bool, typer.Option("--dry-run", help="Show what would happen without changing anything.")]
 
 
 @command(topics, "create", example="logcluster topic create orders -p 6 -r 3 -c retention.ms=86400000")
