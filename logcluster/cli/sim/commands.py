@@ -141,9 +141,14 @@ def run(  # noqa: PLR0913  (one per option)
         ),
     ] = None,
     duration_ms: Annotated[
-        int | None, typer.Option("--duration-ms", min=1, help="Virtual duration of the fault phase in milliseconds.")
+        int | None,
+        typer.Option(
+            "--duration-ms", min=1, help="Virtual duration of the fault phase in milliseconds. [default: 8000]"
+        ),
     ] = None,
-    brokers: Annotated[int | None, typer.Option("--brokers", min=1, max=9, help="Number of brokers.")] = None,
+    brokers: Annotated[
+        int | None, typer.Option("--brokers", min=1, max=9, help="Number of brokers. [default: 3]")
+    ] = None,
     transactions: Annotated[
         bool | None, typer.Option("--transactions", help="Include transactions in every run instead of only in some.")
     ] = None,
