@@ -1,8 +1,10 @@
-"""The configuration of a node: `node.toml`, environment and `--set` overrides, parsed once into frozen sections.
+"""The configuration of a node, parsed once into frozen sections.
 
-Unknown keys and impossible values fail at start, naming key, value and limit. A component is given its own
-section, never the whole. Each key's unit is in its name, its range in the type, its reason beside it. Later wins:
-file, then environment (`LOGCLUSTER_SECTION_KEY`), then `--set`.
+Environment variables (`LOGCLUSTER_SECTION_KEY`) override `node.toml`, and `--set` overrides both. An unknown key or an
+invalid value fails at startup, with the key, the value and the limit.
+
+`sections` defines the settings, `file` reads TOML, `overrides` applies the other two sources, `values` validates each
+value, and `checks` finds conflicts between values.
 """
 
 from __future__ import annotations
@@ -51,7 +53,7 @@ from logcluster.model.ids import Endpoint
 
 
 class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Everything a node is told."""
+    """The complete configuration of a node."""
 
     cluster: ClusterSection
     node: NodeSection
@@ -70,10 +72,10 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     metrics: MetricsSection = MetricsSection()
 
     def voter_endpoints(self) -> dict[int, Endpoint]:
-        """Lane endpoint of every voter by node id, in the order of the file.
+        """Return the lane endpoint of every voter by node ID, in the configured order.
 
         Raises:
-            InvalidConfig: an entry is not `ID@HOST:PORT`, or an id stands twice.
+            InvalidConfig: an entry is not `ID@HOST:PORT`, or an ID is listed twice.
         """
         endpoints: dict[int, Endpoint] = {}
         for text in self.quorum.voters:
@@ -84,7 +86,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         return endpoints
 
     def of_process(self, number: int) -> NodeConfig:
-        """What one of `node.processes` is told: the first is the node itself, the others are brokers beside it."""
+        """Return the configuration of one of `node.processes`. Process 0 is the node itself; the others are brokers."""
         node = msgspec.structs.replace(self.node, process=number)
         if number == 0:
             return msgspec.structs.replace(self, node=node)
@@ -100,14 +102,14 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
     @property
     def each_process(self) -> tuple[NodeConfig, ...]:
-        """What each of `node.processes` is told; itself alone when it is about one of them, or there is only one."""
+        """The configurations of all `node.processes`, or only this one if it already describes a single process."""
         if self.node.process is not None or self.node.processes == 1:
             return (self,)
         return tuple(self.of_process(number) for number in range(self.node.processes))
 
     @property
     def demands_proof_of_nodes(self) -> bool:
-        """Only those callers may act as nodes that prove to be some."""
+        """Whether a caller must authenticate as a node before it may use the internal services."""
         has_proof = bool(self.security.secret_file or self.tls.node_subjects)
         return has_proof and not self.security.accept_unproven_nodes
 
@@ -126,16 +128,16 @@ _STAND_INS: Final[Tree] = {
     "quorum": {"voters": ["0@127.0.0.1:7071"]},
     "data": {"dir": "."},
 }
-"""For required settings that are missing or wrong, so that the others can be looked at."""
+"""Placeholders for required settings that are missing or invalid, so that the others can still be checked."""
 
 
 @dataclass(frozen=True, slots=True)
 class Examined:
-    """A configuration with everything that is wrong with it.
+    """A configuration together with all of its errors.
 
     Attributes:
-        config: None when the file cannot be read at all; where a value is wrong, something else stands for it.
-        wrong: the keys of such values, `section.key`.
+        config: None if the file cannot be read. Invalid values are replaced by defaults or placeholders.
+        wrong: the keys of the invalid values, as `section.key`.
     """
 
     config: NodeConfig | None
@@ -172,7 +174,7 @@ def load(
 def examine(
     path: Path | None, overrides: Iterable[str] = (), *, environment: Mapping[str, str] | None = None
 ) -> Examined:
-    """As `load`, but go on after a mistake, and name all of them."""
+    """Load a configuration like `load`, but collect all errors instead of raising the first."""
     try:
         tree = {} if path is None else read_toml(path)
     except InvalidConfig as error:

@@ -1,7 +1,7 @@
-"""A TOML file as people and their editors save it: read, or refused with the line and the cause.
+"""Reads a TOML file in any Unicode encoding, and reports errors with their line and likely cause.
 
-A byte order mark or zero bytes say which Unicode encoding a file has. An old code page says nothing of itself, so a
-file that has one is refused: a guess would change names silently.
+A byte order mark or the position of NUL bytes identifies the encoding. A legacy code page cannot be identified, so such
+a file is rejected: a wrong guess would silently change names.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ _MARKS: Final = (
     (codecs.BOM_UTF16_LE, "utf-16"),
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
-"""The longer ones first: one of them begins with another."""
+"""Longer marks come first, because the UTF-32 LE mark starts with the UTF-16 LE mark."""
 _ZEROS: Final = (
     (b"[^\0]\0\0\0", "utf-32-le"),
     (b"\0\0\0[^\0]", "utf-32-be"),
     (b"[^\0]\0", "utf-16-le"),
     (b"\0[^\0]", "utf-16-be"),
 )
-"""Where the zero bytes of the first character stand, which is ASCII in every TOML file that says something."""
+"""The positions of the NUL bytes in the first character, which is ASCII in every valid TOML file."""
 _LOOK_ALIKES: Final = {
     **dict.fromkeys("“”„‟«»", ("a typographic quotation mark", 'replace it with a straight quotation mark: "')),
     **dict.fromkeys("‘’‚‛", ("a typographic quotation mark", "replace it with a straight quotation mark: '")),
@@ -40,10 +40,10 @@ _LOOK_ALIKES: Final = {
 
 
 def read_toml(path: Path) -> dict[str, Any]:
-    """Read a file.
+    """Read and parse a TOML file.
 
     Raises:
-        InvalidConfig: it cannot be read, or is no TOML; the message names the line and the cause.
+        InvalidConfig: the file cannot be read or is not valid TOML; the message names the line and the cause.
     """
     try:
         data = path.read_bytes()
@@ -86,7 +86,7 @@ def _decoded(path: Path, data: bytes) -> str:
 
 
 def _hint(text: str, message: str) -> str:
-    """What is usually behind an error in that line."""
+    """Return advice for the likely cause of a syntax error."""
     found = re.search(r"at line (\d+)", message)
     lines = text.split("\n")
     line = lines[int(found[1]) - 1] if found is not None and int(found[1]) <= len(lines) else ""

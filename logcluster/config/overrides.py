@@ -16,12 +16,12 @@ from logcluster.model.errors import InvalidConfig
 
 ENVIRONMENT_PREFIX: Final = "LOGCLUSTER_"
 HOSTNAME: Final = "hostname"
-"""As `node.id`: the number at the end of the host's name, which in a StatefulSet is the pod's ordinal."""
+"""As `node.id`: use the number at the end of the host name, which is the pod's ordinal in a StatefulSet."""
 BY_VOTERS: Final = "auto"
 """As `node.roles`: a broker, and a controller too when `quorum.voters` names this node."""
 
 _SERVICE_LINK = re.compile(r"_(SERVICE_(HOST|PORT\w*)|PORT(_\d+_\w+)?)$")
-"""What Kubernetes adds to the environment for every Service; no setting's name ends so but the listeners' ports."""
+"""Matches the variables that Kubernetes adds for every Service. Only the listeners' ports have similar names."""
 
 
 @cache
@@ -37,7 +37,7 @@ def setting_types(root: type[msgspec.Struct]) -> dict[str, dict[str, inspect.Typ
 
 
 def apply_variable(tree: dict[str, Any], root: type[msgspec.Struct], name: str, text: str) -> None:
-    """Take one environment variable, if it is about a setting; an empty one counts as absent."""
+    """Apply one environment variable if it refers to a setting. An empty variable is ignored."""
     settings = setting_types(root)
     section, _, key = name.removeprefix(ENVIRONMENT_PREFIX).lower().partition("_")
     if not name.startswith(ENVIRONMENT_PREFIX) or section not in settings or not key or not text:
@@ -60,7 +60,7 @@ def apply_variable(tree: dict[str, Any], root: type[msgspec.Struct], name: str, 
 
 
 def resolve_placeholders(tree: dict[str, Any], environment: Mapping[str, str]) -> None:
-    """Replace what stands for something else: `node.id = "hostname"` and `node.roles = "auto"`."""
+    """Resolve `node.id = "hostname"` and `node.roles = "auto"`."""
     node, quorum = tree.get("node"), tree.get("quorum")
     if not isinstance(node, dict):
         return
@@ -94,7 +94,7 @@ def _part(tree: dict[str, Any], section: str, source: str) -> dict[str, Any]:
 
 
 def _check_text(source: str, text: str) -> None:
-    """Refuse what a shell has passed on from an old code page."""
+    """Reject text that a shell has passed in a legacy code page."""
     try:
         text.encode()
     except UnicodeEncodeError:

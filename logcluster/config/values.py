@@ -1,7 +1,4 @@
-"""The values of a configuration, each by itself, so that everything wrong with them is named at once.
-
-Knows sections (msgspec structs) and their fields, not what they mean.
-"""
+"""Validates each value of a configuration separately, so that all errors are reported at once."""
 
 from __future__ import annotations
 
@@ -40,7 +37,7 @@ def _hints(section: type[msgspec.Struct]) -> dict[str, Any]:
 
 
 def take_values(tree: Mapping[str, Any], root: type[msgspec.Struct]) -> tuple[Tree, dict[str, InvalidConfig]]:
-    """The values that are allowed, and what is wrong with each of the others, by `section.key`."""
+    """Return the valid values, and the error of each invalid one by `section.key`."""
     good: Tree = {}
     wrong: dict[str, InvalidConfig] = {}
     sections = section_types(root)
@@ -77,7 +74,7 @@ def take_values(tree: Mapping[str, Any], root: type[msgspec.Struct]) -> tuple[Tr
 
 
 def _unknown(what: str, name: str, root: type[msgspec.Struct], section: str = "") -> InvalidConfig:
-    """An unknown name, with the known one that was probably meant."""
+    """Return the error for an unknown name, with the closest known name as a hint."""
     sections = section_types(root)
     keys = {part: found.__struct_fields__ for part, found in sections.items()}
     if section:
@@ -96,7 +93,7 @@ def _close(name: str, known: Collection[str]) -> list[str]:
 
 
 def shown(value: object) -> str:
-    """A value as it stands in a file, cut when it is long."""
+    """Format a value as it would appear in a file, truncated if it is long."""
     text = json.dumps(value, ensure_ascii=False, default=str)
     return text if len(text) <= _SHOWN_CHARACTERS_MAX else text[:_SHOWN_CHARACTERS_MAX] + "..."
 

@@ -1,4 +1,4 @@
-"""The part of a node's wiring that is about who is calling; see `node`."""
+"""Builds the authenticator that all listeners of a node share."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ if TYPE_CHECKING:
     from logcluster.broker.authentication.tokens import OidcTokens
 
 LOOK_INTERVAL_MS: Final = 500
-"""How soon a connection is looked at when users have changed."""
+"""How often the node checks whether the users have changed."""
 
 
 class NodeAuthentication:
-    """The authenticator of all listeners, and its service; `async with` has it look at the users' changes.
+    """The authenticator of all listeners, and its service. Inside `async with`, it follows changes to the users.
 
     Args:
-        rights: what the metadata say now; None while the node does not know them.
-        disk: in the simulator, nothing runs on threads.
-        node_secrets: who knows one of them is a node.
+        rights: returns the current users and ACLs, or None while the node has not loaded them.
+        disk: in the simulator, also runs the work that otherwise has its own thread.
+        node_secrets: a caller that has one of these is trusted as a node.
 
     Raises:
-        InvalidConfig: the keys of the tokens' issuer are in a file, and it cannot be used.
+        InvalidConfig: the file with the token issuer's keys cannot be used.
     """
 
     def __init__(
@@ -66,9 +66,10 @@ class NodeAuthentication:
         )
 
     def on_first_user(self, ask_again: Callable[[], None]) -> None:
-        """Have `ask_again` called when the first user comes or the last one goes: who may act as a node changes then.
+        """Call `ask_again` when the first user is created or the last one is deleted, which changes who may act as a
+        node.
 
-        It looks at every connection, which would take too long for each rule that is added.
+        The callback rechecks every connection, which would be too slow to do for every new ACL.
         """
         was_open: bool | None = None
 
@@ -83,7 +84,7 @@ class NodeAuthentication:
         self.authenticator.on_change(look)
 
     def add_service(self, server: RpcServer) -> None:
-        """Serve it on the lane or gRPC."""
+        """Register the authentication service."""
         server.add_public(authentication_pb2_grpc.add_AuthenticationServiceServicer_to_server, self._servicer)
 
     async def _watch(self) -> None:

@@ -1,4 +1,4 @@
-"""One node as a program: it runs until a signal, and then stops cleanly."""
+"""Runs one node as a process: until a signal arrives, followed by a clean shutdown."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ log = logs.get_logger("node")
 
 
 async def serve(config: NodeConfig) -> None:
-    """Run one node until SIGTERM or SIGINT, then hand over and stop cleanly.
+    """Run one node until SIGTERM or SIGINT, then transfer its leaderships and shut down cleanly.
 
     Raises:
-        LogClusterError: the node could not start, or had to stop; the message says why.
+        LogClusterError: the node could not start, or had to stop.
     """
     loop = asyncio.get_running_loop()
     async with Node(config) as node:
-        # First of all: until then a signal ends the process as it stands, and others count on this node already.
+        # Install these first: until then a signal kills the process, and other nodes already rely on it.
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, node.end)
         process.tune_garbage_collector()
@@ -52,7 +52,7 @@ def run(config: NodeConfig) -> int:
         try:
             await serve(config)
         except LogClusterError as error:
-            # Whoever reads logs of several nodes sees whose words on standard error these are.
+            # Logged as an event, so that merged logs show which node failed.
             log.error("node_failed", error=error.message, hint=error.hint)
             raise
         return 0

@@ -1,4 +1,4 @@
-"""The part of a node's wiring that is about who comes in, and how the node shows others what it is; see `node`."""
+"""Builds a node's TLS, its credentials towards other nodes, and its access control."""
 
 from __future__ import annotations
 
@@ -28,19 +28,19 @@ from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.scope import TaskScope
 
 LOOK_INTERVAL_MS: Final = 500
-"""So long a certificate may be shut out before its connections end."""
+"""The longest delay between blocking a certificate and closing its connections."""
 
 log = logs.get_logger("node")
 
 
 class NodeSecurity:
-    """What all listeners and channels of a node have in common; `async with` keeps it up to date.
+    """The security state that all listeners and channels of a node share. Inside `async with`, it is kept current.
 
     Args:
-        network: another one than TCP, for the simulator.
+        network: replaces TCP in the simulator.
 
     Raises:
-        InvalidConfig: a file that the configuration names cannot be used.
+        InvalidConfig: a file named in the configuration cannot be used.
     """
 
     def __init__(self, config: NodeConfig, *, clock: Clock, disk: DiskExecutor, network: LaneNetwork | None) -> None:
@@ -49,9 +49,9 @@ class NodeSecurity:
         self.plain_callers = PlainCallers(clock) if config.tls.accept_plain else None
         self.network = MixedNetwork(self.plain_callers) if self.plain_callers and network is None else network
         self.secrets = read_secrets(section.secret_file) if section.secret_file else ()
-        """Who knows one of them is a node; there is more than one while they change."""
+        """The cluster secrets. A caller that has one is trusted as a node. There are several during a rotation."""
         self.identity = NodeCredentials(self.secrets) if self.secrets else None
-        """With what this node proves to others what it is; they may not ask for it yet."""
+        """The credentials with which this node authenticates to other nodes, even if they do not require it yet."""
         self.certificates = Certificates(
             rules=PrincipalRules(section.principal_rules), node_subjects=config.tls.node_subjects
         )
@@ -75,10 +75,10 @@ class NodeSecurity:
         return RequestBudget(self._config.listeners.request_bytes_max, refusal_of=refusal_of)
 
     def watch(self, rights: Callable[[], RightsImage | None]) -> None:
-        """Follow what the metadata say of certificates and users.
+        """Follow the blocked certificates and the users in the metadata, and warn if the node is unprotected.
 
         Args:
-            rights: None while the node does not know them.
+            rights: returns None while the node has not loaded them.
         """
         host = self._config.listeners.host
         if not is_loopback(host) and not self._config.demands_proof_of_nodes:
@@ -95,9 +95,15 @@ class NodeSecurity:
             if known is not None and known is not seen:
                 self.certificates.block(known.blocked_certificates)
                 if known.is_open and (seen is None or not seen.is_open) and not is_loopback(host):
-                    log.warning("no_users", host=host, hint="create the first user: logcluster user create NAME")
+                    log.warning("no_users", host=host, hint=self._first_user_hint())
                 seen = known
             await self._clock.sleep_ms(LOOK_INTERVAL_MS)
+
+    def _first_user_hint(self) -> str:
+        security = self._config.security
+        if security.require_authentication and security.secret_file:
+            return "create the first user: logcluster user create NAME --user __node --password-file SECRET_FILE"
+        return "create the first user: logcluster user create NAME"
 
     async def __aenter__(self) -> Self:
         if self.tls is not None:
@@ -113,7 +119,7 @@ class NodeSecurity:
 
 
 def is_loopback(host: str) -> bool:
-    """Whether only this machine reaches who listens there; names that are not the usual one may be anything."""
+    """Return whether an address is reachable only from this machine. Of all host names, only `localhost` counts."""
     try:
         return ip_address(host.strip("[]")).is_loopback
     except ValueError:

@@ -1,1 +1,1 @@
-"""What a node says about itself in its logs, and what the system says of its process; metrics are in `metrics`."""
+"""A node's log output, and the statistics of its process. Metrics are in `metrics`."""

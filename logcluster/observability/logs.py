@@ -1,7 +1,7 @@
-"""How a node writes its log: one line for each event or message, as JSON or for a console.
+"""Configures a node's log output: one line per event or message, as JSON or as console text.
 
-Components tell events through `get_logger` of `runtime.event_log`; libraries (asyncio, grpc) log plain text. Both come
-out alike: time, level, node, area, event, then the event's fields. What events there are says docs/reference/events.md.
+Components log events through `runtime.event_log.get_logger`; libraries (asyncio, grpc) log plain text. Both have the
+same format: time, level, node, area, event, then the event's fields. docs/reference/events.md lists the events.
 """
 
 from __future__ import annotations

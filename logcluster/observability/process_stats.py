@@ -1,4 +1,4 @@
-"""What the operating system says of this process: memory, processor time, open files."""
+"""Reads the memory use, CPU time and open files of this process from the operating system."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import psutil
 
 
 class ProcessStats(NamedTuple):
-    """Memory in bytes, processor time in milliseconds since the process began."""
+    """Memory in bytes, and CPU time in milliseconds since the process started."""
 
     pid: int
     resident_size_bytes: int

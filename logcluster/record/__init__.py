@@ -1,8 +1,8 @@
-"""The bytes of a record batch: Kafka's format v2, on the wire, on disk and in replication.
+"""The record batch format: Kafka's format v2, used on the wire, on disk and in replication.
 
-Pure: bytes in, bytes out. May import `model`, aiokafka's compiled codec and the compression libraries only.
-Start reading at `header` (layout, reading, stamping), then `batch` (validation, decoding), `builder`, `control`
-(transaction markers), `compression`; `reference` is the slow second opinion that tests compare with.
+The package is pure. It may import only `model`, aiokafka's compiled codec and the compression libraries. Start at
+`header` (layout, reading, stamping), then read `batch` (validation, decoding), `builder`, `control` (transaction
+markers) and `compression`. `reference` is a slow, independent implementation that tests compare against.
 
 This file imports nothing, because aiokafka takes about 50 ms to load.
 """

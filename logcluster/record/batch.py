@@ -1,10 +1,10 @@
-"""Validation and decoding of whole record batches; the layout is drawn in `header`, whose names this file re-exports.
+"""Validates and decodes whole record batches. `header` describes the layout, and this module re-exports its names.
 
-Two depths of checking. `validate_batch` looks at header and checksum, a few microseconds per batch. `validate_records`
-decompresses and walks every record, for what a header cannot show. Decoding is aiokafka's compiled reader; it would
-decompress without bound and believe any header count, so both are bounded here before it sees a byte.
+`validate_batch` checks the header and the checksum, in a few microseconds per batch. `validate_records` also
+decompresses the batch and checks every record. Decoding uses aiokafka's compiled reader, which would decompress without
+limit and trust any header count, so this module enforces both limits first.
 
-Invariants: bytes that fail are refused with a definite error, never partly accepted; memory is bounded by
+Invariants: invalid bytes are rejected with a definite error, never partly accepted; memory is bounded by
 `DECOMPRESSED_BATCH_SIZE_BYTES_MAX`, `RECORDS_PER_BATCH_MAX` and one million headers.
 """
 

@@ -32,11 +32,11 @@ _EMPTY_RECORD_SIZE_BYTES: Final = 7
 
 
 class BatchBuilder:
-    """One batch in the making.
+    """Builds one batch.
 
     Args:
         compression: applied by `build`.
-        size_bytes_max: of the batch before compression, header included; a first record may exceed it.
+        size_bytes_max: the limit before compression, including the header. The first record may exceed it.
     """
 
     __slots__ = (

@@ -1,6 +1,7 @@
-"""CRC-32C. The library's function takes bytes only; large parts of a buffer go to the C function behind it instead.
+"""CRC-32C. The library's function accepts only `bytes`, so large parts of a buffer are passed to its C function
+directly.
 
-A copy just for the checksum would take longer than the checksum.
+Copying the data would take longer than computing the checksum.
 """
 
 from __future__ import annotations

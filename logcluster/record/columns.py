@@ -1,10 +1,10 @@
-"""Decodes a batch column by column: all offsets, all times, all values of many records at once.
+"""Decodes a batch column by column: the offsets, timestamps or values of many records at once.
 
-Producers write records that are laid out alike, one behind the other. Of such a run the layout is read once. That the
-others have it, is seen by comparing one byte of all of them at a time, and then a few calls take out the column of all
-keys or values. What is not laid out alike, or has headers, or is in any way unusual, goes to the compiled reader.
+Producers often write runs of consecutive records with the same layout. The layout of such a run is parsed once, and
+verified for the other records by comparing one byte position across all of them at a time. A few calls then extract all
+keys or values. Records that differ in layout, have headers or are otherwise unusual go to the compiled reader.
 
-Invariant: a run is taken only if the reader would find the same in it.
+Invariant: a run is used only if the reader would return the same result for it.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ _NULL: Final = 1
 
 
 class _Layout(NamedTuple):
-    """Where the parts of a record are, counted from its beginning."""
+    """The positions of a record's fields, relative to its start."""
 
     size_bytes: int
     time: int
@@ -109,7 +109,7 @@ class _Times(NamedTuple):
 
 
 class Run:
-    """Records that are laid out alike and follow one another. Each column is decoded when it is asked for."""
+    """Consecutive records with the same layout. Each column is decoded on first use."""
 
     __slots__ = ("_layout", "_records", "_times", "offsets")
 

@@ -1,4 +1,6 @@
-"""Leaving out the records of aborted transactions; brokers that unpack records do it, and clients that get batches."""
+"""Filters out the records of aborted transactions, for brokers that unpack records and for clients that receive
+batches.
+"""
 
 from __future__ import annotations
 
@@ -10,10 +12,10 @@ from logcluster.record.header import BatchHeader
 
 
 class AbortedFilter:
-    """Goes along with one who reads batches in the order of a log.
+    """Tracks aborted transactions while batches are read in log order.
 
     Args:
-        aborted: producer id and first offset of every aborted transaction with anything in these batches.
+        aborted: the producer ID and first offset of every aborted transaction that has records in these batches.
     """
 
     __slots__ = ("_now", "_to_come")

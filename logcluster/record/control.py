@@ -5,9 +5,9 @@ A marker is a batch of one record with the transactional and the control bit set
     key    version int16 (0)   type int16 (0 abort, 1 commit)
     value  version int16 (0)   coordinator_epoch int32   first_offset int64   stable_offset int64
 
-The two offsets are not in Kafka's format, whose readers look no further than the type. They make a marker complete:
-what has to be known of aborted transactions is read from the segments of their markers, and from nothing before. When
-the producer keeps its epoch, the number of the transaction follows as an int64.
+The two offsets are not in Kafka's format, whose readers stop after the type. They make a marker self-contained: all
+information about an aborted transaction can be read from the segment of its marker. If the producer keeps its epoch,
+the transaction number follows as an int64.
 
 Invariants: users never see a marker's record, though it takes an offset; clients cannot write one (`validate_batch`).
 Source: Kafka's ControlRecordType and EndTransactionMarker, KIP-98.

@@ -1,7 +1,8 @@
-"""Dead letters: copies of records that could not be processed, with headers that say where they come from and why.
+"""Dead letters: copies of records that could not be processed, with headers that give their origin and the reason.
 
-The record's own headers stay in front. Where a name stands more than once, the last one counts: a letter that becomes a
-letter again has two histories, and loses the last one when it is sent back. Times are milliseconds since 1970.
+The record's own headers come first. If a name occurs more than once, the last one applies: a record that is
+dead-lettered again has two histories, and loses the last one when it is redriven. Times are milliseconds since the Unix
+epoch.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""The time to live of a record: a header says when it is over. The last one counts; one that is no number says nothing.
+"""The time to live of a record, stored as an expiry time in a header. The last header applies; a non-numeric one means
+none.
 
-Almost no record has one, and looking for its name in the bytes costs far less than reading the headers.
+Few records have one, and searching the bytes for its name is much cheaper than parsing the headers.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""What compaction needs to know of the records of a stored batch: their keys, and which are tombstones.
+"""Extracts what compaction needs from a stored batch: the keys of its records, and which records are tombstones.
 
-Each record is let go before the next one is read. That is more than twice as fast as making a list of them, and a
-record with many headers costs no memory. Batches are as they came from a log: offsets may have gaps.
+Each record is released before the next one is read. That is more than twice as fast as building a list, and a record
+with many headers costs no memory. The batches come from a log, so their offsets may have gaps.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""Batches that take long to read: in loops which let other threads have the interpreter, and with bounded headers.
+"""Reads large batches in loops that let other threads acquire the GIL, and limits their headers.
 
-Never compiled (`hatch_build.py`): a compiled loop keeps the interpreter to its end, and a broker's event loop waits.
+This module must not be compiled (`hatch_build.py`): a compiled loop holds the GIL until it ends, and would stall the
+broker's event loop.
 """
 
 from __future__ import annotations

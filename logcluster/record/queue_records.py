@@ -1,7 +1,7 @@
-"""Stored batches for queues: cut once into records, of which any choice can be put together again.
+"""Splits stored batches into records for queues, so that any subset can be reassembled into a batch.
 
-Records are copied as they are; their offsets and times keep counting from the batch's first ones. Every record of
-every queue comes by here: keys are read by the compiled reader, and the rest is kept to one short loop.
+Records are copied unchanged; their offsets and timestamps stay relative to the batch's base values. Every queue record
+passes through here, so the compiled reader parses the keys, and everything else is one short loop.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from logcluster.record.steps import READER_ERRORS, raise_corrupt, read_varint
 
 
 class CutBatch(NamedTuple):
-    """A stored batch, uncompressed and cut.
+    """A stored batch, decompressed and split into records.
 
     Attributes:
-        header: of an uncompressed batch; size, checksum and count are still those of the stored one.
-        offsets: of its records, ascending; with gaps in a compacted log.
-        key_hashes: None for a record without a key. The same on all brokers.
-        expiries: offset, and until when by the wall clock, of records with a time to live.
-        records: their bytes.
+        header: marked as uncompressed; size, checksum and count are still those of the stored batch.
+        offsets: the records' offsets, ascending; they may have gaps in a compacted log.
+        key_hashes: None for a record without a key. The hashes are the same on all brokers.
+        expiries: the offset and wall-clock expiry time of each record with a time to live.
+        records: the records' bytes.
     """
 
     header: BatchHeader

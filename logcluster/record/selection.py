@@ -1,6 +1,6 @@
-"""Leaving records out of a stored batch; those that stay do not change, nor does what the header says of them.
+"""Removes records from a stored batch without changing the remaining records or their meaning.
 
-Offsets and times of records count from the batch's first ones, which the header keeps, so a record is copied as it is.
+Offsets and timestamps are relative to the batch's base values, which the header keeps, so records are copied unchanged.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Looks at the records of a batch in steps of bounded cost, whatever a client has put into them.
+"""Inspects the records of a batch in steps of bounded cost, whatever a client has put into them.
 
-The compiled reader takes a whole record at a time, copies its value and makes an object of each of its headers, of
-which a record of 1 MiB may claim half a million. Large batches are therefore cut into windows first, by the length in
-front of each record; a record longer than a window stands alone and is looked at without being copied.
+The compiled reader processes a whole record at a time: it copies the value and creates an object for each header, and a
+1 MiB record can declare half a million headers. Large batches are therefore first split into windows, using each
+record's length prefix. A record longer than a window is inspected separately, without being copied.
 
 Invariants: a window holds whole records and at most `WINDOW_SIZE_BYTES`, unless it is one long record; memory is
 bounded by `DECOMPRESSED_BATCH_SIZE_BYTES_MAX`.
@@ -59,7 +59,7 @@ class DecodedRecord(Protocol):
 
 
 class KeyWatch:
-    """Notices records without a key while a batch is looked at; for those who want to know, since it costs a little."""
+    """Detects records without a key while a batch is inspected. It is optional, because it has a small cost."""
 
     __slots__ = ("has_keyless",)
 
@@ -75,7 +75,7 @@ class KeyWatch:
 
 
 class Window(NamedTuple):
-    """Some whole records of a batch, by their place in its uncompressed bytes."""
+    """A range of whole records in the uncompressed bytes of a batch."""
 
     start: int
     end: int
@@ -88,7 +88,7 @@ class Window(NamedTuple):
 
 
 class LongRecord(NamedTuple):
-    """Where the parts of a long record are."""
+    """The positions of a long record's fields."""
 
     timestamp_delta_ms: int
     offset_delta: int
@@ -97,15 +97,15 @@ class LongRecord(NamedTuple):
 
 
 class BatchRecords:
-    """The records of one batch, uncompressed, to be read window by window.
+    """The uncompressed records of one batch, read window by window.
 
     Args:
-        data: exactly one batch, whose checksum was looked at.
-        size_bytes_max: of the records when they are uncompressed.
+        data: exactly one batch, whose checksum has been verified.
+        size_bytes_max: the limit for the uncompressed records.
 
     Raises:
-        MessageTooLarge: they would be larger; they were not decompressed.
-        CorruptMessage: they do not decompress.
+        MessageTooLarge: the records would exceed the limit; they were not decompressed.
+        CorruptMessage: the records cannot be decompressed.
     """
 
     __slots__ = ("_buffer", "_data", "_position", "header", "times")

@@ -1,7 +1,7 @@
-"""Which timestamps of records can be right, and which a topic accepts.
+"""Decides which record timestamps are plausible, and which ones a topic accepts.
 
-A timestamp is milliseconds since 1970, written by a clock that is not the broker's. Producers also send seconds,
-microseconds and nanoseconds, and their clocks are wrong. Whoever decides by time asks here whether it may be believed.
+A timestamp is in milliseconds since the Unix epoch, and comes from a clock other than the broker's. Producers sometimes
+send seconds, microseconds or nanoseconds, or have wrong clocks. Code that depends on a timestamp checks it here first.
 """
 
 from __future__ import annotations

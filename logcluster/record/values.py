@@ -1,11 +1,10 @@
-"""Encodes records that are nothing but values, many at once: no key, no headers, one timestamp.
+"""Encodes many value-only records at once: no key, no headers, one timestamp.
 
-A loop over records would cost more than everything else that a producer does for them, so the work is done on columns:
-lengths, varints, and one join. Records of one size differ in their offsets alone; those are written into place
-afterwards, with a stride.
+A loop over the records would cost more than all other work of the producer, so this module works on columns: lengths,
+varints and one join. Records of equal size differ only in their offsets, which are filled in afterwards with a stride.
 
-The layout of a record is in `reference`. Offsets up to `RECORDS_PER_BATCH_MAX` have at most three bytes as varints;
-in a block of 8,192 of them the third is the same.
+`reference` describes the layout of a record. Offsets up to `RECORDS_PER_BATCH_MAX` take at most three bytes as varints;
+within a block of 8,192 offsets, the third byte is the same.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ def encode_zigzag(number: int) -> bytes:
 
 
 class _Varints(dict[int, bytes]):
-    """Varints of small numbers, each made when it is first asked for."""
+    """A cache of the varints of small numbers."""
 
     __slots__ = ()
 
@@ -44,7 +43,9 @@ class _Varints(dict[int, bytes]):
 
 
 class _Lengths(dict[int, bytes]):
-    """By a value's size, the end of the record before and the length of its own, which has so much besides."""
+    """A cache by value size: the last byte of the previous record, followed by the length prefix of the record with
+    this value.
+    """
 
     __slots__ = ("_besides",)
 

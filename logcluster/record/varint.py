@@ -1,4 +1,4 @@
-"""Numbers of seven bits a byte, as record batches and protobuf have them."""
+"""Varints with seven bits per byte, as used by record batches and protobuf."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Carriers for the generated stubs and servicers, both directions, and what surrounds every handler.
+"""The transports for generated stubs and servicers, and the interceptors around every handler.
 
 Start at interceptors.py.
 """

@@ -1,6 +1,6 @@
-"""Connections that come too quickly: they stay open, and their calls are refused until their time has come.
+"""Enforces the connection rate quota. A connection above it stays open, but its calls are rejected for a while.
 
-A connection counts when its first call is made, and once. Nodes do not count, nor does saying who one is.
+A connection is counted once, at its first call. Nodes and authentication calls are not counted.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ PEERS_MAX: Final = 20_000
 
 
 class Admission:
-    """Whether one connection is served."""
+    """The admission state of one connection."""
 
     __slots__ = ("_served_from_ms",)
 
@@ -49,7 +49,7 @@ class Admission:
 
 
 class GrpcAdmission:
-    """An interceptor for gRPC, which does not tell of its connections: one is known by the port it comes from."""
+    """The interceptor for gRPC, which does not expose connections; it identifies them by their source port."""
 
     def __init__(self, connected: Connected, *, clock: Clock) -> None:
         self._connected = connected

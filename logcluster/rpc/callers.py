@@ -1,7 +1,7 @@
-"""Makes a `Caller` of what a connection tells: certificate, address, and the name by which a client introduces itself.
+"""Builds a `Caller` from a connection's certificate, address and client name.
 
-That name travels as `user-agent`, because every gRPC library can set one, and sends it cheaply. gRPC appends its own
-words to it; a client of the lane sends it with the first call of a connection.
+The client name is sent as `user-agent`, because every gRPC library can set it and sends it cheaply. gRPC appends its
+own version to it. A lane client sends it with the first call of a connection.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ CURRENT_CALLER: Final[ContextVar[Caller]] = ContextVar("caller")
 
 
 def caller_of(context: Any) -> Caller:
-    """Who made a call, given the context of its handler, on any carrier."""
+    """Return the caller from a handler's context, on any transport."""
     caller: Caller | None = getattr(context, "caller", None)
     return CURRENT_CALLER.get(NOBODY) if caller is None else caller
 

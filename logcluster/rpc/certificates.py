@@ -1,6 +1,6 @@
-"""What certificates say here: whose they are, whether that is a node, and whether they are shut out.
+"""Maps a certificate to its principal, and determines whether it belongs to a node or is blocked.
 
-The same for every listener. TLS has verified a certificate before it is looked at here.
+All listeners share this mapping. TLS has already verified every certificate that reaches it.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ REMEMBERED_MAX: Final = 4_096
 
 
 class Holder(NamedTuple):
-    """Whom a certificate stands for."""
+    """The identity that a certificate represents."""
 
     principal: str
     is_node: bool
@@ -37,11 +37,11 @@ def der_of(certificate: bytes) -> bytes:
 
 
 class Certificates:
-    """The view of one node.
+    """The certificate policy of one node.
 
     Args:
-        rules: what subjects are called.
-        node_subjects: whose certificates are those of nodes, by the subject itself.
+        rules: map subjects to user names.
+        node_subjects: the unmapped subjects of the nodes' certificates.
     """
 
     def __init__(self, *, rules: PrincipalRules | None = None, node_subjects: Iterable[str] = ()) -> None:

@@ -1,6 +1,6 @@
-"""One shared channel per peer, over either carrier.
+"""One shared channel per peer, over either transport.
 
-A pool is bounded; a peer that has left the cluster is forgotten by whoever learns of it.
+A pool is bounded. When a peer leaves the cluster, the code that notices must remove it from the pool.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ CHANNELS_MAX: Final = 2 * limits.BROKERS_MAX
 
 
 class ChannelPool:
-    """Owner of the channels to all peers of one process.
+    """Owns the channels from one process to all of its peers.
 
     Args:
-        ssl: for the lane, or what gives the context for the next connection; `credentials` is its counterpart for grpc.
-        identity: with what each connection proves who this side is; None: it does not.
-        on_disconnect: told the endpoint and the reason when a lane connection has ended.
+        ssl: the lane's context, or a function that returns it for each connection. gRPC uses `credentials` instead.
+        identity: the credentials that authenticate each connection; None for anonymous connections.
+        on_disconnect: called with the endpoint and the reason when a lane connection closes.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""The cluster's secret: who knows it is a node. The same on every node, in a file that only the node's user reads."""
+"""Reads the cluster secret. Anyone who has it is trusted as a node, so only the node's user should read the file."""
 
 from __future__ import annotations
 

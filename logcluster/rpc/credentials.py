@@ -1,7 +1,7 @@
-"""With what a client, or a node towards another one, proves who it is.
+"""The credentials with which a client or a node authenticates.
 
-Files are read for each proof, so that renewed ones are in use without a restart. Secrets stand in no `repr` and in no
-error.
+Files are read for each authentication, so renewed credentials take effect without a restart. Secrets never appear in a
+`repr` or an error.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ TIMEOUT_S: Final = 10.0
 
 
 class Proof(Protocol):
-    """The client's side of one authentication."""
+    """The client's side of one authentication exchange."""
 
     mechanism: str
 
@@ -55,7 +55,7 @@ class Proof(Protocol):
 
 
 class Credentials(Protocol):
-    """What proofs are made of."""
+    """A source of `Proof` objects."""
 
     is_optional: bool
     """Go on without a proof where it is not taken: the server decides then what is allowed."""
@@ -72,9 +72,9 @@ class Credentials(Protocol):
 
 
 class PasswordCredentials:
-    """A user and its password, which does not travel.
+    """A user name and password. The password itself is never sent.
 
-    A file may have the new password before the cluster does: then the one that was right before is tried, too.
+    A password file may be updated before the cluster is, so the last password that worked is tried as well.
     """
 
     def __init__(
@@ -120,9 +120,9 @@ class PasswordCredentials:
 
 
 class NodeCredentials:
-    """The cluster's secret, by which nodes know one another.
+    """The cluster secret, with which nodes authenticate to each other.
 
-    While it changes there are several: who does not know the first yet is shown the next one.
+    During a rotation there are several secrets. If a peer rejects one, the next one is tried.
     """
 
     is_optional = True
@@ -137,7 +137,7 @@ class NodeCredentials:
 
 
 class ScramProof:
-    """By SCRAM; the server proves that it knows the user, too."""
+    """A SCRAM exchange, in which the server also proves that it knows the user's credentials."""
 
     def __init__(self, client: RememberingClient, worked: Callable[[], None]) -> None:
         self.mechanism = client.mechanism
@@ -187,7 +187,7 @@ class TokenCredentials:
 
 
 class TokenProof:
-    """By OAUTHBEARER (RFC 7628)."""
+    """An OAUTHBEARER exchange (RFC 7628)."""
 
     mechanism = "OAUTHBEARER"
 

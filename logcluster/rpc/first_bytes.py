@@ -1,6 +1,6 @@
-"""Takes connections at a port and looks at their first byte, by which TLS differs from all other protocols here.
+"""Accepts connections and peeks at their first byte, which distinguishes TLS from all other protocols used here.
 
-The byte is looked at, not taken, so whoever gets the connection finds it as it came.
+The byte is not consumed, so the receiver gets the connection unchanged.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ Taker = Callable[[socket.socket, bool], Coroutine[Any, Any, None]]
 
 
 class FirstBytes:
-    """One port. `open` it once; `close` leaves alone what has been taken."""
+    """One listening port. Call `open` once. `close` does not affect connections that were already handed over."""
 
     def __init__(self, take: Taker) -> None:
         self._take = take

@@ -1,6 +1,6 @@
-"""Who makes a call over gRPC: decided once, before anything else; everybody finds it by `callers.caller_of`.
+"""Identifies the caller of each gRPC call, before any other interceptor. `callers.caller_of` returns the result.
 
-gRPC shows connections to nobody. So whoever is shut out is refused at the next call, and the running ones are ended.
+gRPC does not expose connections, so a blocked caller is rejected at its next call, and its running calls are cancelled.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ class _Running(NamedTuple):
 
 
 class GrpcCallers:
-    """The outermost interceptor of one gRPC server: what is inside, the `Boundary` too, goes by the caller.
+    """The outermost interceptor of one gRPC server. All others, including the `Boundary`, depend on the caller.
 
     Args:
-        authorize: None: what calls say in their metadata does not count.
+        authorize: if None, credentials in call metadata are ignored.
     """
 
     def __init__(self, certificates: Certificates | None = None, *, authorize: Authorize | None = None) -> None:

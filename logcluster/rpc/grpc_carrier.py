@@ -1,8 +1,8 @@
-"""The grpc carrier: grpc.aio servers and channels with every limit stated on both sides.
+"""The gRPC transport: grpc.aio servers and channels with explicit limits on both sides.
 
-Message size, concurrent calls and keepalive are set explicitly: the defaults refuse messages above 4 MiB and answer a
-client that pings more than once in five minutes with GOAWAY (grpc doc/keepalive.md). Port sharing is off, so
-that a second process on the same port fails instead of taking half of the calls.
+Message size, concurrent calls and keepalive are set explicitly. The defaults reject messages above 4 MiB, and send
+GOAWAY to a client that pings more than once in five minutes (grpc doc/keepalive.md). Port sharing is disabled, so that
+a second process on the same port fails instead of receiving half of the calls.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ CHANNEL_OPTIONS: Final[tuple[tuple[str, Any], ...]] = (
     # The name misleads: it bounds one attempt, which takes two round trips; who is refused tries again earlier.
     ("grpc.min_reconnect_backoff_ms", CONNECT_TIMEOUT_MS),
     ("grpc.max_reconnect_backoff_ms", RECONNECT_BACKOFF_MS_MAX),
-    # Retries belong to one place, and that is above the carrier.
+    # Only the layer above the transport retries.
     ("grpc.enable_retries", 0),
     # Proxies of the environment are for the web.
     ("grpc.enable_http_proxy", 0),
@@ -73,7 +73,7 @@ SECURE_CHANNEL_OPTIONS: Final[tuple[tuple[str, Any], ...]] = (
 
 
 class _CurrentHealth:
-    """The standard health servicer, brought up to date before each answer: other ports say what is so now, too."""
+    """The standard health servicer, refreshed before each response so that it agrees with the node's other ports."""
 
     def __init__(self, servicer: Any) -> None:
         self.refresh: Callable[[], Awaitable[None]] | None = None

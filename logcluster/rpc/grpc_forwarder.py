@@ -1,8 +1,8 @@
-"""Relays the connections of the gRPC port to a server that listens on loopback, where gRPC cannot do the job itself.
+"""Relays the connections of the gRPC port to a server on loopback, to add what gRPC itself cannot do.
 
-gRPC cannot serve TLS and plain text on one port, and it has one message size limit for all callers. So this listens in
-its place, chooses the inner port by the first byte, and counts the bytes of connections that have not authenticated.
-gRPC itself still speaks TLS with the client. The cost is one pass through the event loop for every byte.
+gRPC cannot serve TLS and plaintext on one port, and it has one message size limit for all callers. The forwarder
+listens instead, selects the inner port by the first byte, and counts the bytes of unauthenticated connections. gRPC
+still terminates TLS. The cost is one pass through the event loop for every byte.
 """
 
 from __future__ import annotations
@@ -29,10 +29,11 @@ IDENTIFY_PAUSE_MS: Final = 20
 
 
 class Link:
-    """One relayed connection. Until a call on it authenticates, it may send only so much while it has open calls.
+    """One relayed connection. Until one of its calls authenticates, it may send only a limited amount while calls are
+    open.
 
     Attributes:
-        unauthenticated_calls: their timers, which end them when the allowance is used up.
+        unauthenticated_calls: the timers that abort these calls when the allowance is exhausted.
     """
 
     def __init__(self, address: str, transport: asyncio.WriteTransport, budget: RequestBudget) -> None:
@@ -83,11 +84,11 @@ class Link:
 
 
 class GrpcForwarder:
-    """Stands before one gRPC server. `open` it once.
+    """The relay in front of one gRPC server. Call `open` once.
 
     Args:
-        plain_port, tls_port: where the server listens on this machine; the same if it serves only one kind.
-        links: filled with the open connections, by the port from which the server sees them come.
+        plain_port, tls_port: the server's loopback ports; equal if it serves only one kind.
+        links: receives the open connections, keyed by the source port that the server sees.
         plain_callers: notified of connections without TLS.
     """
 

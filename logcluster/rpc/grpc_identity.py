@@ -1,7 +1,7 @@
-"""A client's proof over gRPC: a session, got before the first call and again in time, that stands in each call.
+"""Client authentication over gRPC: a session token that is obtained before the first call, renewed, and sent with each.
 
-A session can end early: the password is another one, or the broker was restarted and does not know it any more. A unary
-call is then made again with a new one. A stream could not be, so it begins with a session that is fresh.
+A session can become invalid early, when the password changes or the broker restarts. A unary call is then retried with
+a new session. A stream cannot be retried, so it starts with a fresh session.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _NOT_TAKEN: Final = (grpc.StatusCode.UNIMPLEMENTED, grpc.StatusCode.UNAUTHENTICA
 
 
 class GrpcSession:
-    """Keeps the session of one channel."""
+    """Maintains the session of one channel."""
 
     def __init__(self, identity: Credentials, *, clock: Clock) -> None:
         self._channel: Callable[[], grpc.aio.Channel | None] = lambda: None

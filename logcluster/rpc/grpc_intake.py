@@ -1,8 +1,8 @@
-"""Applies the request budget to gRPC, which reads a whole message once asked to and never reports its size before.
+"""Applies the request budget to gRPC, which reads a whole message at once and does not report its size in advance.
 
-Unauthenticated callers are limited by `GrpcForwarder`, which counts the bytes of their connections; this module tells
-it which connections have authenticated and which have open calls. For other callers a request reserves the size of the
-largest earlier one of its method and connection before it is read, and is charged its real size afterwards.
+`GrpcForwarder` limits unauthenticated callers by counting the bytes of their connections; this module reports to it
+which connections have authenticated and which have open calls. For other callers, a request reserves the size of the
+largest earlier request of its method and connection before it is read, and is charged its real size afterwards.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
-"""What surrounds every handler, once, on every carrier: error mapping, deadline cap, concurrency limit, large requests.
+"""The wrappers around every handler on every transport: error mapping, deadline cap, concurrency limit, large requests.
 
-`Boundary` is the outermost wrapper. It turns a `LogClusterError` into its status (`wire.status`), any other exception
-into INTERNAL with an incident id whose text stays in our log, and takes care of a stray `CancelledError`: grpc.aio
-(1.85.1) never answers a call whose handler lets one escape (grpc/grpc issue 29248). It is re-raised only when this
-task is really being cancelled; otherwise the caller gets UNAVAILABLE. A cancellation that the handler lost is raised
-again.
+`Boundary` is the outermost wrapper. It turns a `LogClusterError` into its status (`wire.status`). Any other exception
+becomes INTERNAL with an incident ID, and its text appears only in the node's log. It also handles a stray
+`CancelledError`, because grpc.aio (1.85.1) never responds to a call whose handler lets one escape (grpc/grpc issue
+29248). The error is re-raised only if the task is really being cancelled; otherwise the caller gets UNAVAILABLE. A
+cancellation that the handler swallowed is raised again.
 
-A further interceptor is an object with `intercept(method, handler) -> handler`, called once per method; `handler` is
-what the generated code registered, and may be replaced with `replace_behaviour`.
+Any other interceptor is an object with `intercept(method, handler) -> handler`, which is called once per method.
+`handler` is what the generated code registered, and may be replaced with `replace_behaviour`.
 """
 
 from __future__ import annotations
@@ -45,11 +45,11 @@ CANCELLED_DETAILS: Final = "the handler was cancelled before it responded"
 
 
 class _TookTooLong(Exception):
-    """A handler has not answered within what the server allows."""
+    """A handler has not responded within the server's time limit."""
 
 
 class Interceptor(Protocol):
-    """Wraps handlers; the same object may serve all carriers."""
+    """Wraps handlers. One object may serve all transports."""
 
     def intercept(self, method: str, handler: Handler) -> Handler:
         """Return the handler to use for `method` (`/package.Service/Name`), `handler` itself if nothing is to do."""
@@ -74,16 +74,16 @@ class CallMeasure(Protocol):
 
 
 class CallMeasures(Protocol):
-    """Gives each method its measure, when the method is bound."""
+    """Provides the measure of each method when the method is bound."""
 
     def measure_of(self, path: str, *, is_stream: bool) -> CallMeasure: ...
 
 
 class Shares(Protocol):
-    """Sees to it that nobody takes more than his share of the event loop; `broker.requests.quotas.Quotas` does.
+    """Limits each caller's share of the event loop. `broker.requests.quotas.Quotas` implements it.
 
     Attributes:
-        is_timing: somebody's share is bounded.
+        is_timing: whether any caller has such a limit.
     """
 
     is_timing: bool
@@ -129,7 +129,7 @@ def intercept_all(interceptors: Sequence[Interceptor], method: str, handler: Han
 
 
 def answered_directly_by(name: str) -> Callable[[Servicer], Servicer]:
-    """Mark a unary servicer method: a carrier that can may call the method `name` of the same servicer instead.
+    """Mark a unary servicer method: a capable transport may call the method `name` of the same servicer instead.
 
     That one is no coroutine: `name(request, caller, answer)` calls `answer(response)` once, now or later, and raises
     what the marked method would raise before its first await. It spares a task per call, and callers cannot tell.
@@ -153,11 +153,9 @@ class Boundary:
     """The outermost interceptor of one server.
 
     Args:
-        calls_max: calls running at once in this server, over all connections; None leaves it to the carrier.
-        deadline_ms_max: a unary call without a deadline, or with a later one, is ended after so long.
-            Streams may live on.
-        shares: asked to answer unary calls while it is timing.
-        turns: shared by all long work on this event loop.
+        calls_max: the limit of concurrent calls over all connections; None leaves it to the transport.
+        deadline_ms_max: a unary call without a deadline, or with a later one, is aborted after this time. Streams are
+        exempt. shares: runs unary calls while it is timing. turns: shared by all long-running work on this event loop.
     """
 
     def __init__(
@@ -280,7 +278,7 @@ class Boundary:
         """What `error` stands for; None if `error` itself must travel on.
 
         The call is aborted when `error` is gone and the request forgotten: grpc.aio keeps what `abort` raises in a
-        cycle, and with it all that the frames on its way hold, until the collector looks for cycles. That is seldom.
+        cycle, and with it all that the frames on its way hold, until the collector looks for cycles. That is rare.
         """
         if isinstance(error, grpc.aio.AbortError | grpc.aio.InternalError):
             # The second is what a write raises whose caller has gone; grpc.aio knows what to do with it.

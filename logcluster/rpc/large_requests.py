@@ -1,4 +1,4 @@
-"""Requests that take long to parse: the deserializer hands on what is left, and the `Boundary` does it in steps."""
+"""Requests that are slow to parse. The deserializer defers the remaining work, and the `Boundary` does it in steps."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""TLS and plain text at the same ports, while a cluster goes from one to the other node by node.
+"""TLS and plaintext on the same ports, while a cluster switches from one to the other node by node.
 
-A listener serves both. Who connects tries TLS first, and goes without only when the other side certainly has none.
-Whoever sits between two nodes can make it look so: this is for the time of the change, and no longer.
+A listener serves both. A connecting node tries TLS first, and falls back only if the peer definitely does not use it.
+An attacker between two nodes can force that fallback, so this mode is only for the duration of the switch.
 """
 
 from __future__ import annotations
@@ -33,7 +33,9 @@ log = get_logger("tls")
 
 
 class PlainCallers:
-    """Tells, seldom, that somebody still speaks plain text: until nobody does, the setting has to stay."""
+    """Logs, at a limited rate, that plaintext connections still arrive. `tls.accept_plain` is needed until
+    they stop.
+    """
 
     def __init__(self, clock: Clock) -> None:
         self.total = 0
@@ -56,7 +58,7 @@ class _MixedListener:
 
 
 class MixedNetwork(TcpNetwork):
-    """Real sockets, with TLS and without."""
+    """Real sockets, with and without TLS."""
 
     def __init__(self, plain_callers: PlainCallers) -> None:
         self._plain_callers = plain_callers

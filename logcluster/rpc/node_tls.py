@@ -1,12 +1,12 @@
-"""TLS as a node has it: its certificate on both listeners and towards other nodes, renewed while it runs.
+"""TLS for a node: one certificate for its listeners and its connections to other nodes, reloaded while it runs.
 
-Invariant: what is in use is one consistent set of files. A set is loaded aside and takes the place of the old one as a
-whole, for handshakes that begin afterwards; a set that cannot be loaded changes nothing but a counter and the log.
+Invariant: the files in use are one consistent set. A new set is loaded separately and replaces the old one as a whole,
+for handshakes that start afterwards. A set that cannot be loaded is only counted and logged.
 
-asyncio keeps the context that a listener was opened with. That one therefore hands every handshake to the current
-context by its server name callback, which OpenSSL calls whether or not the client names a server. Loading into a
-context in use was rejected: it forgets the old key when the new one does not fit, and never forgets an authority. grpc
-asks for its configuration at every handshake, from a thread of its own, and has no switch for session tickets.
+asyncio keeps the context that a listener was opened with. That context therefore passes every handshake to the current
+one in its server name callback, which OpenSSL calls even if the client sends no name. Loading into a context that is in
+use does not work: it loses the old key if the new one does not match, and it never removes a CA. gRPC fetches its
+configuration for every handshake, from its own thread, and has no option for session tickets.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class LoadedTls:
 
 
 def as_client(files: TlsSection) -> Tls:
-    """The same files, for connections to other nodes."""
+    """The context for connections to other nodes."""
     return Tls(ca_file=files.ca_file, cert_file=files.cert_file, key_file=files.key_file)
 
 
@@ -139,10 +139,10 @@ def expiry(certificates: bytes) -> float:
 
 
 class NodeTls:
-    """The certificate of one node; `async with` keeps it up to date.
+    """The certificate of one node. Inside `async with`, it is reloaded when its files change.
 
     Raises:
-        InvalidConfig: as `load_tls`, when it is made.
+        InvalidConfig: the files cannot be loaded; see `load_tls`.
     """
 
     def __init__(self, files: TlsSection, *, clock: Clock, disk: DiskExecutor) -> None:

@@ -1,10 +1,10 @@
-"""The memory that requests may take in one node, shared by its lane, gRPC and Kafka ports.
+"""The memory budget for requests in one node, shared by its lane, gRPC and Kafka ports.
 
-A large request reserves its whole size before it is read, and keeps it until it is answered. So a request that has
-been admitted can always finish, and partly received requests cannot wait for each other. Requests of other nodes are
-not counted, so acknowledgements never wait for the requests that wait for them.
+A large request reserves its whole size before it is read, and keeps it until the response. An admitted request can
+therefore always finish, and partly received requests cannot deadlock. Requests from other nodes are not counted, so an
+acknowledgement never waits for a request that depends on it.
 
-Unauthenticated connections have a separate pool, and never wait: when it is full, its largest holder is evicted.
+Unauthenticated connections have a separate pool and never wait: when it is full, its largest holder is evicted.
 """
 
 from __future__ import annotations
@@ -126,7 +126,7 @@ class _Pool:
 
 
 class UnauthenticatedPool:
-    """What unauthenticated connections hold together. Each is known by the function that closes it."""
+    """The memory of all unauthenticated connections. Each is identified by the function that closes it."""
 
     def __init__(self, size_bytes_max: int) -> None:
         self.size_bytes = 0
@@ -145,11 +145,11 @@ class UnauthenticatedPool:
 
 
 class RequestBudget:
-    """The budget of one node.
+    """The request budget of one node.
 
     Args:
-        size_bytes_max: for authenticated clients together; 3/8 of it is for requests of ordinary size.
-        refusal_of: the error for a large request of a caller that has to authenticate first; None for other callers.
+        size_bytes_max: the total for authenticated clients; 3/8 of it is for requests of ordinary size.
+        refusal_of: returns the error for a large request from a caller that must authenticate first, otherwise None.
     """
 
     def __init__(

@@ -1,8 +1,8 @@
-"""TLS as a client has it: contexts and credentials from files, and what a failed handshake means, in words.
+"""TLS for clients: contexts and credentials loaded from files, and explanations of failed handshakes.
 
-Both carriers get the same files. The lane takes a context from a `ClientTls` for each new connection, so that renewed
-files are used from the next connection on; a grpc channel keeps what it was made with. TLS 1.2 is the least, 1.3 what
-is normally agreed on. `node_tls` is the side of a node.
+Both transports use the same files. The lane gets a context from `ClientTls` for each new connection, so renewed files
+apply to the next connection. A gRPC channel keeps the files that it was created with. The minimum version is TLS 1.2;
+1.3 is normally negotiated. `node_tls` is the counterpart for nodes.
 """
 
 from __future__ import annotations
@@ -156,10 +156,10 @@ def client_context(tls: Tls, *, prefix: str = "") -> ssl.SSLContext:
 
 
 class ClientTls:
-    """The files of one `Tls`, for as many connections as there are, read again when they have changed.
+    """The files of one `Tls` configuration, shared by any number of connections and reloaded when they change.
 
     Raises:
-        InvalidConfig: a file is bad at the beginning. Later the last good ones stay in use.
+        InvalidConfig: a file is invalid at first use. Later, the last valid files stay in use.
     """
 
     def __init__(self, tls: Tls) -> None:

@@ -1,6 +1,7 @@
-"""The disk: partition logs as segment files, and keyed state over RocksDB. Synchronous; knows bytes and offsets only.
+"""Storage on disk: partition logs as segment files, and key-value state in RocksDB.
 
-May import `record`, `model` and the ports below it; no asyncio, no clock, no randomness. Start reading at `log` (one
-partition's log), then `recovery` (what a restart may cut), `log_manager` (one directory of logs) and `filesystem` (the
-port behind which everything happens; the simulator's is `sim.disk`). `kv_store` and `raft_store` are the keyed half.
+The package is synchronous and deals only in bytes and offsets. It may import `record`, `model` and the layers below it,
+and uses no asyncio, clock or randomness. Start at `log` (one partition's log), then read `recovery` (what a restart may
+truncate), `log_manager` (a directory of logs) and `filesystem` (the interface for all file access, which `sim.disk`
+also implements). `kv_store` and `raft_store` hold the key-value state.
 """

@@ -1,8 +1,8 @@
-"""What a start does about a disk without room, before anything is opened: deleted files go, then the ballast.
+"""Frees space at startup if the disk is full, before anything is opened: first deleted files, then the ballast.
 
-The ballast is a file without content that keeps blocks. A process that finds no room gives it up: RocksDB cannot open
-a store without some, and without the quorum's store nobody can delete a topic to make more. It is made again when there
-is plenty. Other programs may take whatever is free, so what is merely left free would not do.
+The ballast is a file that only reserves blocks. A process that finds the disk full deletes it, because RocksDB needs
+some space to open a store, and no topic can be deleted without the quorum's store. The file is recreated when there is
+plenty of space. Merely leaving space free would not work, because other programs could use it.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Walking over stored batches: slices of bytes for readers, and scans of files for indexes and recovery.
+"""Iterates over stored batches: byte ranges for readers, and file scans for indexes and recovery.
 
-Base offset, length and leader epoch of a batch lie outside its checksum. So a stored batch is sound when its checksum
-is right, it begins where the one before it ended, and its leader epoch is the one that the log's history gives for it.
+The checksum of a batch does not cover its base offset, length or leader epoch. A stored batch is therefore valid if its
+checksum matches, it starts where the previous one ended, and its leader epoch agrees with the log's epoch history.
 
-A scan stops at the first thing that is not the batch it expects and says why. Whether that is the end of the log, a
-torn tail or damage is decided in `recovery`, for which `find_batch_after` looks whether anything sound follows.
+A scan stops at the first bytes that are not the expected batch, and records why. `recovery` decides whether that is the
+end of the log, a torn tail or damage; `find_batch_after` checks for it whether a valid batch follows.
 """
 
 from __future__ import annotations
@@ -38,10 +38,10 @@ _CANDIDATE_SIZE_BYTES: Final = 17
 
 
 class LogRead(NamedTuple):
-    """Whole batches of a log.
+    """Whole batches read from a log.
 
-    `data` is empty when nothing may be read yet; `next_offset` is where to go on. The first batch may begin before the
-    offset that was asked for.
+    `data` is empty if nothing may be read yet. `next_offset` is where the next read starts. The first batch may start
+    before the requested offset.
     """
 
     data: bytes
@@ -161,18 +161,17 @@ def pass_sound(
 
 
 class BatchScan:
-    """Iterates over the batches of a file from a position on, and remembers why it stopped.
+    """Iterates over the batches of a file from a given position, and records why it stopped.
 
     Args:
-        end_position: the scan does not look beyond it.
-        expected_offset: offset of the first batch; at least, when there may be gaps and it does not come from an index.
-        is_indexed: whether it comes from an index.
-        verify: check checksums too.
-        allow_gaps: whether an offset may be larger than the one expected.
-        epochs: the history that batches must agree with, as long as they begin below `epochs_below`; None for any.
+        end_position: the scan does not read beyond it.
+        expected_offset: the offset of the first batch; only a lower bound if gaps are allowed and it is not from an
+        index. is_indexed: whether `expected_offset` comes from an index. verify: also verify checksums. allow_gaps:
+        whether an offset may be larger than expected. epochs: the history that batches starting below `epochs_below`
+        must agree with; None disables the check.
 
-    After the iteration `position` and `expected_offset` say where it stopped, and `problem` is None exactly when that
-    is `end_position`. During it, `chunk` holds the batch that was yielded last, and begins at byte `chunk_position`.
+    After the iteration, `position` and `expected_offset` show where it stopped, and `problem` is None only if that is
+    `end_position`. During the iteration, `chunk` contains the last yielded batch and starts at byte `chunk_position`.
     """
 
     def __init__(

@@ -1,8 +1,8 @@
-"""Syncing many files with one system call: Linux's asynchronous I/O, which can since 4.18 (IOCB_CMD_FDSYNC).
+"""Syncs many files with one system call, using Linux asynchronous I/O (IOCB_CMD_FDSYNC, since 4.18).
 
-A thread that syncs one file after the other needs the interpreter back after each, and waits up to 5 ms for it while
-the event loop works. Handed over together, the syncs run side by side in the kernel, which makes one journal commit do
-for many of them. Where the system has no such call, or refuses it, nothing is done and the caller syncs by itself.
+A thread that syncs files one by one must reacquire the GIL after each, which takes up to 5 ms while the event loop is
+busy. Syncs that are submitted together run concurrently in the kernel, where one journal commit covers many of them. If
+the call is unavailable or denied, nothing is done and the caller syncs the files itself.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _EVENT: Final = Struct("<QQqq")
 
 
 class _Numbers(NamedTuple):
-    """Of the system calls."""
+    """The numbers of the system calls."""
 
     setup: int
     destroy: int
@@ -41,7 +41,7 @@ _NUMBERS: Final = {
 
 
 class FileSyncer:
-    """See the top of the file. Any thread may call it; each call in progress has a queue of the kernel's."""
+    """Syncs several files in one system call. It is thread-safe: each call in progress has its own kernel queue."""
 
     def __init__(self) -> None:
         is_linux = sys.platform == "linux" and sys.maxsize > 2**32
@@ -52,7 +52,7 @@ class FileSyncer:
         self._was_used = False
 
     def sync(self, descriptors: Sequence[int]) -> dict[int, int]:
-        """As `os.fdatasync` of each; returns the error numbers, 0 for none, by place; who is missing was not synced."""
+        """As `os.fdatasync` of each; returns each errno (0 for success) by index. A missing index was not synced."""
         numbers = self._numbers
         queue = None if numbers is None else self._take_queue(numbers)
         if numbers is None or queue is None:
@@ -60,9 +60,9 @@ class FileSyncer:
         self._was_used = True
         count = min(len(descriptors), FILES_MAX)
         requests = ctypes.create_string_buffer(count * _REQUEST.size)
-        for place in range(count):
-            request = (place, 0, 0, _FDSYNC, 0, descriptors[place], 0, 0, 0, 0, 0, 0)
-            _REQUEST.pack_into(requests, place * _REQUEST.size, *request)
+        for index in range(count):
+            request = (index, 0, 0, _FDSYNC, 0, descriptors[index], 0, 0, 0, 0, 0, 0)
+            _REQUEST.pack_into(requests, index * _REQUEST.size, *request)
         first = ctypes.addressof(requests)
         addresses = (ctypes.c_uint64 * count)(*range(first, first + count * _REQUEST.size, _REQUEST.size))
         submitted = max(0, self._call(numbers.submit, queue, count, ctypes.addressof(addresses)))
@@ -117,6 +117,6 @@ class FileSyncer:
             if found < 0 and ctypes.get_errno() != errno.EINTR:
                 return None
             for number in range(found):
-                place, _, result, _ = _EVENT.unpack_from(events, number * _EVENT.size)
-                errors[place] = -result
+                index, _, result, _ = _EVENT.unpack_from(events, number * _EVENT.size)
+                errors[index] = -result
         return errors

@@ -1,4 +1,4 @@
-"""One checkpoint of all logs: taken on the event loop, in parts if there are many, and written on a thread."""
+"""One checkpoint of all logs. It is collected on the event loop, in parts if necessary, and written on a thread."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from logcluster.storage.log import PartitionLog
 
 
 class CheckpointWrite:
-    """See the top of the file. A checkpoint of which a part was overtaken by a truncation is not written.
+    """A checkpoint in progress. It is not written if a log was truncated after its part was collected.
 
     Args:
-        checkpoints: of logs that are not in use.
+        checkpoints: those of the logs that are not in use.
         write: called by `run`.
     """
 

@@ -1,10 +1,11 @@
 """Small files that are replaced atomically and carry a checksum.
 
-A file is written under a temporary name, synced, renamed over the old one, and its directory synced: a reader sees the
-old content or the new one, whole. Content is JSON behind one line `logcluster 1 <crc32 of the rest, 8 hex digits>`.
+A file is written under a temporary name, synced, and renamed over the old one; then its directory is synced. A reader
+sees either the old or the new content in full. The content is JSON after one line
+`logcluster 1 <crc32 of the rest, 8 hex digits>`.
 
-Owned here: the format, and the typed contents of the files of a log directory (`LogDirectoryIdentity`,
-`PartitionMetadata`, `PartitionCheckpoint`, the clean-shutdown and the boot marker).
+This module defines that format and the contents of a log directory's files: `LogDirectoryIdentity`,
+`PartitionMetadata`, `PartitionCheckpoint`, and the clean-shutdown and boot markers.
 """
 
 from __future__ import annotations
@@ -126,7 +127,7 @@ def read_checked(filesystem: Filesystem, directory: str, name: str) -> dict[str,
 
 @dataclass(frozen=True, slots=True)
 class LogDirectoryIdentity:
-    """Whose directory this is."""
+    """The cluster and node that a log directory belongs to."""
 
     cluster_id: str
     node_id: int
@@ -142,11 +143,11 @@ class LogDirectoryIdentity:
 
 @dataclass(frozen=True, slots=True)
 class PartitionMetadata:
-    """Which partition of which incarnation of a topic a directory holds.
+    """Identifies the topic incarnation and the partition that a directory holds.
 
-    `has_gaps` is set once a batch was appended beyond the log end, as happens to followers of compacted logs; only
-    then may a scan meet gaps. `transactions_from` is the offset of the first batch that belonged to a transaction, if
-    any did: from there on indexes have to say what was aborted.
+    `has_gaps` is set once a batch is appended beyond the log end, which happens on followers of compacted logs. Only
+    then may a scan find gaps. `transactions_from` is the offset of the first transactional batch, if any; from there
+    on, indexes must list the aborted transactions.
     """
 
     topic_partition: TopicPartition
@@ -194,13 +195,13 @@ class PartitionMetadata:
 
 
 class PartitionCheckpoint(NamedTuple):
-    """What is remembered of a log between two runs, besides its own files.
+    """The state of a log that is kept across restarts, in addition to its own files.
 
     Args:
-        recovery_point: everything below was synced and committed; a scan after a crash starts here, and damage
+        recovery_point: everything below it was synced and committed. A scan after a crash starts here, and invalid data
             below it is damage, not a torn tail.
-        high_watermark: as last known; only a lower bound.
-        log_start_offset: as last known; only a lower bound.
+        high_watermark: the last known value; only a lower bound.
+        log_start_offset: the last known value; only a lower bound.
     """
 
     recovery_point: int = 0

@@ -1,20 +1,21 @@
-"""One compaction pass over one log: read the keys of its dirty part, write its segments again without what is outdated.
+"""One compaction pass over one log: read the keys of its dirty part, then rewrite its segments without obsolete
+records.
 
-A pass is a sequence of short turns. Most work on files and may run on any thread, one at a time; some change the log
-and belong to its owner. A turn takes a few milliseconds, so that an event loop in the same process is not kept waiting;
-whoever drives the pass may pause between turns, to spare the disk. Turns for files need nothing but closed segments and
-what the constructor was given: should the key map cost the event loop too much, another process can do them.
+A pass is a sequence of short turns. Most work on files and may run on any thread, one at a time. Some change the log
+and must run on its owner's thread. A turn takes a few milliseconds, so that it does not stall an event loop in the same
+process, and the caller may pause between turns to reduce disk load. File turns need only closed segments and the
+constructor's arguments, so another process could run them if the key map became too expensive for the event loop.
 
-How files change places, for neighbours that become one segment:
+Adjacent segments are replaced by one as follows:
 
-    1. the new segment is written under a temporary name and synced          a crash leaves the old ones
-    2. the old index goes first, if it would fit the new segment, too        it is rebuilt
-    3. a note says which segments the new one holds; only if it is several   `recovery` finishes what it finds noted
-    4. the new file takes the name of the first old one                      a reader sees the one or the other, whole
-    5. once that is durable, the other old ones go, then the note
+    1. write and sync the new segment under a temporary name      after a crash, the old segments remain
+    2. delete the old index if it would also match the new file   the index is rebuilt
+    3. if several segments are merged, list them in a note        `recovery` completes a noted merge
+    4. rename the new file to the first old segment               a reader sees either file in full
+    5. once that is durable, delete the other segments, then the note
 
-Nothing is removed before what replaces it is durable. Offsets never change, and the new segment begins and ends where
-the old ones did. What is compacted lies below the recovery point.
+Nothing is deleted before its replacement is durable. Offsets never change, and the new segment starts and ends where
+the old ones did. Only data below the recovery point is compacted.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ SYNC_SIZE_BYTES: Final = 8 << 20
 
 
 class Turn(Enum):
-    """Where the next turn of a pass belongs."""
+    """The thread on which the next turn of a pass must run."""
 
     FILES = "any thread"
     OWNER = "the thread of the log's owner"
@@ -68,12 +69,12 @@ class Turn(Enum):
 
 @dataclass(slots=True)
 class CompactionProgress:
-    """What a pass has done so far; all sizes in bytes.
+    """The progress of a pass. All sizes are in bytes.
 
     Args:
-        total_bytes: to be read altogether.
-        is_complete: everything below the plan's end, or as far as the key map reached, is compacted.
-        end_offset: how far that is.
+        total_bytes: the total amount to read.
+        is_complete: the log is compacted up to the end of the plan, or as far as the key map reached.
+        end_offset: the offset up to which it is compacted.
     """
 
     total_bytes: int = 0
@@ -87,21 +88,21 @@ class CompactionProgress:
 
 
 class _Abandoned(Exception):
-    """The log has been cut, closed or has failed meanwhile, or the disk has no room."""
+    """The log was truncated, was closed or has failed during the pass, or the disk is full."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CompactionRequest:
-    """What a pass is made with.
+    """The inputs of a compaction pass.
 
     Args:
-        plan: what is to be done.
-        config: of the log.
-        facts: of the closed segments that the plan covers, in order.
-        start_offset: of the log.
-        needed_batches: base offsets of batches whose headers stay even when their records go.
-        key_map_bytes_max: bounds the memory; a pass that has no room for all keys compacts a part.
-        now_ms: the wall clock.
+        plan: the work to do.
+        config: the log's settings.
+        facts: summaries of the closed segments that the plan covers, in order.
+        start_offset: the log start offset.
+        needed_batches: base offsets of batches whose headers are kept even if all their records are removed.
+        key_map_bytes_max: the memory limit. If not all keys fit, the pass compacts only part of the log.
+        now_ms: the wall-clock time.
     """
 
     plan: CompactionPlan
@@ -114,7 +115,7 @@ class CompactionRequest:
 
 
 class LogCompaction:
-    """The compaction of one log: begins passes, at most one at a time, and knows what earlier ones have done."""
+    """The compaction of one log. It starts passes, one at a time, and keeps the results of earlier ones."""
 
     __slots__ = ("_files", "_health", "_history", "_memory", "_tail")
 
@@ -182,11 +183,11 @@ class LogCompaction:
 
 
 class CompactionPass:
-    """Made by `LogCompaction.begin`. Call `take_turn` where `next_turn` says, until that is `ENDED`.
+    """A pass, created by `LogCompaction.begin`. Call `take_turn` on the thread that `next_turn` names, until `ENDED`.
 
     Raises, from `take_turn`:
         CorruptLog: the log is damaged, and has failed.
-        StorageFailure: the disk failed, and with it the log.
+        StorageFailure: the disk failed, and the log with it.
     """
 
     def __init__(
@@ -408,7 +409,7 @@ class CompactionPass:
 
 
 class _Output:
-    """The file of a new segment in the making."""
+    """The file of a new segment while it is being written."""
 
     def __init__(self, file: File, segment: Segment, config: LogConfig) -> None:
         self.file = file
@@ -450,5 +451,5 @@ class _Output:
 
 
 def _placed(error: CorruptMessage | InvalidRecord, segment: Segment, header: BatchHeader) -> CorruptLog:
-    """The same, which says where it is."""
+    """Return the error with the location of the batch."""
     return CorruptLog(f"{segment.path}: at offset {header.base_offset}: {error.message}", path=segment.path)

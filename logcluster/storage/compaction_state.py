@@ -1,8 +1,8 @@
-"""What compaction remembers of a log: the file `compaction.json` beside its segments.
+"""The compaction state of a log: the file `compaction.json` beside its segments.
 
-A file that is lost, damaged or older than the log's last pass only costs work, and gives tombstones more time. One that
-promises too much would take tombstones their grace, so it is lowered before the log is cut, and it names the leader
-epoch of its last record: a version without compaction may have cut the log, and knows nothing of this file.
+A lost, damaged or outdated file only causes extra work and keeps tombstones longer. A file that claims too much would
+remove tombstones early, so its offsets are lowered before the log is truncated. It also stores the leader epoch of its
+last record, because a version without compaction may have truncated the log without updating this file.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ COMPACTION_FILE: Final = "compaction.json"
 
 
 class CompactionMemory:
-    """The state of one log, read when it is first asked for. Failures are `OSError`."""
+    """The compaction state of one log, loaded on first use. Failures raise `OSError`."""
 
     __slots__ = ("_directory", "_filesystem", "_history", "_state")
 

@@ -1,11 +1,11 @@
-"""Whether the disk of a log directory has room, and for what: the one owner of that question.
+"""Tracks the free space of a log directory's disk, and decides which writes are still allowed.
 
-Users' records stop before the disk is full, so that the quorum, coordinators, deletions and checkpoints go on in what
-is left. Leaders stop a step earlier than followers: what a leader took in can still be committed.
+Client records are rejected before the disk is full, so that the quorum, coordinators, deletions and checkpoints can use
+the rest. Leaders stop one level earlier than followers, so that records accepted by a leader can still be committed.
 
-Cheap where records are appended: what is taken is subtracted from what was free at the last look, and the disk is
-asked again when the next step may be reached. Others write to disks, too, so the owner also looks once in a while
-(`measure`). All of it belongs to the event loop.
+The append path is cheap: appended bytes are subtracted from the last measurement, and the disk is queried again only
+when the next level may have been reached. Other programs also write to the disk, so the owner calls `measure`
+periodically. Everything runs on the event loop.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ _SHARE: Final = 8
 
 
 class DiskSpace:
-    """The room on the disk of one log directory.
+    """The free space on the disk of one log directory.
 
     Args:
-        reserve_bytes: what users' records leave free; 0: a share of the disk.
+        reserve_bytes: the space that client records must leave free; 0 means a share of the disk.
 
     Attributes:
-        on_change: called with the step before, whenever `room` has changed; must be quick.
-        room: as last measured, with what was taken since.
+        on_change: called with the previous level whenever `room` changes; must be fast.
+        room: the current level, from the last measurement and the appends since then.
         free_bytes, disk_bytes, reserve_bytes: as last measured.
     """
 

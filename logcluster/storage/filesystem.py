@@ -1,16 +1,16 @@
-"""The port through which every file of a log directory is touched.
+"""The interface for all file access in a log directory.
 
-What a caller may rely on, and nothing more, is what a journaling POSIX filesystem promises after a power cut:
+Callers may rely only on what a journaling POSIX filesystem guarantees after a power failure:
 
-* bytes written are visible to readers at once and durable after `File.sync`; before that, any subset of them, in
-  pieces of a sector, may have reached the disk;
-* a file's name, its removal and its renaming are durable after `Filesystem.sync_dir` of its directory;
-  a rename happens wholly or not at all;
-* after a failed `sync` what was written before it counts as lost, even when a later `sync` succeeds.
+* Written bytes are visible to readers immediately, and durable after `File.sync`. Before that, any subset of their
+  sectors may have reached the disk.
+* The creation, removal and renaming of a file are durable after `Filesystem.sync_dir` of its directory. A rename is
+  atomic.
+* After a failed `sync`, everything written before it counts as lost, even if a later `sync` succeeds.
 
-Two adapters pass the same contract tests: `storage.posix_filesystem` and `sim.disk`. All failures are `OSError`
-with an `errno`. Paths are strings with `/`. One file may be read, written and synced from several threads at once;
-opening, renaming and removing is safe from any thread.
+`storage.posix_filesystem` and `sim.disk` implement it and pass the same contract tests. All failures are `OSError` with
+an `errno`. Paths are strings with `/`. Several threads may read, write and sync one file concurrently, and any thread
+may open, rename and remove files.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class DirectoryLock(Protocol):
 
 
 class Filesystem(Protocol):
-    """Names: opening, listing, renaming and removing files and directories."""
+    """Opens, lists, renames and removes files and directories."""
 
     def open(self, path: str, *, create: bool = False) -> File:
         """Open for reading and writing.

@@ -1,8 +1,8 @@
-"""The first segment of a log that has none: its directory and file, made on a thread ahead of the first append.
+"""Creates the directory and the first segment of a new log on a thread, ahead of the first append.
 
-A filesystem with a journal lets nobody make a file while it commits. On the event loop that stops everybody, thousands
-of new logs long. Until the owner has taken the segment, the log does not know it; what a crash leaves of it is an empty
-log, as the crash of an ordinary first append does.
+A journaling filesystem blocks file creation while it commits. With thousands of new logs, that would stall the event
+loop. The log does not know the segment until its owner takes it. A crash leaves an empty log, as it does during an
+ordinary first append.
 """
 
 from __future__ import annotations
@@ -15,10 +15,11 @@ from logcluster.storage.segment import Segment
 
 
 class FirstSegment:
-    """See the top of the file. `make` is for any thread, `take` for the log's owner, who waits for a `make` under way.
+    """A first segment that is created in advance. Any thread may call `make`. The log's owner calls `take`, which waits
+    for a `make` in progress.
 
     Args:
-        create: makes the directory and the file.
+        create: creates the directory and the file.
     """
 
     __slots__ = ("_create", "_is_taken", "_lock", "_reserved_bytes", "_segment")

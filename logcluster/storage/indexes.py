@@ -38,7 +38,7 @@ _CRC: Final = struct.Struct(">I")
 
 
 class SegmentSummary(NamedTuple):
-    """What is known of a whole segment besides its index entries."""
+    """The summary of a whole segment, stored with its index entries."""
 
     base_offset: int
     size_bytes: int

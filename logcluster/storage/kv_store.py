@@ -1,9 +1,9 @@
-"""Key-value storage for what is keyed rather than appended: the port, RocksDB behind it, and a store in memory.
+"""Key-value storage: the interface, its RocksDB implementation, and an in-memory implementation.
 
-A batch is applied completely or not at all. A synced batch is on disk when `write` returns, together with every
-batch before it. What was written unsynced since survives the death of the process; a power cut may take any of it, an
-older batch and not a newer one too. Keys sort as bytes. Methods block: call them through the disk executor. One store
-is used by one thread at a time for writes; reads may run beside them.
+A batch is applied atomically. A synced batch is on disk when `write` returns, together with every earlier batch. Later
+unsynced batches survive a process crash, but a power failure may lose any of them, even an older one while a newer one
+survives. Keys sort as bytes. Methods block, so call them through the disk executor. Only one thread at a time may write
+to a store; reads may run concurrently.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class Batch:
 
 
 class KeyValueStore(Protocol):
-    """Port for ordered key-value storage with atomic batches."""
+    """The interface for ordered key-value storage with atomic batches."""
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value, or None if there is none.
@@ -105,13 +105,14 @@ class KeyValueStore(Protocol):
 
 
 class RocksKeyValueStore:
-    """RocksDB, kept small: two write buffers of 4 MiB, 64 open files, no compression of what is small and short-lived.
+    """A small RocksDB store: two write buffers of 4 MiB, 64 open files, and no compression of small, short-lived files.
 
-    What is there is checked before it is opened (`rocks_recovery`): a write that a power cut tore is dropped, while
-    damage to anything synced is an error. Recycled log files are off, as that check needs.
-    After a sync that failed a record may be in the page cache only. Opening writes what the log holds into a new table
-    and syncs it before the log is dropped (avoid_flush_during_recovery is off), so what a restart reads is durable.
-    `rocksdict` raises the bare `Exception`, so that is what is caught here, and always translated.
+    `rocks_recovery` checks the directory before it is opened. A write torn by a power failure is dropped, while damage
+    to synced data is an error. That check requires log file recycling to be off.
+
+    After a failed sync, a record may exist only in the page cache. Opening writes the log's contents to a new table and
+    syncs it before the log is dropped (avoid_flush_during_recovery is off), so what a restart reads is durable.
+    `rocksdict` raises plain `Exception`, which this class catches and translates.
 
     Raises:
         StorageFailure: the directory cannot be opened, is in use, or is damaged.
@@ -236,9 +237,9 @@ def _raw_batch(batch: Batch) -> rocksdict.WriteBatch:
 
 
 class MemoryKeyValueStore:
-    """The same contract in memory, for tests and the simulator: `crash` forgets batches since the last sync.
+    """An in-memory store for tests and the simulator. `crash` discards the batches written since the last sync.
 
-    Of the two outcomes of a failed write it knows one: nothing is applied.
+    A failed write is never applied, although the interface allows either outcome.
     """
 
     def __init__(self) -> None:

@@ -1,7 +1,7 @@
-"""What a log directory's own files say of the run before: how it ended, and how far each log was known to be synced.
+"""Reads how the previous run of a log directory ended, and how far each log was known to be synced.
 
-The marker of a clean shutdown is taken, that is removed, before any log is opened: a process that dies right after its
-start did not end cleanly.
+The clean-shutdown marker is removed before any log is opened, so that a crash right after startup is not mistaken for a
+clean shutdown.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ from logcluster.storage.recovery import RecoveryContext
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LastRun:
-    """The run before this one.
+    """What is known about the previous run.
 
     Args:
-        broker_epoch: in which it ended cleanly, or None when it did not.
-        checkpoints: by the name of a log's directory; None when the file is damaged.
-        boot_id: of the machine now; empty when it is not known.
-        last_boot_id: of the machine then; None when it is not known.
+        broker_epoch: the epoch in which it shut down cleanly, or None if it did not.
+        checkpoints: by the name of a log's directory; None if the file is damaged.
+        boot_id: the machine's current boot ID; empty if unknown.
+        last_boot_id: the boot ID during the previous run; None if unknown.
     """
 
     broker_epoch: int | None

@@ -1,14 +1,14 @@
-"""PartitionLog: one hosted partition's records on disk, from `log_start_offset` to `log_end_offset`.
+"""The records of one hosted partition on disk, from `log_start_offset` to `log_end_offset`.
 
 Invariants:
     log_start_offset <= log_end_offset, flushed_offset <= log_end_offset; segments are contiguous, the last is active.
-    Offsets and leader epochs of appended batches never go back; bytes are stored exactly as given.
-    After a failed write or sync nothing is written again, ever (KAFKA-10778), and the whole log directory stops.
-    A partition without data has no directory; the first append makes it, unless a thread has done so just before.
+    Offsets and leader epochs of appended batches never decrease; bytes are stored exactly as given.
+    After a failed write or sync, nothing is ever written again (KAFKA-10778), and the whole log directory stops.
+    A partition without data has no directory; the first append creates it, unless a thread just did.
 
-Who calls what: `append`, `read_tail`, `prepare_flush`, `complete_flush` and everything that changes the log belong to
-the owner's one thread (the event loop). `read`, `offset_for_timestamp`, `newest_timestamp`, `headers_from` and
-`PendingFlush.run` may run on any thread meanwhile. Source: Kafka's UnifiedLog, without its recovery rule.
+Threads: `append`, `read_tail`, `prepare_flush`, `complete_flush` and everything that changes the log must run on the
+owner's thread (the event loop). `read`, `offset_for_timestamp`, `newest_timestamp`, `headers_from` and
+`PendingFlush.run` may run concurrently on any thread. Source: Kafka's UnifiedLog, without its recovery rule.
 """
 
 from __future__ import annotations
@@ -46,10 +46,11 @@ from logcluster.storage.transaction_lookup import TransactionLookup
 
 
 class PartitionLog:
-    """The log of one partition; made by `open`.
+    """The log of one partition, created by `open`.
 
-    Settable by the owner: `config`; `high_watermark`, which is only kept for the checkpoint; `on_roll(base_offset)`,
-    called when a new segment begins, before its first batch. `compaction` begins passes by key, `files` the first file.
+    The owner may set `config`, `high_watermark` (kept only for the checkpoint) and `on_roll(base_offset)`, which is
+    called before the first batch of a new segment. `compaction` starts compaction passes, and `files` creates the first
+    file.
     """
 
     def __init__(
@@ -109,7 +110,7 @@ class PartitionLog:
         """Open the partition's directory, or prepare a log that has none yet, as is known when `context` is None.
 
         Raises:
-            CorruptLog: stored data is damaged; the replica must step aside.
+            CorruptLog: stored data is damaged; the replica must go offline.
             StorageFailure: the disk failed.
         """
         directory = join(log_directory, metadata.directory_name)

@@ -24,17 +24,17 @@ class LogConfig:
     """Settings of one partition log.
 
     Args:
-        segment_bytes: a segment is closed before it would grow beyond this.
-        segment_batches_max: a segment is closed when it holds so many batches, which bounds how long recovery takes.
+        segment_bytes: a segment is closed before it would exceed this size.
+        segment_batches_max: a segment is closed when it has this many batches, which limits the recovery time.
         segment_ms: a segment is closed when its records span more time than this.
-        retention_ms: a segment whose newest record is older may be deleted; None keeps for ever.
-        retention_bytes: the oldest segments may be deleted while the rest holds this much; None for no bound.
-        max_message_bytes: the largest batch a client may append; not checked here.
-        index_interval_bytes: distance of two entries of the sparse index.
-        preallocate: reserve blocks ahead of appends, which makes them and their fdatasync cheaper.
+        retention_ms: a segment whose newest record is older may be deleted; None for no limit.
+        retention_bytes: the oldest segments may be deleted while the rest has at least this size; None for no limit.
+        max_message_bytes: the largest batch that a client may append; not checked here.
+        index_interval_bytes: the distance between two entries of the sparse index.
+        preallocate: reserve blocks ahead of appends, which makes appends and their fdatasync cheaper.
         preallocate_bytes_min: the first reservation; each later one doubles.
-        preallocate_bytes_max: the largest reservation ahead of the end.
-        tail_cache_bytes_max: recently appended bytes that this log keeps in memory.
+        preallocate_bytes_max: the largest reservation beyond the end.
+        tail_cache_bytes_max: the amount of recently appended data that this log keeps in memory.
     """
 
     segment_bytes: int = SEGMENT_SIZE_BYTES_DEFAULT

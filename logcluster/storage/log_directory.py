@@ -1,4 +1,4 @@
-"""Taking a log directory: its lock, and whose it is."""
+"""Locks a log directory and verifies which cluster and node it belongs to."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""LogFiles: the files of one log as its owner changes them, and what of them is not on the disk yet.
+"""Changes the files of one log, and tracks which changes are not durable yet.
 
-It owns the log's `SegmentSet`: segments are added, closed, cut and removed here and nowhere else. What offsets and
-epochs mean is the log's business. Everything is called on the owner's thread; failures are `OSError`.
+Only this module adds, closes, truncates and removes the segments in the log's `SegmentSet`. The log itself interprets
+offsets and epochs. Everything runs on the owner's thread; failures raise `OSError`.
 """
 
 from __future__ import annotations
@@ -34,18 +34,18 @@ from logcluster.storage.segment_set import SegmentSet
 
 
 class LogFiles:
-    """Segments, small files beside them, and the one flush that may be under way.
+    """The segments of a log, the small files beside them, and at most one flush in progress.
 
     Args:
-        directories: of the partition, and the one above it.
-        recovered: what was found on the disk.
-        history: kept in the small files.
+        directories: the partition's directory and its parent.
+        recovered: the result of recovery.
+        history: stored in the small files.
 
     Attributes:
-        segments: those of the log.
-        has_unsynced_active: whether the active segment has unsynced bytes, so that an append asks one flag.
-        has_new_names: whether files or directories were made whose names are not durable.
-        in_flight: the flush under way.
+        segments: the log's segments.
+        has_unsynced_active: whether the active segment has unsynced bytes; lets an append check a single flag.
+        has_new_names: whether files or directories were created whose names are not durable yet.
+        in_flight: the flush in progress.
         cut_count: how often the log was truncated.
     """
 

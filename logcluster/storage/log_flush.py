@@ -1,6 +1,6 @@
 """One fdatasync of one log, in three steps: prepared on the event loop, run on a thread, completed on the loop.
 
-Of several logs, those whose records are in one file are synced together first.
+When several logs are flushed, those with unsynced records in only one file are synced together first.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from logcluster.storage.posix_filesystem import PosixFile
 from logcluster.storage.segment import Segment
 
 SYNCER: Final = FileSyncer()
-SYNCED_TOGETHER_MIN: Final = 8
+BATCHED_FILES_MIN: Final = 8
 """Files; the queues of the kernel, once there, make the end of a killed process known some 30 ms later."""
 
 
@@ -118,29 +118,29 @@ def _about_to_sync() -> None:
     failpoint("storage.log.flush.before_sync")
 
 
-def run_together(group: Sequence[PendingFlush]) -> None:
+def run_batched(group: Sequence[PendingFlush]) -> None:
     """Run the flushes of several logs, on any thread; the first failure ends it.
 
     Raises: as `PendingFlush.run`.
     """
-    _sync_together([pending for pending in group if len(pending.files) == 1])
+    _sync_batched([pending for pending in group if len(pending.files) == 1])
     shared: set[str] = set()
     for pending in group:
         pending.run(shared)
 
 
-def _sync_together(group: Sequence[PendingFlush]) -> None:
+def _sync_batched(group: Sequence[PendingFlush]) -> None:
     """Sync as many of them as the operating system takes at once; `PendingFlush.run` sees to the others."""
     files = [(pending, file) for pending in group for file in pending.files if isinstance(file, PosixFile)]
-    if len(files) < SYNCED_TOGETHER_MIN:
+    if len(files) < BATCHED_FILES_MIN:
         return
     try:
         _about_to_sync()
     except OSError as error:
         files[0][0].sync_error = error
         return
-    for place, error_number in SYNCER.sync([file.descriptor for _, file in files]).items():
-        pending, file = files[place]
+    for index, error_number in SYNCER.sync([file.descriptor for _, file in files]).items():
+        pending, file = files[index]
         if not error_number:
             pending.is_synced = True
         else:

@@ -1,4 +1,4 @@
-"""Whether a log can be used. Once failed, it refuses everything for good, with the first reason (KAFKA-10778)."""
+"""Whether a log is usable. A failed log rejects every operation permanently, with the first error (KAFKA-10778)."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ Result = TypeVar("Result")
 
 
 class LogHealth:
-    """The one failure that a log may have; what writes it and what reads it share this.
+    """The failure state of one log, shared by its writer and its readers.
 
     Args:
-        directory: of the log.
-        on_failure: called with the first reason, on the thread that met it.
+        directory: the log's directory.
+        on_failure: called with the first error, on the thread that encountered it.
 
     Attributes:
-        failure: why the log cannot be used any more, or None.
+        failure: why the log is unusable, or None.
     """
 
     __slots__ = ("_directory", "_on_failure", "failure")

@@ -1,14 +1,15 @@
-"""LogHistory: which leader epochs wrote a log, whether offsets may be missing in it, since when it has transactions.
+"""The history of a log: its leader epochs, whether it may have offset gaps, and where its first transaction is.
 
-All are kept in small files beside the segments. The first two are needed to tell a sound batch from a damaged one, the
-last one to tell an index that says nothing of transactions from one that has nothing to say. That offsets may be
-missing is durable before a batch counts that leaves some out, and so is the first transaction. Leader epochs are
-written later, when the checkpoint asks for it: batches carry theirs, and recovery reads them again from the recovery
-point on, which stays below `described_offset`. So thousands of partitions that get another leader at once need not wait
-for as many files.
+All three are stored in small files beside the segments. The first two distinguish a valid batch from a damaged one. The
+third distinguishes an index without transaction data from an index of a segment without transactions.
 
-The owner changes them on its thread; readers on other threads compare batches with `known_epochs`, which is replaced
-as a whole and never changed.
+The gap flag is durable before a batch that creates a gap counts as flushed, and so is the first transaction. Leader
+epochs are written later, when the checkpoint requires it: batches carry their epochs, and recovery rereads them from
+the recovery point, which stays below `described_offset`. A leader change of thousands of partitions therefore does not
+wait for thousands of files.
+
+The owner changes the history on its thread. Readers on other threads use `known_epochs`, which is replaced as a whole
+and never modified.
 """
 
 from __future__ import annotations

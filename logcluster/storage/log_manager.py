@@ -1,19 +1,19 @@
-"""All partition logs of one log directory: opening, creating, setting aside, deleting, checkpoints, failure.
+"""Manages all partition logs of one log directory: opening, creation, quarantine, deletion, checkpoints and failure.
 
-    identity.json        whose directory it is: cluster, node, directory id; never changes
+    identity.json        the cluster, node and directory ID; never changes
     lock                 held while a process uses the directory
     checkpoint.json      recovery point, high watermark and log start of each log
-    ballast              blocks that a start without room gives up
-    boot.json            the machine's boot id at the last start that finished recovery
-    clean-shutdown.json  only after a clean close: the broker epoch it happened in; removed before any log is opened
+    ballast              reserved blocks that are released at startup if the disk is full
+    boot.json            the machine's boot ID at the last startup that completed recovery
+    clean-shutdown.json  only after a clean close: its broker epoch; removed before any log is opened
     <topic>-<partition>.<topic id>/                the log of a partition
-    <...>.quarantined-<n>/                         a damaged log, set aside for people; never read again
+    <...>.quarantined-<n>/                         a damaged log, kept for operators; never read again
     <...>.deleted-<n>/                             a deleted log that is about to be removed
 
-Rules: nothing is deleted but by `delete`, which the caller calls for committed deletions only; logs that the metadata
-does not know are reported as strays and kept. A log that is damaged is quarantined: it answers nothing, and a fresh one
-can take its place once `replace_quarantined` was called, which is to happen after the replica has left the ISR. A
-failed write or sync stops the whole directory.
+Only `delete` deletes data, and it must be called only for committed deletions. Logs that are not in the metadata are
+reported as strays and kept. A damaged log is quarantined and serves nothing. A new log can replace it after
+`replace_quarantined`, which must be called only after the replica has left the ISR. A failed write or sync stops the
+whole directory.
 """
 
 from __future__ import annotations
@@ -66,12 +66,12 @@ def _default_config(topic_partition: TopicPartition) -> LogConfig:
 
 
 class LogManager:
-    """The logs of one directory; made by `open`.
+    """The logs of one directory, created by `open`.
 
     Attributes:
-        identity: whose directory it is.
-        previous_broker_epoch: the epoch in which the last run ended cleanly, or None when it did not.
-        quarantined: why each damaged log stepped aside.
+        identity: the cluster and node that the directory belongs to.
+        previous_broker_epoch: the epoch in which the previous run shut down cleanly, or None if it did not.
+        quarantined: why each damaged log went offline.
     """
 
     def __init__(
@@ -301,11 +301,11 @@ class LogManager:
         probe("storage.quarantine.replaced")
         return self._set_aside(topic_id_partition, _QUARANTINED_MARK)
 
-    def prepare_second_look(self, topic_id_partition: TopicIdPartition) -> Recheck | None:
+    def prepare_recheck(self, topic_id_partition: TopicIdPartition) -> Recheck | None:
         """What finds out, on a thread, whether a quarantined log is sound after all; `readmit` takes what it returns.
 
         None when the log is not quarantined, or was found damaged when it was opened: only a log that was in use
-        before it stepped aside is known to have been whole once.
+        before it went offline is known to have been whole once.
         """
         error = self.quarantined.get(topic_id_partition)
         end_offset_min = self._end_offsets.get(topic_id_partition)
@@ -334,7 +334,7 @@ class LogManager:
         return Recheck(self._filesystem, directory, error, end_offset_min, open_for_trial, open_for_use, self.fail)
 
     def readmit(self, look: Recheck, log: PartitionLog) -> bool:
-        """Use a log again that a second look found sound; false, and the log is closed, when that is overtaken."""
+        """Return a rechecked log to service. If the recheck is outdated, close the log and return false."""
         key = log.topic_id_partition
         if self.quarantined.get(key) is not look.error or self.failure is not None or self._is_closed:
             log.close(clean=False)

@@ -1,10 +1,9 @@
-"""Reading a log from its files, off the event loop: slices of batches, and offsets by time.
+"""Reads a log's files outside the event loop: ranges of batches, and offsets by timestamp.
 
-A reader works on a tuple of segments that it took once, opens each file for itself, and verifies every batch it
-returns: damage that is met here is reported, never passed on, and never taken for "nothing to read". Verified is the
-checksum first, then what lies outside of it: a batch continues the one before it, and its leader epoch is that of the
-log's history. A segment may be truncated or deleted meanwhile; then the bytes make no sense any more, and the log,
-which knows, tries again.
+A reader takes the tuple of segments once, opens each file itself, and verifies every batch that it returns. Damage is
+reported; it is never returned, and never treated as the end of the data. The reader verifies the checksum first, then
+the fields outside it: a batch must continue the previous one, and its leader epoch must match the log's history. A
+segment may be truncated or deleted during a read. The bytes then appear invalid; the log detects this case and retries.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ _TIMESTAMP_MAX = 2**63 - 1
 
 
 class TimestampOffset(NamedTuple):
-    """A record found by its time."""
+    """A record found by its timestamp."""
 
     offset: int
     timestamp_ms: int

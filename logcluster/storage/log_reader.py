@@ -1,8 +1,8 @@
-"""LogReader: what is in a log's files: records, times, headers.
+"""Reads records, timestamps and batch headers from a log's files.
 
-Everything here may run on any thread while the owner appends, rolls, truncates, compacts and deletes: a reader takes
-the tuple of segments once, opens files for itself, and when the bytes make no sense, looks whether files were changed
-meanwhile before it calls that damage.
+Everything here may run on any thread while the owner appends, rolls, truncates, compacts and deletes. A reader takes
+the tuple of segments once and opens its own files. If it finds invalid bytes, it checks whether the files changed
+during the read before it reports damage.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ NOT_THE_DISK: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
 
 class LogReader:
-    """Reads the files of one log. What it finds damaged fails the log."""
+    """Reads the files of one log. Any damage that it finds fails the log."""
 
     __slots__ = ("_directory", "_health", "_history", "_segments")
 
@@ -123,7 +123,7 @@ class LogReader:
         raise OffsetNotAvailable(f"the log in {self._directory} is being truncated or cleaned")
 
     def _read_failed(self, error: OSError) -> LogClusterError:
-        """What an unreadable file means: the replica steps aside, as for any damage; the directory goes on."""
+        """An unreadable file takes the replica offline, like any damage. The directory stays in service."""
         if error.errno in NOT_THE_DISK:
             return OffsetNotAvailable(f"cannot open {error.filename}: {error.strerror}", hint="raise `ulimit -n`")
         failure = CorruptLog(f"cannot read {error.filename or self._directory}: {error.strerror}", path=self._directory)

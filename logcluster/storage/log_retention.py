@@ -1,7 +1,7 @@
-"""How segments age: when the active one is closed, and which may be deleted. Pure rules over what segments say.
+"""Pure rules for when the active segment is closed and which segments may be deleted.
 
-Both ask the records first, so that a log that is copied or imported keeps its age. The clock that wrote their
-timestamps is not the broker's, though: where these cannot be right, it counts when the broker wrote the segment.
+Both rules prefer the records' timestamps, so that a copied or imported log keeps its age. Those timestamps come from
+other clocks, however. If they are implausible, the time at which the broker wrote the segment is used.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Finishing what a crash interrupts when one segment takes the place of several neighbours.
+"""Completes a merge of adjacent segments that a crash interrupted.
 
-The new segment takes the name of the first one; until the others are gone their batches are there twice. A note written
-before says so. It counts only if the new segment is in place: then the others go. Otherwise nothing has happened yet.
+The new segment takes the name of the first old one, so batches exist twice until the others are deleted. A note written
+in advance records the merge. If the new segment is in place, the others are deleted; otherwise the note is ignored.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The `Filesystem` port over the operating system's files: pread, pwrite, fdatasync, fallocate, flock.
+"""The `Filesystem` interface on the operating system's files: pread, pwrite, fdatasync, fallocate and flock.
 
-`os.posix_fallocate` is not used: where the filesystem cannot reserve blocks, the C library writes a byte into each of
-them instead, which takes longer than the appends it is to help, and on the event loop. The system call says no at once.
+`os.posix_fallocate` is not used. If the filesystem cannot reserve blocks, the C library writes a byte to each block
+instead, on the event loop, which costs more than it saves. The system call itself fails immediately.
 """
 
 from __future__ import annotations

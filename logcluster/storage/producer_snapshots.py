@@ -1,9 +1,9 @@
-"""Producer-state snapshots beside a log: opaque payloads named by the offset they were taken at.
+"""Producer-state snapshots beside a log: opaque payloads named by the offset at which they were taken.
 
     magic 4 | offset 8 | crc32 of the payload 4 | payload
 
-A snapshot is derived data, so it is not synced: one that is missing or damaged only means more batch headers to replay
-from an earlier one. One that a truncation removed must never return, so the log syncs the directory then.
+A snapshot is derived data and is not synced. If one is missing or damaged, more batch headers are replayed from an
+earlier one. A snapshot removed by a truncation must never reappear, so the log syncs the directory in that case.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ _HEADER: Final = struct.Struct(">4sqI")
 
 
 class ProducerSnapshots:
-    """The snapshots of one partition directory. Failures are `OSError`.
+    """The snapshots of one partition directory. Failures raise `OSError`.
 
     Args:
-        names: what is in the directory.
+        names: the names of the files in the directory.
     """
 
     __slots__ = ("_directory", "_filesystem", "_offsets")

@@ -1,13 +1,13 @@
-"""The quorum's durable state over a `KeyValueStore`: term and vote, entries, snapshot; one synced batch per save.
+"""The quorum's durable state in a `KeyValueStore`: term and vote, entries and snapshot. Each save is one synced batch.
 
 Keys under the store's prefix: `h` term and vote; `b` base (index, term); `s` snapshot; `e` + index (8 bytes, big
-endian) an entry: term, kind, payload. Several `Persist` effects become one batch (group commit), so truncating a
-tail and writing its replacement are never seen apart. What is read back is checked: entries follow one another
-from the base, terms do not go down, nothing is newer than the stored term.
+endian) an entry: term, kind, payload. Several `Persist` effects become one batch (group commit), so truncating a tail
+and writing its replacement are atomic. Loading verifies that entries are consecutive from the base, that terms do not
+decrease, and that nothing is newer than the stored term.
 
-RocksDB keeps the interpreter for as long as it writes. So the payload of a large snapshot is written before, in parts:
-`p` + index + number; `n` says of which index and how many, and comes with `s`. What no `n` speaks of is of a snapshot
-that was not completed. The first release has no clusters with snapshots of that size.
+RocksDB holds the GIL while it writes, so the payload of a large snapshot is written in advance, in parts: `p` + index +
+number. `n` holds the index and the number of parts, and is written with `s`. Parts that no `n` refers to belong to an
+incomplete snapshot. Clusters of the first release have no snapshots of that size.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ PART_SIZE_BYTES: Final = 256 * KIB
 
 
 class RaftStore:
-    """Durable state of one voter.
+    """The durable state of one voter.
 
     Args:
-        store: where it lives; other owners may use other prefixes.
-        prefix: of every key.
+        store: holds the state; other owners may use other prefixes.
+        prefix: the prefix of every key.
     """
 
     def __init__(self, store: KeyValueStore, *, prefix: bytes = b"raft/") -> None:

@@ -1,9 +1,10 @@
-"""A second look at a log that stepped aside: what could not be read then may be sound, and readable, now.
+"""Rechecks a log that went offline, because data that could not be read may be readable and valid again.
 
-A read error (a loose cable, a controller that resets) makes a replica step aside as damage does, since nobody can tell
-them apart while they last. With another replica to fetch from that costs a copy of the log; without one, the partition
-is offline, and only a second look can bring it back. It accepts nothing less than everything: every batch is read and
-verified, below the recovery point too, and the log must reach as far as it did when it stepped aside. Promise P8.
+A read error, such as from a loose cable or a controller reset, takes a replica offline like damage does, because the
+two are indistinguishable while the error lasts. If another replica exists, the log is copied again. Otherwise the
+partition is offline, and only a recheck can restore it. A recheck requires the complete log: it reads and verifies
+every batch, including those below the recovery point, and the log must be as long as when it went offline. See promise
+P8.
 """
 
 from __future__ import annotations
@@ -24,13 +25,13 @@ READ_SIZE_BYTES: Final = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class Recheck:
-    """One attempt, to be `run` on a thread; made by `LogManager.prepare_second_look`.
+    """One attempt, created by `LogManager.prepare_recheck`. Call `run` on a thread.
 
     Args:
-        error: why the log stepped aside; a later reason makes the attempt void.
-        end_offset_min: how far the log reached then.
-        open_for_trial: opens it so that nobody hears of what is found.
-        open_for_use: opens it as any other log of the directory.
+        error: why the log went offline; a later error invalidates the attempt.
+        end_offset_min: the log end offset at that time.
+        open_for_trial: opens the log without reporting what it finds.
+        open_for_use: opens the log like any other log of the directory.
         fail: stops the directory.
     """
 

@@ -1,24 +1,24 @@
-"""Opening a log: what is on disk, what of it is sound, and what may be cut.
+"""Opens a log: determines which data on disk is valid, and which may be truncated.
 
-After a clean shutdown every byte was synced and the files are taken as they are. Otherwise every segment that reaches
-beyond the recovery point is scanned and its checksums verified. Where a scan meets something that is not the batch that
-is due, one of four things holds:
+After a clean shutdown every byte was synced, and the files are trusted. Otherwise every segment that extends beyond the
+recovery point is scanned and its checksums are verified. If a scan does not find the expected batch, one of these cases
+applies:
 
-    what is found                                          what it means                          what is done
-    only zeros follow, in the last segment                 preallocated, never written            the log ends there
-    it lies below the recovery point                       synced data is damaged                 CorruptLog
-    no sound batch follows                                 a torn tail, never acknowledged        cut
-    a sound batch follows, unsynced data may be lost       writes reached the disk out of order   cut
-    a sound batch follows, nothing unsynced can be lost    stored data is damaged                 CorruptLog
+    finding                                                 meaning                                action
+    only zeros follow, in the last segment                  preallocated, never written            the log ends there
+    it is below the recovery point                          synced data is damaged                 CorruptLog
+    no valid batch follows                                  a torn tail, never acknowledged        truncate
+    a valid batch follows, unsynced data may be lost        writes reached the disk out of order   truncate
+    a valid batch follows, nothing unsynced can be lost     stored data is damaged                 CorruptLog
 
-Unsynced data can be lost only when the machine's boot id has changed since the log was last open. `CorruptLog` never
-changes a byte: the replica steps aside and is fetched again (promise P8). Indexes and epochs are derived: when they are
-missing or do not fit, they are rebuilt from the batch headers. Below the recovery point the stored epochs are known to
-fit, so that there it is the batch that is damaged when the two differ.
+Unsynced data can be lost only if the machine's boot ID has changed since the log was last open. `CorruptLog` never
+modifies a byte: the replica goes offline and is fetched again (promise P8). Indexes and epochs are derived data, and
+are rebuilt from the batch headers if they are missing or inconsistent. Below the recovery point the stored epochs are
+known to be correct, so a mismatch there means that the batch is damaged.
 
-What is accepted is durable before it counts. While the machine has not booted that takes more than a sync, because a
-sync may have failed before (`rewriting`): every batch above the recovery point is written again as it was read, and a
-cut that may have been lost in the same way is made again. After a boot, what is read came from the disk.
+Recovered data is made durable before it is used. Without a reboot, a sync is not enough, because an earlier sync may
+have failed (see `rewriting`). Every batch above the recovery point is therefore rewritten as it was read, and a
+truncation that may have been lost in the same way is repeated. After a reboot, everything that is read came from disk.
 """
 
 from __future__ import annotations
@@ -52,15 +52,15 @@ from logcluster.storage.segment import DELETED_SUFFIX, LOG_SUFFIX, Segment
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoveryContext:
-    """What is known of the last run, from the log directory's own files.
+    """What the log directory's files record about the previous run.
 
     Args:
-        recovery_point: everything below was synced; None when that is not known (the checkpoint is damaged).
-        log_start_offset: as last known.
-        is_clean: the last run closed the log properly.
-        may_have_lost_unsynced: the machine may have lost its power since.
-        may_be_in_cache_only: what is read may stand in the page cache and not on the disk, because a sync of the last
-            run has failed; false only when the machine is known to have booted since.
+        recovery_point: everything below it was synced; None if unknown because the checkpoint is damaged.
+        log_start_offset: the last known value.
+        is_clean: the previous run closed the log properly.
+        may_have_lost_unsynced: the machine may have lost power since then.
+        may_be_in_cache_only: data may be in the page cache but not on disk, because a sync of the previous run failed.
+            False only if the machine is known to have rebooted.
     """
 
     recovery_point: int | None = 0

@@ -1,9 +1,9 @@
-"""Writing batches again as they were read, so that the next sync takes them to the disk for certain.
+"""Rewrites batches as they were read, so that the next sync definitely writes them to disk.
 
-After a sync that failed the kernel calls the pages clean: they can be read, although the disk has never seen them, and
-another sync finds nothing to do (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020). What is
-written is the memory in which a scan has just checked the batches, never a second read: the kernel may drop a clean
-page between two reads, and then the second one gives what the disk holds.
+After a failed sync, the kernel marks the pages as clean. They can be read although they never reached the disk, and
+another sync does nothing (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020). This module
+writes the buffer in which the scan has just verified the batches, and never reads them again: the kernel may drop a
+clean page between two reads, and the second read would then return what is on disk.
 """
 
 from __future__ import annotations

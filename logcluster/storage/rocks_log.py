@@ -1,10 +1,10 @@
-"""The format of RocksDB's logs, read to tell a torn tail from damage; the write-ahead log and the manifest share it.
+"""Parses RocksDB's log format to distinguish a torn tail from damage. The write-ahead log and the manifest share it.
 
-RocksDB stops reading at a record that is not whole, and cannot say why it is not. Two things can. A record is written
-after the one before it was synced, so a sound record behind the first bad one means that synced data is damaged. And a
-power cut leaves out whole sectors of the last write, which read as zeros, or its end: a bad record of which every
-sector is there was damaged later. In a write-ahead log the sequence numbers of the batches must continue one another
-as well, across its files, which shows what is missing without a trace.
+RocksDB stops at an incomplete record and cannot determine the cause. Two facts can. First, a record is written only
+after the previous one was synced, so a valid record after an invalid one means that synced data is damaged. Second, a
+power failure loses the end of the last write, or whole sectors of it, which read as zeros; an invalid record with all
+of its sectors present was damaged later. In a write-ahead log, the sequence numbers of the batches must also be
+consecutive across files, which reveals records that are missing entirely.
 
     block:     32 KiB of fragments; zeros where less than a fragment's header is left
     fragment:  masked CRC-32C of kind and data (4 bytes), size of the data (2), kind (1), data; little endian

@@ -1,15 +1,15 @@
-"""What happens before RocksDB opens a directory, so that it opens after any power cut and never drops synced data.
+"""Checks a directory before RocksDB opens it, so that it opens after any power failure and never drops synced data.
 
-RocksDB either refuses a write-ahead log whose tail is torn in a way that it does not know, or reads up to the first bad
-record and forgets the rest, whatever that was. So it is first asked, without changing anything, how far it would come.
-That must reach everything that is known to have been synced:
+RocksDB either rejects a write-ahead log with an unfamiliar torn tail, or reads up to the first invalid record and
+discards the rest. A read-only trial therefore determines first how far it would get. It must reach everything that is
+known to have been synced:
 
-* every batch in the write-ahead log, but for a last one that lacks sectors or its end (`rocks_log`);
-* the mark: each synced write first notes in the file `synced-sequence` how far the one before it had come. The note is
-  not synced by itself, so after a power cut it may be some 30 s old. It tells of a log that has lost its end.
+* every batch in the write-ahead log, except a last one that lacks sectors or its end (`rocks_log`);
+* the mark: each synced write first records in the file `synced-sequence` how far the previous one got. The mark itself
+  is not synced, so after a power failure it may be about 30 s old. It reveals a log that has lost its end.
 
-What cannot be told apart: a last write that was under way, and one that was answered and then lost some sectors.
-Only one thing is changed: a manifest that ends in a torn edit, which RocksDB cannot read, is cut there.
+A last write that was in progress cannot be distinguished from one that was acknowledged and then lost sectors. This
+module changes only one thing: it truncates a torn edit at the end of the manifest, which RocksDB cannot read.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""SegmentSet: which segments make up a log. One owner replaces them, many threads read them.
+"""The set of segments that make up a log. One owner replaces it, and many threads read it.
 
 Invariants:
-    `segments` is an immutable tuple, oldest first and without holes; the last one is written. A reader takes the tuple
-    once and keeps a whole view, whatever is replaced meanwhile.
-    `generation` is odd while files are cut or renamed, and grows by two with every such change. A reader whose bytes
-    make no sense compares it with the one it began with: if it moved, the files did, and nothing is damaged.
+    `segments` is an immutable tuple, oldest first and without holes; the last one is active. A reader takes the tuple
+    once and keeps a consistent view, whatever is replaced meanwhile.
+    `generation` is odd while files are truncated or renamed, and grows by two with every such change. A reader that
+    finds invalid bytes compares it with its initial value: if it changed, the files changed, and nothing is damaged.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ class SegmentSet:
     """The segments of one log.
 
     Attributes:
-        segments: all of them; taken once per read.
-        active: the last one; None when the log has no data.
-        generation: see above.
+        segments: all segments; a reader takes the tuple once per read.
+        active: the last segment, or None if the log has no data.
+        generation: changes whenever files are truncated or renamed.
     """
 
     __slots__ = ("active", "generation", "segments")

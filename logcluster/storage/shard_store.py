@@ -1,14 +1,14 @@
-"""What coordinators keep of committed records: the newest value of every key, and how far a shard has come.
+"""Stores the committed state of coordinators: the latest value of every key, and the position of each shard.
 
-A shard is a partition of an internal topic. Its keys, its position and its count of keys change in one batch of the
-key-value store, so that they always agree. Nothing is synced: the log is the truth. The death of the process takes
-nothing away, but a power cut may take an older change and leave a newer one, and no position would tell. So a store
-serves for one boot of the machine (`begin_anew_after_boot`), and is read from the logs again in the next. Methods
-block: call them through the disk executor, writes one at a time.
+A shard is a partition of an internal topic. Its keys, position and key count change in one batch, so they are always
+consistent. Nothing is synced, because the log is the source of truth. A process crash loses nothing, but a power
+failure may lose an older change and keep a newer one, which the position would not reveal. A store is therefore valid
+for one boot of the machine (`begin_anew_after_boot`), and is rebuilt from the logs after the next. Methods block, so
+call them through the disk executor, with one write at a time.
 
     "b" -> id of the boot      "d" shard key -> value      "p" shard -> position
 
-where `shard` is the topic id and the partition number, 20 bytes.
+`shard` is the topic ID and the partition number, 20 bytes.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def begin_anew_after_boot(store: KeyValueStore, boot_id: str) -> bool:
 
 
 class ShardPosition(NamedTuple):
-    """How far a shard has come."""
+    """How far a shard's log has been applied."""
 
     next_offset: int
     """Everything committed below is in the store."""

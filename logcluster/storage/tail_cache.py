@@ -1,8 +1,8 @@
-"""The recently appended bytes of all logs of a broker, held in memory within one budget.
+"""Keeps the recently appended bytes of all logs of a broker in memory, within one budget.
 
-Consumers and followers that keep up are served from here without touching a file. What is dropped is the oldest entry
-over all logs, or of one log when it exceeds its own bound. An entry is what one append brought: one or more batches.
-An entry never spans two segments, and it is dropped when the log truncates, deletes or compacts its records.
+Consumers and followers that keep up are served from here without file access. The cache evicts the oldest entry of all
+logs, or of one log if that log exceeds its own limit. An entry holds the batches of one append. It never spans two
+segments, and it is dropped when the log truncates, deletes or compacts its records.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""TransactionLookup: what a log says of transactions, and what readers of committed records leave out of it."""
+"""Looks up the transactions in a log, and the aborted records that read-committed consumers must skip."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from logcluster.storage.segment_set import SegmentSet
 
 
 class TransactionLookup:
-    """Markers of one log, and its aborted transactions, by the indexes of its segments."""
+    """Finds the markers and the aborted transactions of one log in the indexes of its segments."""
 
     __slots__ = ("_history", "_reader", "_segments")
 

@@ -1,1 +1,1 @@
-"""Protobuf to and from our own values, errors to and from statuses. The generated code is in gen/."""
+"""Converts between protobuf and the model's values, and between errors and statuses. The generated code is in gen/."""

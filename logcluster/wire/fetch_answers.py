@@ -1,8 +1,7 @@
-"""Answers to Fetch without a copy for each layer: record batches stay in the bytes of the message.
+"""Encodes and decodes Fetch responses without copying their record batches.
 
-Protobuf copies what a message holds when it is set, when it is put into another message, when it is encoded, parsed
-and looked at. A fetch answer is nearly all records, so here only the rest of it goes through protobuf. The bytes are
-those of an ordinary `FetchResponse`, to whoever reads or writes it in the ordinary way.
+Protobuf copies a field when it is set, nested, encoded, parsed and read. A fetch response consists almost entirely of
+records, so only the remainder goes through protobuf here. The encoding is that of an ordinary `FetchResponse`.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ _SPLIT_SIZE_BYTES_MIN: Final = 16 * KIB
 
 
 class FetchedPart(NamedTuple):
-    """What an answer says of one partition."""
+    """The part of a response for one partition."""
 
     answer: PartitionFetch
     """Everything else; in a small answer that was read, the batches, too."""
@@ -33,7 +32,7 @@ class FetchedPart(NamedTuple):
 
 
 class FetchAnswer(NamedTuple):
-    """A whole answer."""
+    """A whole fetch response."""
 
     partitions: list[FetchedPart]
     throttle_ms: int = 0

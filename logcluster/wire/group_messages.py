@@ -1,6 +1,6 @@
-"""Messages of the group API <-> values of the group coordinator.
+"""Converts between the messages of the group API and the values of the group coordinator.
 
-What no coordinator could mean is refused here: topic ids of a wrong size, negative partitions.
+It rejects values that are never valid, such as topic IDs of the wrong size and negative partitions.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""Bytes of the group coordinator's records: keys that sort by group and kind, and protobuf values.
+"""Encodes the group coordinator's records: keys that sort by group and kind, and protobuf values.
 
     "g" group 0x00 kind rest       kind: G group, M member, K member of a classic group, T target, C current,
                                    O offset, E event, P pending offset of a transaction
 
-`rest` is the member id, the topic id and the partition (4 bytes), the producer id (8 bytes) and these, or the sequence
-number (8 bytes). A group's name has
-no zero byte, because it can be printed. Kinds that a later version adds are left out when they are read.
+`rest` is the member ID; the topic ID and the partition (4 bytes); the producer ID (8 bytes) followed by those two; or
+the sequence number (8 bytes). A group name is printable, so it contains no zero byte. Kinds added by a later version
+are skipped on reading.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ Value = TypeVar("Value")
 
 
 class GroupRecordCodec(RecordCodec[GroupStateRecord]):
-    """Records of groups."""
+    """Encodes and decodes the records of groups."""
 
     def encode(self, record: GroupStateRecord) -> tuple[bytes, bytes | None]:
         """Key and value; the value is None for a record that removes its key."""

@@ -1,6 +1,6 @@
-"""What the words of TLS libraries for a failed handshake mean to who has to repair it.
+"""Explains the errors that TLS libraries report for a failed handshake.
 
-OpenSSL's, which the lane meets, and BoringSSL's within a status of grpc; both say much the same in other spellings.
+The lane gets OpenSSL's errors, and gRPC embeds BoringSSL's in a status. The two differ mostly in spelling.
 """
 
 from __future__ import annotations

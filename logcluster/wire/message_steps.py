@@ -1,8 +1,8 @@
-"""Large protobuf messages, parsed in steps.
+"""Parses large protobuf messages in steps.
 
-A message within a message takes two bytes and a tenth of a microsecond to parse: 72 MiB of them would hold an event
-loop for seconds. Encoded messages behind one another are their merger, so one may be cut between any two fields, and
-so may every message within it. Nearly all messages need none of this: what is large in them is opaque, only copied.
+A nested message takes two bytes and 0.1 µs to parse, so 72 MiB of them would block an event loop for seconds. Parsing
+concatenated messages merges them, so a message can be split between any two fields, and so can every nested message.
+Few messages need this: their large fields are usually opaque bytes, which are only copied.
 """
 
 from __future__ import annotations
@@ -78,10 +78,10 @@ def _cost_left(descriptor: Descriptor, data: memoryview, position: int, end: int
 
 
 class MessageSteps:
-    """Parses `data` into `message`; iterating yields the cost of every step but the last.
+    """Parses `data` into `message`. Iterating yields the cost of every step except the last.
 
-    Raises, while it is iterated:
-        DecodeError: it is no such message.
+    Raises, during iteration:
+        DecodeError: the data is not a valid message of this type.
         InvalidRequest: it has more than `MESSAGE_FIELDS_MAX` fields.
     """
 

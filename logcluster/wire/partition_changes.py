@@ -1,7 +1,7 @@
-"""Protobuf <-> changes of many partitions of one topic, written field by field.
+"""Converts changes to many partitions of one topic to and from protobuf, in columnar form.
 
-A failover changes thousands of partitions. A message for each would take ten times the bytes, and most of the time that
-is spent on writing and reading them.
+A failover changes thousands of partitions. One message per partition would be ten times as large, and would account for
+most of the time spent writing and reading the changes.
 """
 
 from __future__ import annotations

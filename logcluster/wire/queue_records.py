@@ -1,9 +1,8 @@
-"""Bytes of the state of queues: keys that sort by partition and group, and protobuf values.
+"""Encodes the state of queues: keys that sort by partition and group, and protobuf values.
 
-    "g" queue 0x00 kind      kind: P how far it has come, R and 8 bytes of offset: what became of an unfinished record
+    "g" queue 0x00 kind      kind: P progress, R and 8 bytes of offset: the history of an unfinished record
 
-Brokers say the same among themselves with the same messages. Kinds that a later version adds are left out when they are
-read.
+Brokers exchange queue state with the same messages. Kinds added by a later version are skipped on reading.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ _OFFSET_SIZE_BYTES: Final = 8
 
 
 class QueueRecordCodec(RecordCodec[QueueRecord]):
-    """Records of queues."""
+    """Encodes and decodes the records of queue state."""
 
     def encode(self, record: QueueRecord) -> tuple[bytes, bytes | None]:
         """Key and value; the value is None for a record that removes its key."""

@@ -1,7 +1,7 @@
-"""Protobuf <-> the quorum's messages. What comes in is checked here, so that a broken peer cannot break the core.
+"""Converts the quorum's messages to and from protobuf, and validates them so that a faulty peer cannot break the core.
 
-Each `..._to_pb` adds the cluster id; each `..._from_pb` raises `InvalidRequest` for what no correct peer sends.
-An empty directory id on the wire stands for a voter whose disk is not known yet.
+Each `..._to_pb` adds the cluster ID. Each `..._from_pb` raises `InvalidRequest` for a message that no correct peer
+sends. An empty directory ID on the wire means that the voter's disk is not known yet.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
-"""Protobuf <-> metadata records: entries of the metadata log, and snapshots of it.
+"""Converts the entries and snapshots of the metadata log to and from protobuf.
 
-One entry is one `MetadataBatch`, whose version is the cluster's feature level. One above `FEATURE_LEVEL_MAX`, an
-unknown record or garbage is refused with `UnsupportedVersion` or `CorruptLog`: skipping what one cannot read would make
-this node's metadata differ from others.
-The absent leader is -1 on the wire and None above it.
+One entry is one `MetadataBatch`, whose version is the cluster's feature level. A version above `FEATURE_LEVEL_MAX`, an
+unknown record or invalid bytes raise `UnsupportedVersion` or `CorruptLog`, because skipping them would make this node's
+metadata differ from that of the others. "No leader" is -1 on the wire and None in the model.
 """
 
 from __future__ import annotations
@@ -159,7 +158,7 @@ def snapshot_from_pb(
 
 
 class SnapshotReader:
-    """Makes an image of a snapshot that comes in pieces; `add` each in order, then `finish`."""
+    """Builds an image from a snapshot that arrives in pieces. Call `add` for each piece in order, then `finish`."""
 
     def __init__(self, *, feature_level_max: int = FEATURE_LEVEL_MAX) -> None:
         self._feature_level_max = feature_level_max

@@ -1,11 +1,11 @@
-"""What travels on a replica stream: protobuf, and two messages of fixed fields, for what every single batch costs.
+"""The messages of a replica stream: protobuf, and two fixed-layout messages that reduce the cost per batch.
 
     data      0 u8 | partition count u16 | for each: handle u32 | high watermark, log start, log end i64
                                                      | size u32 | that many bytes of stamped record batches
     reports   0 u8 | credit in bytes u32 | for each partition: handle u32 | reported offset, log end, log start i64
 
-All integers are big-endian. No protobuf message begins with a zero byte, so each says by itself what it is. A side
-sends these forms only to a peer that said `reads_fixed_fields`; earlier versions never do.
+All integers are big-endian. No protobuf message starts with a zero byte, so the first byte identifies the format. These
+forms are sent only to a peer that has set `reads_fixed_fields`, which earlier versions never do.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ Progress = tuple[int, int, int, int]
 
 
 class Reports(NamedTuple):
-    """What a follower holds, and how much more the leader may send."""
+    """A follower's offsets, and the additional credit that it grants to the leader."""
 
     partitions: list[Progress]
     credit_bytes: int
@@ -97,7 +97,7 @@ def decode_reports(payload: Buffer) -> Reports:
 
 
 def news_to_pb(news: PartitionNews) -> pb.PartitionData:
-    """The same for a follower of an earlier version."""
+    """Build the protobuf form, for a follower of an earlier version."""
     handle, batches, high_watermark, log_start_offset, log_end_offset = news
     return pb.PartitionData(
         handle=handle,

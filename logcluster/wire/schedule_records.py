@@ -1,9 +1,9 @@
-"""Bytes of the schedule coordinator's records. What waits stands in order of time, behind what every leader reads.
+"""Encodes the schedule coordinator's records. Pending records sort by time, after the keys that every leader loads.
 
 "g" timeline 0x00 "A" "C"      counts
-"g" timeline 0x00 "A" "F"      the batch on its way
-"g" timeline 0x00 "E" key      how a record ended
-"g" timeline 0x00 "S" key      a record that waits
+"g" timeline 0x00 "A" "F"      the batch in flight
+"g" timeline 0x00 "E" key      the outcome of a record
+"g" timeline 0x00 "S" key      a pending record
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ AnyMessage = TypeVar("AnyMessage", bound=Message)
 
 
 class ScheduleRecordCodec(RecordCodec[TimelineRecord]):
-    """Records of timelines."""
+    """Encodes and decodes the records of timelines."""
 
     def encode(self, record: TimelineRecord) -> tuple[bytes, bytes | None]:
         """Key and value; the value is None for a record that removes its key."""

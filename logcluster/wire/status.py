@@ -1,9 +1,9 @@
-"""The one table from errors to status codes, and the way back; the same on every carrier.
+"""Maps errors to status codes and back, in the same way on every transport.
 
-An error travels as `google.rpc.Status` in the trailing metadata key `grpc-status-details-bin`, with one
-`ErrorInfo` (reason = class name, domain `logcluster`, metadata = code, flags, hint and facts). Without details a
-status speaks only for the transport: `definite` is then claimed only where the request certainly was not sent.
-Errors of one item of a request travel in the body as `ErrorDetail`.
+An error is sent as `google.rpc.Status` in the trailing metadata key `grpc-status-details-bin`, with one `ErrorInfo`
+(reason = class name, domain `logcluster`, metadata = code, flags, hint and facts). A status without details describes
+only the transport; its error is `definite` only if the request was certainly not sent. The error of a single item of a
+request is sent in the body as `ErrorDetail`.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ AUTHENTICATION_CODES: Final = frozenset({33, 34, 58})
 
 
 class CallNotSentError(grpc.aio.AioRpcError):
-    """A call that failed before a byte of it left this process; raised by our own carriers."""
+    """A call that failed before any of its bytes left this process. The project's own transports raise it."""
 
     def __init__(
         self,

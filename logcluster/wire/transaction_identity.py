@@ -1,4 +1,4 @@
-"""Which transaction a message speaks of, and how it ends."""
+"""Converts transaction identities and outcomes to and from protobuf."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""Bytes of the transaction coordinator's records: keys that sort by transactional id, and protobuf values.
+"""Encodes the transaction coordinator's records: keys that sort by transactional ID, and protobuf values.
 
-    "g" id 0x00 kind       kind: I who uses the id, O its open transaction,
-                                   P a prepared transaction, C the records that wait for a decision about it
+    "g" id 0x00 kind       kind: I the producer that uses the ID, O its open transaction,
+                                   P a prepared transaction, C the records that wait for its decision
 
-Kinds that a later version adds are left out when they are read.
+Kinds added by a later version are skipped on reading.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ AnyMessage = TypeVar("AnyMessage", bound=Message)
 
 
 class TransactionRecordCodec(RecordCodec[TransactionRecord]):
-    """Records of transactional ids."""
+    """Encodes and decodes the records of transactional IDs."""
 
     def encode(self, record: TransactionRecord) -> tuple[bytes, bytes | None]:
         """Key and value; the value is None for a record that removes its key."""

@@ -231,7 +231,7 @@ async def test_who_only_says_that_it_is_a_node_takes_no_place_of_one(is_let_in: 
     endpoint = Endpoint("127.0.0.1", await server.start("127.0.0.1", 0))
     async with LaneChannel(endpoint, clock=CLOCK, options=LaneOptions(is_node=True)) as channel:
         await echo_pb2_grpc.EchoServiceStub(channel).Unary(EchoRequest(), timeout=10)
-        assert server.places.clients == (0 if is_let_in else 1)
+        assert server.slots.clients == (0 if is_let_in else 1)
     await server.stop(0)
 
 

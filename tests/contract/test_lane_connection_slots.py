@@ -59,7 +59,7 @@ def refusal(error: BaseException | None) -> errors.LogClusterError:
 async def test_a_client_without_a_place_is_told_so_and_may_come_again(
     lane: Carrier, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(channel_module, "NO_PLACE_PAUSE_MS", 0)
+    monkeypatch.setattr(channel_module, "CONNECTION_LIMIT_PAUSE_MS", 0)
     endpoint = await full_server(lane)
     late = lane.stub(endpoint)
     with caplog.at_level(logging.WARNING, "logcluster.rpc"):

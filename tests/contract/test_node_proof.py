@@ -80,4 +80,4 @@ async def test_only_who_knows_the_secret_takes_a_place_of_nodes(lane: Carrier) -
         with pytest.raises(errors.BrokerNotAvailable, match="connection limit of 1 reached"):
             await ask(lane, endpoint, *secrets)
     await ask(lane, endpoint, SECRET)
-    assert lane.servers[0].places.clients == 1
+    assert lane.servers[0].slots.clients == 1

@@ -1,1 +1,1 @@
-"""Who is calling: passwords, tokens and certificates, for every listener."""
+"""Authentication with passwords, tokens and certificates, for every listener."""

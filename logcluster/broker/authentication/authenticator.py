@@ -1,8 +1,8 @@
-"""Who is calling: one judge of passwords and tokens, for all listeners of a node.
+"""Verifies passwords and tokens for all listeners of a node.
 
-What a user is verified with stands in the metadata. A wrong password and an unknown user cost the same, and are
-answered the same. SCRAM takes the server some 0.1 ms; a password that is sent as it is (PLAIN, Basic) takes thousands
-of rounds of hashing, which happen on another thread, for each address one after the other.
+The users' verifiers are stored in the metadata. A wrong password and an unknown user take the same time and get the
+same response. SCRAM costs the server about 0.1 ms. A plaintext password (PLAIN, Basic) needs thousands of hash
+iterations, which run on another thread, one at a time per client address.
 """
 
 from __future__ import annotations
@@ -43,15 +43,15 @@ WAITING_PER_ADDRESS_MAX: Final = 100
 
 
 class Authenticator:
-    """Judges for one node.
+    """Authenticates the callers of one node.
 
     Args:
-        rights: what the metadata say now; None while this node does not know them.
-        random_id: 16 bytes that nobody can guess.
-        worker: derives keys from passwords; not the one that syncs files, or callers could hold that up.
-        cluster_id: of all nodes that share the secrets.
-        node_secrets: who knows one of them is a node of this cluster; more than one while they change.
-        tokens: None: no token opens.
+        rights: returns the current users and ACLs, or None while this node has not loaded them.
+        random_id: returns 16 unpredictable bytes.
+        worker: derives keys from passwords. It must not be the executor that syncs files, or callers could delay syncs.
+        cluster_id: the cluster whose nodes share the secrets.
+        node_secrets: a caller that has one of these is trusted as a node. There are several during a rotation.
+        tokens: verifies bearer tokens; None rejects all tokens.
     """
 
     def __init__(
@@ -339,7 +339,7 @@ class Authenticator:
 
 
 class _Line:
-    """Those who wait at one address."""
+    """The password checks that are waiting for one address."""
 
     __slots__ = ("lock", "waiting")
 

@@ -1,4 +1,4 @@
-"""SASL on the server's side: what each mechanism makes of a client's messages."""
+"""The server side of the SASL mechanisms."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ MESSAGE_SIZE_BYTES_MAX: Final = 2_048
 
 
 class Verifiers(NamedTuple):
-    """With what somebody's proof is compared."""
+    """The stored credentials that a client's proof is compared with."""
 
     identity: Identity
     """Who it is, if the proof is right."""

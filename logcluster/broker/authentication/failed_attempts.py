@@ -1,7 +1,7 @@
-"""How often somebody may fail to prove who he is: passwords cannot be guessed by trying.
+"""Limits the rate of failed authentication attempts, so that passwords cannot be guessed by brute force.
 
-Only failures count, for each address, so that any number of clients may come in from one. Who has come in from there
-before has a count of his own: a neighbour who fails all the time does not keep him out.
+Only failures count, per address, so any number of clients may connect from one address. A user who has authenticated
+from an address before has a separate count, so that another client at that address cannot lock the user out.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ ADDRESSES_MAX: Final = 10_000
 
 
 class FailedAttempts:
-    """Counts for one node; the time is monotonic, in milliseconds."""
+    """The failure counts of one node. Times are monotonic, in milliseconds."""
 
     def __init__(self) -> None:
         self._strangers: OrderedDict[str, _Count] = OrderedDict()
@@ -52,7 +52,7 @@ class FailedAttempts:
 
 
 class _Count:
-    """Failures that are not forgiven yet."""
+    """The failures that have not expired yet."""
 
     __slots__ = ("_failures", "_now_ms")
 

@@ -1,4 +1,4 @@
-"""Failed authentications, counted, and told in the log so seldom that nobody can flood it."""
+"""Counts failed authentication attempts, and logs them at a limited rate so that they cannot flood the log."""
 
 from __future__ import annotations
 
@@ -10,40 +10,40 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.log_rate_limit import KeyedLogRateLimit
 
-TOLD_INTERVAL_MS: Final = 60_000
+LOG_INTERVAL_MS: Final = 60_000
 """So often for each address."""
-TOLD_PER_INTERVAL_MAX: Final = 60
+LOG_PER_INTERVAL_MAX: Final = 60
 """For all addresses together."""
 
 log = get_logger("authentication")
 
 
 class FailureLog:
-    """Of one node."""
+    """Counts and logs the failed authentication attempts of one node."""
 
     def __init__(self, clock: Clock) -> None:
         self.totals: Counter[str] = Counter()
         """Since the start, by listener."""
-        self._seldom = KeyedLogRateLimit(clock, TOLD_INTERVAL_MS, per_interval_max=TOLD_PER_INTERVAL_MAX)
+        self._rate_limit = KeyedLogRateLimit(clock, LOG_INTERVAL_MS, per_interval_max=LOG_PER_INTERVAL_MAX)
 
     def failed(self, peer: Peer, user: str, reason: str) -> None:
-        """An attempt proved nothing.
+        """Count and log a failed attempt.
 
         Args:
-            user: empty if there is none of the name.
+            user: empty if no such user exists.
         """
         self.totals[peer.listener] += 1
-        if self._seldom.is_due(peer.address):
+        if self._rate_limit.is_due(peer.address):
             log.warning(
                 "authentication_failed",
                 listener=peer.listener,
                 address=peer.address,
                 user=user,
                 reason=reason,
-                untold=self._seldom.take_untold(),
+                untold=self._rate_limit.take_untold(),
             )
 
     def refused(self, peer: Peer) -> None:
-        """An attempt was not looked at, because too many failed before."""
+        """Count an attempt that was rejected unchecked because too many earlier ones failed."""
         self.totals[peer.listener] += 1
-        self._seldom.skip()
+        self._rate_limit.skip()

@@ -1,4 +1,4 @@
-"""What listeners and authentication tell one another."""
+"""The types that listeners and the authenticator exchange."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import NamedTuple, Protocol
 
 
 class Peer(NamedTuple):
-    """Where somebody who wants to come in comes from."""
+    """The connection of a client that is authenticating."""
 
     listener: str
     """As in `Caller`."""
@@ -17,7 +17,7 @@ class Peer(NamedTuple):
 
 
 class Identity(NamedTuple):
-    """Who somebody proved to be."""
+    """The identity that a client has authenticated as."""
 
     principal: str
     roles: tuple[str, ...] = ()
@@ -33,7 +33,7 @@ class Identity(NamedTuple):
 
 
 class Challenge(NamedTuple):
-    """What a mechanism answers to a message."""
+    """A mechanism's response to a client message."""
 
     message: bytes
     identity: Identity | None
@@ -41,7 +41,7 @@ class Challenge(NamedTuple):
 
 
 class Exchange(Protocol):
-    """One authentication under way, by one SASL mechanism."""
+    """One authentication in progress, with one SASL mechanism."""
 
     async def answer(self, message: bytes) -> Challenge:
         """Take the client's next message.
@@ -54,7 +54,7 @@ class Exchange(Protocol):
 
 
 class TokenVerifier(Protocol):
-    """Judges bearer tokens."""
+    """Verifies bearer tokens."""
 
     async def verify(self, token: str) -> Identity:
         """Whom a token stands for.

@@ -1,8 +1,8 @@
-"""The keys of an issuer of tokens (JWKS, RFC 7517): read from a file, or asked for at a URL, and kept.
+"""Loads and caches the keys of a token issuer (JWKS, RFC 7517), from a file or a URL.
 
-They are asked for again when they are old, and when a token names one that is not among them: issuers change their keys
-without notice. Bad tokens name such keys, too, so that happens once in a while only, for all who wait together. While
-the issuer cannot be reached, the keys of before go on.
+The keys are reloaded when they are old, and when a token names an unknown key, because issuers rotate keys without
+notice. Invalid tokens also name unknown keys, so such reloads are rate-limited and shared by all waiting callers. While
+the issuer is unreachable, the previous keys stay in use.
 """
 
 from __future__ import annotations
@@ -182,12 +182,12 @@ def _fetch(url: str) -> bytes:
 
 
 class IssuerKeys:
-    """Keeps the keys; `async with` renews them.
+    """Caches an issuer's keys. Inside `async with`, it refreshes them.
 
     Args:
-        read: gets them, or raises InvalidConfig; blocking.
-        worker: runs it; nothing that others wait for.
-        known: those to begin with.
+        read: loads the keys or raises InvalidConfig; it blocks.
+        worker: runs `read`; no other work should depend on it.
+        known: the initial keys.
     """
 
     def __init__(

@@ -1,6 +1,6 @@
-"""What somebody who has proved who it is gets for calls that have no connection of their own: a signed statement.
+"""Signed session tokens, which authenticated callers use for calls that have no connection of their own.
 
-It says all that the broker wants to know, so that nothing has to be remembered, and a flood of them fills nothing.
+A token contains everything that the broker needs, so the broker stores nothing and many sessions cost no memory.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ _SIGNATURE_SIZE_BYTES: Final = 32
 
 
 class SessionTokens:
-    """Makes and reads them.
+    """Creates and verifies session tokens.
 
     Args:
-        key: who knows it can pass for anybody.
+        key: the signing key. Anyone who has it can impersonate any user.
     """
 
     def __init__(self, key: bytes) -> None:

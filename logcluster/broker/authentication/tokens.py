@@ -1,7 +1,7 @@
-"""Bearer tokens of an OpenID Connect issuer (JWT, RFC 7519): who somebody is, and in which roles.
+"""Verifies the bearer tokens of an OpenID Connect issuer (JWT, RFC 7519), and extracts the user and the roles.
 
-A token is good for this cluster if the issuer has signed it, for this audience, and it has begun and not ended. What is
-wrong with it is found without asking the issuer, as far as possible.
+A token is valid if the issuer signed it for this audience and the current time is within its validity period. Where
+possible, an invalid token is rejected without contacting the issuer.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ _SIGNED_BY: Final = frozenset[str]().union(*ALGORITHMS.values())
 
 
 class OidcTokens:
-    """Judges tokens as `security.oidc_*` says; `async with` keeps the issuer's keys up to date.
+    """Verifies tokens according to `security.oidc_*`. Inside `async with`, it keeps the issuer's keys current.
 
     Args:
-        disk: of the node; what blocks runs on a thread of its own where there are threads.
+        disk: the node's executor. Outside the simulator, blocking work runs on a separate thread instead.
 
     Raises:
-        InvalidConfig: the keys are in a file, and it cannot be used. An issuer may be away when a node starts.
+        InvalidConfig: the key file cannot be used. An unreachable issuer does not prevent startup.
     """
 
     def __init__(self, security: SecuritySection, *, clock: Clock, disk: DiskExecutor) -> None:

@@ -131,7 +131,7 @@ class Rechecks:
             self._waits_ms[key] = min(2 * self._waits_ms[key], RECHECK_MS_MAX)
 
     async def _recheck(self, key: TopicIdPartition) -> None:
-        look = self._log_manager.prepare_second_look(key)
+        look = self._log_manager.prepare_recheck(key)
         if look is not None:
             try:
                 log = await self._disk.run(look.run)

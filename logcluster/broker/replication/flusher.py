@@ -25,7 +25,7 @@ from logcluster.runtime.clock import perf_counter_ns
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.scope import TaskScope
-from logcluster.storage.log_flush import PendingFlush, run_together
+from logcluster.storage.log_flush import PendingFlush, run_batched
 
 NO_ROOM_PAUSE_MS: Final = 200
 """Before a flush is tried again that found no room for the files beside the log."""
@@ -220,7 +220,7 @@ class Flusher:
 
         def run() -> None:
             try:
-                run_together([pending for _, pending in group])
+                run_batched([pending for _, pending in group])
             except StorageFailure as error:
                 failures.append(error)
 

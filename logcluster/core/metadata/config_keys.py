@@ -1,6 +1,6 @@
-"""What settings kept in the metadata log have in common: how they read, and what is wrong with a value.
+"""Parsing and validation for the settings that are stored in the metadata log.
 
-Those of topics are in `topic_config`, those of groups in `group_config`.
+`topic_config` defines those of topics, and `group_config` those of groups.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Parser(Generic[Value_co]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigKey:
-    """One setting: how it reads, its default as text, and what it means."""
+    """One setting: its name, default, parser and description."""
 
     name: str
     default: str

@@ -1,7 +1,7 @@
-"""Settings of groups: how their queues deliver, and what becomes of records that fail; Kafka's names where it has them.
+"""Group settings: how a group's queues deliver records and handle failures. The names follow Kafka's where possible.
 
-As with topics, overrides are stored as text and checked before they enter the log. A group has settings before it has
-workers, and keeps them when those are gone.
+As with topics, overrides are stored as text and validated before they enter the log. A group can have settings before
+it has workers, and keeps them after the workers leave.
 """
 
 from __future__ import annotations

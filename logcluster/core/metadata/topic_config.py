@@ -1,7 +1,7 @@
-"""Topic settings: names, ranges, defaults and meaning; Kafka's names where Kafka has them.
+"""Topic settings: names, ranges, defaults and descriptions. The names are Kafka's where Kafka has the setting.
 
-What is stored in the metadata log are overrides as text; `TopicConfig` is their parsed form. A value that
-does not parse never enters the log, because the controller validates before it proposes.
+The metadata log stores overrides as text, and `TopicConfig` is their parsed form. The controller validates a value
+before it proposes it, so an invalid value never enters the log.
 """
 
 from __future__ import annotations

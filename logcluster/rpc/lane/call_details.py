@@ -1,4 +1,4 @@
-"""What gRPC's generated code is told of a call when it looks for who answers it."""
+"""The call details that gRPC's generated code uses to look up a handler."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""The caller's view of a call on the lane: behaves like the call objects of `grpc.aio`.
+"""The client side of a call on the lane. It behaves like the call objects of `grpc.aio`.
 
-A call ends once, in `finish`; from then on its status is known. Awaiting or reading a call that ended with another
-status than OK raises `grpc.aio.AioRpcError`; one that was cancelled here raises `CancelledError`. Cancelling a task
-that awaits a call cancels the call.
+A call completes once, in `finish`, which sets its status. Awaiting or reading a call whose status is not OK raises
+`grpc.aio.AioRpcError`; a call that was cancelled locally raises `CancelledError`. Cancelling a task that awaits a call
+cancels the call.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ DoneCallback = Callable[[Any], None]
 
 
 class ClientCall(MessageStream):
-    """State of one call on the caller's side; the four shapes below add their ways of reading and writing."""
+    """The client-side state of one call. The four call types below add their methods for reading and writing."""
 
     __slots__ = ("_callbacks", "_channel", "_code", "_deserialize", "_details", "_done_waiter", "_error",
                  "_initial_metadata", "_is_refused", "_not_sent", "_serialize",
@@ -248,7 +248,7 @@ class ClientCall(MessageStream):
 
 
 class _Vigil:
-    """Ends a call whose peer has fallen silent."""
+    """Aborts a call whose peer has stopped responding."""
 
     __slots__ = ("_answer_s", "_call", "_from", "_loop", "_patience_s", "_timer")
 
@@ -288,7 +288,7 @@ class _Vigil:
 
 
 class UnaryAnswer(ClientCall):
-    """A call that is awaited for one answer."""
+    """A call that is awaited for one response."""
 
     __slots__ = ("_response", "_waiter")
 
@@ -460,24 +460,24 @@ class StreamRequest(ClientCall):
 
 
 class UnaryUnaryCall(UnaryAnswer):
-    """One request, one answer."""
+    """One request, one response."""
 
     __slots__ = ()
 
 
 class UnaryStreamCall(StreamAnswer):
-    """One request, many answers."""
+    """One request, a stream of responses."""
 
     __slots__ = ()
 
 
 class StreamUnaryCall(StreamRequest, UnaryAnswer):
-    """Many requests, one answer."""
+    """A stream of requests, one response."""
 
     __slots__ = ()
 
 
 class StreamStreamCall(StreamRequest, StreamAnswer):
-    """Many requests, many answers."""
+    """A stream of requests, a stream of responses."""
 
     __slots__ = ()

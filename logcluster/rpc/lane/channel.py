@@ -1,8 +1,8 @@
-"""The caller's side of the lane: a channel that the generated stubs take in place of a grpc.aio one.
+"""The client side of the lane: a channel that generated stubs accept in place of a grpc.aio channel.
 
-A channel has at most one connection that takes new calls. It connects on the first call and again on a later call
-after a drop; calls made meanwhile wait for the attempt and share its outcome. A call that cannot be sent fails at
-once with UNAVAILABLE, as `CallNotSentError`, unless it was made with `wait_for_ready=True`.
+A channel has at most one connection that accepts new calls. It connects on the first call, and reconnects on the next
+call after a disconnect. Calls made in the meantime wait for the attempt and share its outcome. A call that cannot be
+sent fails immediately with UNAVAILABLE, as `CallNotSentError`, unless it was made with `wait_for_ready=True`.
 """
 
 from __future__ import annotations
@@ -46,8 +46,8 @@ __all__ = ["LaneChannel", "is_connection_refused"]
 StatusCode = grpc.StatusCode
 DisconnectCallback = Callable[[Exception | None], None]
 RETRY_CONNECT_MS: Final = 100
-NO_PLACE_PAUSE_MS: Final = 1_000
-"""A server that had no place for a client is left alone for so long: thousands may want one."""
+CONNECTION_LIMIT_PAUSE_MS: Final = 1_000
+"""How long a client waits after a server reported its connection limit; thousands may be waiting."""
 RENEW_AFTER: Final = 0.8
 """Of a session's lifetime."""
 RENEW_MS_MIN: Final = 100
@@ -68,15 +68,15 @@ class _PendingCall:
 
 
 class LaneChannel:
-    """One peer, reached over the lane. Not safe across threads or loops.
+    """A lane channel to one peer. It must not be shared between threads or event loops.
 
     Args:
-        endpoint: where the peer's lane listens.
-        ssl: context of the client side, or what gives the one for the next connection; None for plain TCP.
-        connect_timeout_ms: bound of one attempt, TCP, TLS and preface together.
-        on_disconnect: told when an established connection has ended: with the reason, or None if this side closed.
-        network: TCP by default; the simulator gives its own.
-        identity: with what this side proves on each connection who it is, before any call; None: it does not.
+        endpoint: the address of the peer's lane port.
+        ssl: the client context, or a function that returns it for each connection; None for plain TCP.
+        connect_timeout_ms: the timeout of one attempt, including TCP, TLS and the preface.
+        on_disconnect: called when an established connection closes, with the reason, or None if this side closed it.
+        network: TCP by default; the simulator provides its own.
+        identity: the credentials that authenticate each connection before any call; None for anonymous connections.
     """
 
     decode_errors = (DecodeError, ValueError, TypeError)
@@ -110,7 +110,7 @@ class LaneChannel:
         self._pending_id = 0
         self._connecting: asyncio.Task[None] | None = None
         self._refusal: frames.Buffer = b""
-        """With which status a server without a place has refused, and until when (loop time) nobody asks again."""
+        """The status of a refusal at the connection limit, and the loop time of the next attempt."""
         self._refused_until = 0.0
         self._is_closed = False
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -445,7 +445,7 @@ class LaneChannel:
             code, details, trailing = error.code(), error.details() or "", tuple(error.trailing_metadata() or ())
         if code is StatusCode.UNAUTHENTICATED:
             self._refusal = frames.encode_status(code.value[0], details, frames.encode_metadata(trailing))
-            self._refused_until = self.loop_time() + NO_PLACE_PAUSE_MS / 1000
+            self._refused_until = self.loop_time() + CONNECTION_LIMIT_PAUSE_MS / 1000
         is_final = code in (StatusCode.UNAUTHENTICATED, StatusCode.INVALID_ARGUMENT)
         self._end_waiting(code, details, trailing, all_of_them=is_final)
 
@@ -454,7 +454,7 @@ class LaneChannel:
             self._connection = None
         if connection.refusal is not None and not self.options.is_node:
             self._refusal = connection.refusal
-            self._refused_until = self.loop_time() + NO_PLACE_PAUSE_MS / 1000
+            self._refused_until = self.loop_time() + CONNECTION_LIMIT_PAUSE_MS / 1000
         if connection in self._connections:
             del self._connections[connection]
             if self._on_disconnect is not None:

@@ -1,4 +1,4 @@
-"""The caller's end of one lane connection: opens calls and hands them their frames."""
+"""The client end of one lane connection. It opens calls and dispatches their frames."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ class ClientConnection(LaneConnection[ClientCall]):
         super().__init__(options=options, is_server=False)
         self.ready: asyncio.Future[None] = self.loop.create_future()
         self.is_draining = False
-        self.has_no_place = False
+        self.is_over_limit = False
         self.refusal: frames.Buffer | None = None
-        """The status of a call for which there was no place."""
+        """The status of a call that was refused at the connection limit."""
         self._on_end = on_end
         self._method_ids: dict[str, int] = {}
         self._last_call_id = 0
@@ -123,7 +123,7 @@ class ClientConnection(LaneConnection[ClientCall]):
         elif kind == frames.GOAWAY:
             probe("lane.connection.told_to_go_away")
             self.is_draining = True
-            self.has_no_place = payload == frames.NO_PLACE
+            self.is_over_limit = payload == frames.CONNECTION_LIMIT
         elif kind in _CALL_FRAMES:
             # A call that has ended here is unknown; what still comes for it is dropped.
             call = self.calls.get(call_id)
@@ -137,7 +137,7 @@ class ClientConnection(LaneConnection[ClientCall]):
     def _on_rare_frame(self, kind: int, call: ClientCall, payload: frames.Buffer) -> None:
         if kind == frames.STATUS:
             del self.calls[call.call_id]
-            if self.has_no_place:
+            if self.is_over_limit:
                 self.refusal = payload
             call.on_status(payload)
         elif kind == frames.CREDIT:

@@ -1,12 +1,12 @@
-"""One lane connection, either side: preface, frames in and out, deadlines, keepalive, back-pressure.
+"""One lane connection on either side: preface, frames, deadlines, keepalive and backpressure.
 
-Writes are collected and handed to the transport once per loop turn (`TurnEnd`). All open calls of a connection share
-one deadline timer: it is armed at the earliest deadline seen, and when it fires the open calls are looked through, so
-that a call that ends in time costs nothing. While the transport cannot take more, this side stops reading if it is
-the server (otherwise a caller who does not read its answers would fill our memory); the client always reads, so the
-two cannot wait for each other.
+Writes are collected and passed to the transport once per turn of the event loop (`TurnEnd`). All open calls of a
+connection share one deadline timer. It is set to the earliest deadline seen, and scans the open calls when it fires, so
+a call that completes in time costs nothing. While the transport's buffer is full, a server stops reading; otherwise a
+client that does not read its responses would exhaust the server's memory. A client always reads, so the two cannot
+deadlock.
 
-`ClientConnection` and `ServerConnection` (in `client_connection` and `server`) say what the frames of calls mean.
+`ClientConnection` and `ServerConnection` interpret the frames of calls.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ TURN_SIZE_BYTES_MAX: Final = 128 * 1024
 
 
 class OpenCall(Protocol):
-    """What the connection itself needs of a call."""
+    """The part of a call that the connection itself uses."""
 
     deadline: float | None
     """Loop time after which the call is over."""
@@ -52,7 +52,7 @@ class OpenCall(Protocol):
 
 
 class LateWriter(Protocol):
-    """Somebody who writes just before the connection does."""
+    """An object that writes its frames just before the connection flushes."""
 
     def fill_now(self) -> None:
         """Say what there is to say."""
@@ -68,7 +68,7 @@ def next_turn() -> Generator[None, None, None]:
 
 
 class DeadlineWatch(Generic[CallType]):
-    """Ends the calls of a table when their deadlines pass; one timer for all of them."""
+    """Expires the calls of a table at their deadlines, with one timer for all of them."""
 
     __slots__ = ("_calls", "_loop", "_timer", "armed_for")
 
@@ -138,7 +138,7 @@ def write_parts(transport: asyncio.Transport, parts: Iterable[bytes | bytearray 
 
 
 class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
-    """Base of both sides. Made by a network; not reusable."""
+    """The base class of both sides. A network creates it; it cannot be reused."""
 
     def __init__(self, *, options: LaneOptions, is_server: bool) -> None:
         self.loop = asyncio.get_running_loop()

@@ -1,8 +1,9 @@
-"""Who may stay on a lane port: clients within their bound, other nodes of the cluster within one of their own.
+"""The connection limits of a lane port: one for clients, and a separate one for the other nodes of the cluster.
 
-A node says what it is right after the preface; one of the first release does not, but asks for what only nodes ask for.
-So nobody can be judged before the first call. A newcomer takes a client's place if there is one; otherwise it waits for
-its first call without a place, among few: beyond them, who has waited longest goes.
+A node identifies itself right after the preface. A node of the first release does not, and is recognized when it calls
+an internal method. A connection therefore cannot be classified before its first call. A new connection takes a client
+slot if one is free. Otherwise it waits for its first call without a slot; if too many are waiting, the oldest is
+closed.
 """
 
 from __future__ import annotations
@@ -13,79 +14,80 @@ from typing import Final, Generic, TypeVar
 from logcluster.model.errors import BrokerNotAvailable
 
 NEWCOMERS_MAX: Final = 512
-"""Everybody calls within a round trip of being let in, so that more at once are a flood."""
+"""A client makes its first call within one round trip, so more waiting connections indicate a flood."""
 NODES_ONLY: Final = "/logcluster.internal."
-"""How the methods begin that only nodes call; also asked for as such, when a peer says that it is one."""
+"""The prefix of the internal methods. It is also authorized by itself when a peer claims to be a node."""
 PROOF: Final = "/logcluster.v1.AuthenticationService/"
-"""How the methods begin by which a peer says who it is: it may turn out to be a node, so its next call decides."""
+"""The prefix of the authentication methods. The peer may turn out to be a node, so its next call decides."""
 
-Guest = TypeVar("Guest", bound=Hashable)
+Connection = TypeVar("Connection", bound=Hashable)
 
 
-class ConnectionSlots(Generic[Guest]):
-    """The places of one server.
+class ConnectionSlots(Generic[Connection]):
+    """The connection slots of one server.
 
     Args:
-        clients_max: connections of clients; the next one is refused at its first call.
-        nodes_max: connections of nodes that have places of their own; others have those of clients. Whoever reaches the
-            port can claim to be a node, so these are bounded, too.
+        clients_max: the limit of client connections. A further one is refused at its first call.
+        nodes_max: the number of slots reserved for nodes; further nodes use client slots. Any peer can claim to be a
+        node,
+            so these slots are limited too.
     """
 
     def __init__(self, *, clients_max: int, nodes_max: int) -> None:
         self.clients_max = clients_max
         self.refused_total = 0
         self._nodes_max = nodes_max
-        self._clients: dict[Guest, None] = {}
-        self._nodes: dict[Guest, None] = {}
-        self._newcomers: dict[Guest, None] = {}
+        self._clients: dict[Connection, None] = {}
+        self._nodes: dict[Connection, None] = {}
+        self._newcomers: dict[Connection, None] = {}
 
     @property
     def clients(self) -> int:
-        """Places of clients that are taken."""
+        """The number of client slots in use."""
         return len(self._clients)
 
-    def arrived(self, guest: Guest) -> Guest | None:
-        """Take note of a connection; returns another one that has to go for it."""
+    def arrived(self, connection: Connection) -> Connection | None:
+        """Register a new connection. Returns another connection that must be closed for it, if any."""
         if len(self._clients) < self.clients_max:
-            self._clients[guest] = None
+            self._clients[connection] = None
             return None
-        self._newcomers[guest] = None
+        self._newcomers[connection] = None
         if len(self._newcomers) <= NEWCOMERS_MAX:
             return None
         self.refused_total += 1
         return next(iter(self._newcomers))
 
-    def is_node(self, guest: Guest) -> None:
-        """The guest says so."""
-        if guest not in self._nodes and len(self._nodes) < self._nodes_max:
-            self.left(guest)
-            self._nodes[guest] = None
+    def is_node(self, connection: Connection) -> None:
+        """Give a node slot, if one is free, to a connection that claims to be a node."""
+        if connection not in self._nodes and len(self._nodes) < self._nodes_max:
+            self.left(connection)
+            self._nodes[connection] = None
 
-    def has_node_place(self, guest: Guest) -> bool:
-        """Whether the guest counts as a node."""
-        return guest in self._nodes
+    def has_node_slot(self, connection: Connection) -> bool:
+        """Whether the connection counts as a node."""
+        return connection in self._nodes
 
-    def admits(self, guest: Guest, method: str) -> bool:
-        """May the guest stay, now that it calls `method`? To be asked no more after a refusal."""
+    def admits(self, connection: Connection, method: str) -> bool:
+        """Return whether a connection that calls `method` may stay. Do not call it again after a refusal."""
         if method.startswith(NODES_ONLY):
-            self.is_node(guest)
-        if guest not in self._newcomers or method.startswith(PROOF):
+            self.is_node(connection)
+        if connection not in self._newcomers or method.startswith(PROOF):
             return True
         if len(self._clients) >= self.clients_max:
             self.refused_total += 1
             return False
-        self.left(guest)
-        self._clients[guest] = None
+        self.left(connection)
+        self._clients[connection] = None
         return True
 
-    def left(self, guest: Guest) -> None:
-        """The connection is gone."""
-        for places in (self._clients, self._nodes, self._newcomers):
-            places.pop(guest, None)
+    def left(self, connection: Connection) -> None:
+        """Release the slot of a closed connection."""
+        for slots in (self._clients, self._nodes, self._newcomers):
+            slots.pop(connection, None)
 
 
-def no_place(name: str, connections_max: int) -> BrokerNotAvailable:
-    """Whoever gets it asks another broker; clients of the first release do so, too."""
+def connection_limit_error(name: str, connections_max: int) -> BrokerNotAvailable:
+    """Build the refusal. Clients, including those of the first release, then try another broker."""
     return BrokerNotAvailable(
         f"{name} refused the connection: connection limit of {connections_max:,} reached",
         hint="close unused connections, or raise `listeners.connections_max`",

@@ -1,7 +1,7 @@
-"""One call on the serving side: runs the handler and is the context object that the handler sees.
+"""The server side of one call. It runs the handler and is the handler's context object.
 
-Behaves like `grpc.aio.ServicerContext`. The final status leaves exactly once; afterwards the call is inactive and
-nothing of it is sent, though its handler may still be on its way out.
+It behaves like `grpc.aio.ServicerContext`. The final status is sent exactly once. After that the call is inactive and
+sends nothing, although its handler may still be running.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class BoundMethod:
 
 
 class DirectCall:
-    """State of a unary call that runs without a task, and where its behaviour puts the answer."""
+    """The state of a unary call that runs without a task. Its handler delivers the response to this object."""
 
     __slots__ = ("_connection", "_method", "_started", "call_id", "deadline", "is_active")
 

@@ -57,7 +57,7 @@ FROM_NODE: Final = b"lanenode"
 SIGN_OF_LIFE: Final = b"lanelive"
 """A PONG with this content answers no PING: the server tells a client that waits that it is there."""
 
-NO_PLACE: Final = b"no place"
+CONNECTION_LIMIT: Final = b"no place"
 """A GOAWAY with this content: the server has as many clients as it takes. The status of each call says so, too."""
 
 HAS_NAME: Final = 1
@@ -85,11 +85,11 @@ Frame = tuple[int, int, Buffer]
 
 
 class FrameError(Exception):
-    """The peer broke the protocol; the connection cannot go on."""
+    """The peer violated the protocol, and the connection must be closed."""
 
 
 class VersionMismatch(FrameError):
-    """The peer speaks another version of the lane."""
+    """The peer uses another version of the lane protocol."""
 
     def __init__(self, peer_version: int) -> None:
         super().__init__(f"the peer uses lane protocol version {peer_version}, but this side uses version {VERSION}")
@@ -97,7 +97,7 @@ class VersionMismatch(FrameError):
 
 
 class TlsMismatch(FrameError):
-    """The peer speaks TLS where plain text was expected."""
+    """The peer uses TLS where plaintext was expected."""
 
 
 def encode_preface(*, stream_credit_bytes: int, frame_size_bytes_max: int) -> bytes:
@@ -253,7 +253,7 @@ def grown(buffer: bytearray, size_bytes: int) -> bytearray:
 
 
 class ReadSpace:
-    """Memory to read into, for any number of `FrameDecoder`s, one after the other."""
+    """A read buffer that any number of `FrameDecoder` objects use in turn."""
 
     __slots__ = ("user", "view")
 
@@ -264,15 +264,16 @@ class ReadSpace:
 
 
 class FrameDecoder:
-    """Turns received bytes into frames; the reader writes straight into the buffer this object hands out.
+    """Turns received bytes into frames. The reader writes directly into the buffer that this object provides.
 
-    Small frames are parsed in place and copied once, to `bytes`, which protobuf parses faster than views. A frame
-    from `LARGE_FRAME_SIZE_BYTES` on whose rest is still to come gets a buffer of its own, which the socket
-    fills; its payload is that `bytearray`.
+    Small frames are parsed in place and copied once, to `bytes`, which protobuf parses faster than views. An incomplete
+    frame of at least `LARGE_FRAME_SIZE_BYTES` gets its own buffer, which the socket fills; that `bytearray` is its
+    payload.
 
     Args:
-        space: where bytes are read to; one of its own by default. Several decoders may share it, if each hears what was
-            written to its `buffer()` before the next one is asked for its own.
+        space: the read buffer; by default the decoder has its own. Several decoders may share one, provided that each
+        is
+            notified of the bytes written to its `buffer()` before the next one is asked for a buffer.
     """
 
     __slots__ = ("_end", "_frame_size_bytes_max", "_head", "_large", "_large_kind", "_rest", "_skip_bytes", "_space",

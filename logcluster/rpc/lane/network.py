@@ -1,7 +1,7 @@
-"""Where lane connections come from: the port, and its TCP adapter. The simulator brings another.
+"""The interface that creates lane connections, and its TCP implementation. The simulator has another one.
 
-A network connects a protocol object to a peer and listens for peers; everything above works on asyncio
-transports and cannot tell TCP from the simulator's memory.
+A network connects a protocol object to a peer and listens for peers. The code above it uses asyncio transports and
+cannot distinguish TCP from the simulator.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ SHUTDOWN_TIMEOUT_S: Final = 2.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LaneOptions:
-    """Bounds of one side's connections; what the peer needs to know travels in the preface."""
+    """The limits of one side's connections. Those that the peer needs are sent in the preface."""
 
     stream_credit_bytes: int = limits.STREAM_CREDIT_BYTES
     frame_size_bytes_max: int = limits.FRAME_SIZE_BYTES_MAX
@@ -78,7 +78,7 @@ ConnectionType = TypeVar("ConnectionType", bound=LaneProtocol)
 
 
 class LaneNetwork(Protocol):
-    """Port: connections to and from peers."""
+    """The interface for connections to and from peers."""
 
     async def listen(
         self, factory: Callable[[], LaneProtocol], host: str, port: int, *, ssl_context: ssl.SSLContext | None
@@ -103,10 +103,9 @@ class LaneNetwork(Protocol):
 
 
 class SharedSpace:
-    """What all connections of an event loop read into, one after the other.
+    """The read buffer that all connections of an event loop use in turn.
 
-    The loop reads from a socket and hands over what was read in one step, so that an idle connection needs no buffer of
-    its own.
+    The loop reads from a socket and delivers the bytes in one step, so an idle connection needs no buffer of its own.
     """
 
     def __init__(self) -> None:

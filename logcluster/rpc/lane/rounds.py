@@ -1,4 +1,4 @@
-"""Visits to everybody who is here, one after the other within an interval, so that thousands never come at once."""
+"""Periodic checks of many connections, spread over the interval so that thousands never run at once."""
 
 from __future__ import annotations
 
@@ -7,35 +7,35 @@ from collections.abc import Callable, Hashable
 from typing import Final, Generic, TypeVar
 
 TURNS: Final = 20
-"""Parts of an interval; in each a part of the guests is visited."""
+"""Parts of an interval; in each a part of the members is visited."""
 
-Guest = TypeVar("Guest", bound=Hashable)
+Member = TypeVar("Member", bound=Hashable)
 
 
-class Rounds(Generic[Guest]):
-    """Calls `visit` with each guest once in every interval; with nobody there it does nothing."""
+class Rounds(Generic[Member]):
+    """Calls `visit` with each member once per interval. It is idle while it has no members."""
 
-    def __init__(self, interval_ms: int, visit: Callable[[Guest], None]) -> None:
+    def __init__(self, interval_ms: int, visit: Callable[[Member], None]) -> None:
         self._pause_s = interval_ms / 1000 / TURNS
         self._visit = visit
-        self._parts: list[dict[Guest, None]] = [{} for _ in range(TURNS)]
-        self._part_of: dict[Guest, dict[Guest, None]] = {}
+        self._parts: list[dict[Member, None]] = [{} for _ in range(TURNS)]
+        self._part_of: dict[Member, dict[Member, None]] = {}
         self._turn = 0
         self._timer: asyncio.TimerHandle | None = None
 
-    def add(self, guest: Guest) -> None:
+    def add(self, member: Member) -> None:
         """Visit this one, too."""
         part = min(self._parts, key=len)
-        part[guest] = None
-        self._part_of[guest] = part
+        part[member] = None
+        self._part_of[member] = part
         if self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(self._pause_s, self._go_on)
 
-    def remove(self, guest: Guest) -> None:
+    def remove(self, member: Member) -> None:
         """This one has left."""
-        part = self._part_of.pop(guest, None)
+        part = self._part_of.pop(member, None)
         if part is not None:
-            del part[guest]
+            del part[member]
         if not self._part_of and self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -43,5 +43,5 @@ class Rounds(Generic[Guest]):
     def _go_on(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(self._pause_s, self._go_on)
         self._turn = (self._turn + 1) % TURNS
-        for guest in list(self._parts[self._turn]):
-            self._visit(guest)
+        for member in list(self._parts[self._turn]):
+            self._visit(member)

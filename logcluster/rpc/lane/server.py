@@ -1,9 +1,9 @@
-"""The serving side of the lane: takes what the generated `add_…Servicer_to_server` functions register.
+"""The server side of the lane. It serves what the generated `add_…Servicer_to_server` functions register.
 
-Handlers run as tasks that the connection of their call owns: `calls` holds a call until its handler has ended, so the
-limit on open calls also bounds handlers that are slow to notice a cancellation. (A `TaskScope` costs 1.4 µs more per
-task; this registry does its duty here.) A handler is cancelled when its caller cancels, its connection ends, its
-deadline passes or the server's grace period is over.
+Handlers run as tasks that belong to the connection of their call. `calls` holds a call until its handler exits, so the
+limit on open calls also covers handlers that are slow to notice a cancellation. (This registry replaces a `TaskScope`,
+which costs 1.4 µs more per task.) A handler is cancelled when its caller cancels, its connection closes, its deadline
+passes or the server's grace period expires.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from logcluster.rpc.interceptors import (
 )
 from logcluster.rpc.lane import frames
 from logcluster.rpc.lane.call_details import CallDetails
-from logcluster.rpc.lane.connection_slots import ConnectionSlots, no_place
+from logcluster.rpc.lane.connection_slots import ConnectionSlots, connection_limit_error
 from logcluster.rpc.lane.context import BoundMethod
 from logcluster.rpc.lane.network import LaneNetwork, LaneOptions, Listener, TcpNetwork
 from logcluster.rpc.lane.rounds import Rounds
@@ -51,15 +51,16 @@ class LaneServer:
 
     Args:
         interceptors: outermost first, all of them inside the `Boundary`.
-        calls_max: calls open at once on one connection; the next is refused with RESOURCE_EXHAUSTED.
-        ssl: context of the server side, or None for plain TCP.
-        name: what a client that finds no place is told of whose they are.
+        calls_max: the limit of open calls per connection. A further call is rejected with RESOURCE_EXHAUSTED.
+        ssl: the server context, or None for plain TCP.
+        name: identifies the server in the error for a client that exceeds the connection limit.
         boundary: error mapping and limits; by default one with default limits.
-        connected: told the address of each client that connects; see `admission.Connected`.
-        guard: told the caller and the path before a connection's first call of a method; what it raises is the answer
-            to all of them.
-        network: TCP by default; the simulator gives its own.
-        certificates: what they say here.
+        connected: called with the address of each new client; see `admission.Connected`.
+        guard: called with the caller and the path before a connection's first call of a method. An error that it raises
+        is
+            the response to all calls of that method.
+        network: TCP by default; the simulator provides its own.
+        certificates: maps certificates to principals.
         budget: memory for requests, shared with the node's other ports.
     """
 
@@ -82,7 +83,7 @@ class LaneServer:
         self.budget = budget or RequestBudget()
         self.options = options = (options or LaneOptions()).of_server(calls_max)
         self.name = name
-        self.places: ConnectionSlots[ServerConnection] = ConnectionSlots(
+        self.slots: ConnectionSlots[ServerConnection] = ConnectionSlots(
             clients_max=options.connections_max, nodes_max=options.node_connections_max
         )
         self.boundary = boundary or Boundary()
@@ -97,7 +98,7 @@ class LaneServer:
         self.connections_total = 0
         self.overloaded_status = error_status(errors.Overloaded(calls_max=options.calls_max))
         self.stopping_status = error_status(errors.ShuttingDown())
-        self.full_status = error_status(no_place(name, options.connections_max))
+        self.full_status = error_status(connection_limit_error(name, options.connections_max))
         self.measures: CallMeasures | None = None
         """To be set before the first call: methods are bound to their measures once."""
         self._clock = clock
@@ -171,8 +172,8 @@ class LaneServer:
         return {
             "connections": len(self._connections),
             "connections_total": self.connections_total,
-            "connections_refused": self.places.refused_total,
-            "client_connections": self.places.clients,
+            "connections_refused": self.slots.refused_total,
+            "client_connections": self.slots.clients,
             "calls_open": sum(len(connection.calls) for connection in self._connections),
             "calls_total": self.calls_total,
             "calls_refused": self.calls_refused,
@@ -221,14 +222,14 @@ class LaneServer:
         if self._is_stopped:
             connection.fail(ConnectionAbortedError("the server has stopped"))
             return
-        displaced = self.places.arrived(connection)
+        displaced = self.slots.arrived(connection)
         if displaced is not None:
             self._tell_refusals()
             displaced.fail(frames.FrameError("too many connections"))
 
     def admits(self, connection: ServerConnection, path: str) -> bool:
-        """Whether there is a place for a connection that calls this method."""
-        is_admitted = self.places.admits(connection, path)
+        """Whether there is a slot for a connection that calls this method."""
+        is_admitted = self.slots.admits(connection, path)
         if not is_admitted:
             probe("lane.server.no_place")
             self._tell_refusals()
@@ -236,7 +237,7 @@ class LaneServer:
 
     def _tell_refusals(self) -> None:
         if self._refusals_told.is_due():
-            refused, limit = self.places.refused_total, self.places.clients_max
+            refused, limit = self.slots.refused_total, self.slots.clients_max
             log.warning("connections_refused", refused_total=refused, connections_max=limit)
 
     def _look_at_certificates(self) -> None:
@@ -251,7 +252,7 @@ class LaneServer:
     def connection_closed(self, connection: ServerConnection) -> None:
         self._connections.pop(connection, None)
         self._rounds.remove(connection)
-        self.places.left(connection)
+        self.slots.left(connection)
 
     def _connection_made(self) -> ServerConnection:
         return ServerConnection(self)

@@ -1,4 +1,4 @@
-"""The server's end of one lane connection: who is calling, which frames are read, and how calls begin."""
+"""The server end of one lane connection. It identifies the caller, reads frames and starts calls."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ UNAUTHENTICATED_STREAMS_MAX: Final = 16
 
 
 class _Refusal(NamedTuple):
-    """A method that the peer has named and may not call, or that is not there."""
+    """A method that the peer has named, but that does not exist or that the peer may not call."""
 
     path: str
     status: bytes
@@ -60,7 +60,7 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         super().__init__(options=server.options, is_server=True)
         self.server = server
         self.is_refused = False
-        """There is no place for its calls; the client closes it, having been told to go."""
+        """The connection limit was reached. The client closes the connection after the GOAWAY."""
         self.caller = NOBODY
         """Who opens calls here; what it calls itself is known from the first one on."""
         self._admission: Admission | None = Admission()
@@ -199,7 +199,7 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         self._update_intake()
 
     def _is_node(self) -> bool:
-        if self.caller.is_node or self.server.places.has_node_place(self):
+        if self.caller.is_node or self.server.slots.has_node_slot(self):
             return True
         return self._claims_to_be_node and self._guarded(NODES_ONLY) is None
 
@@ -375,7 +375,7 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
             self.send(frames.STATUS, call_id, frames.encode_status(code.value[0], details, block))
 
     def direct_call_ended(self, call_id: int) -> None:
-        """Free the place of a call that ran without a task."""
+        """Free the slot of a call that ran without a task."""
         self.calls.pop(call_id, None)
         if self._leases and call_id in self._leases:
             self._leases.pop(call_id).release()
@@ -429,7 +429,7 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         self._unsent_bytes = 0
         self._size_write_buffer()
         if caller.is_node:
-            self.server.places.is_node(self)
+            self.server.slots.is_node(self)
         self.bind_again()
 
     def bind_again(self) -> None:
@@ -508,13 +508,13 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         if self._claims_to_be_node and path != AUTHENTICATE:
             self._claims_to_be_node = False
             if self._guarded(NODES_ONLY) is None:
-                server.places.is_node(self)
+                server.slots.is_node(self)
         refusal = self._guarded(path)
         if refusal is not None and method is not None:
             return _Refusal(path, error_status(refusal))
         if not self.is_refused and not server.admits(self, path):
             self.is_refused = True
-            self.send(frames.GOAWAY, 0, frames.NO_PLACE)
+            self.send(frames.GOAWAY, 0, frames.CONNECTION_LIMIT)
         if self.is_refused:
             return _Refusal(path, server.full_status)
         if method is None and len(self._methods) >= NAMED_METHODS_MAX:

@@ -1,11 +1,11 @@
-"""The message flow of one call: what both sides share. Credit out, a bounded inbox in.
+"""The message flow of one call, shared by both sides: credit for sending, and a bounded inbox for receiving.
 
-A sender may send while its credit is above zero, so the last message may overdraw it: any message up to the
-frame limit passes, and a reader holds at most the credit and one message. The reader gives credit back
-when the application has taken half of the window.
+A sender may send while its credit is above zero, so the last message may overdraw it. Any message up to the frame limit
+can therefore be sent, and a reader holds at most the credit plus one message. The reader returns credit when the
+application has consumed half of the window.
 
-Who wants to spare tasks exchanges messages directly (`run_directly`): they are taken as they are read from the socket,
-and sent just before the connection writes.
+`run_directly` exchanges messages without tasks: they are handled as they are read from the socket, and sent just before
+the connection flushes.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ Deserializer = Callable[[Any], Any]
 
 
 class MessageTooBig(Exception):
-    """A message does not fit the largest frame of one of the sides."""
+    """A message exceeds the frame size limit of one of the two sides."""
 
     def __init__(self, size_bytes: int, size_bytes_max: int) -> None:
         super().__init__(f"message of {size_bytes} bytes exceeds the limit of {size_bytes_max} (FRAME_SIZE_BYTES_MAX)")
@@ -38,7 +38,7 @@ class MessageTooBig(Exception):
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class MessageStream(ABC):
-    """Both directions of messages of one call; base of the calls of either side."""
+    """The messages of one call in both directions. It is the base class of client and server calls."""
 
     __slots__ = (
         "_failure",

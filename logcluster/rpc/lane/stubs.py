@@ -1,4 +1,4 @@
-"""What a lane channel gives the generated stubs: one callable per method, of the method's shape."""
+"""The callables that a lane channel provides to generated stubs, one per method."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class _MultiCallable:
 
 
 class UnaryUnaryMultiCallable(_MultiCallable):
-    """What a stub holds for a unary method; `timeout` is in seconds, as in grpc.aio."""
+    """The callable of a unary method. `timeout` is in seconds, as in grpc.aio."""
 
     __slots__ = ()
 
@@ -50,7 +50,7 @@ class UnaryUnaryMultiCallable(_MultiCallable):
 
 
 class UnaryStreamMultiCallable(_MultiCallable):
-    """One request, a stream of answers."""
+    """One request, a stream of responses."""
 
     __slots__ = ()
 
@@ -73,7 +73,7 @@ class UnaryStreamMultiCallable(_MultiCallable):
 
 
 class StreamUnaryMultiCallable(_MultiCallable):
-    """A stream of requests, one answer."""
+    """A stream of requests, one response."""
 
     __slots__ = ()
 
@@ -94,7 +94,7 @@ class StreamUnaryMultiCallable(_MultiCallable):
 
 
 class StreamStreamMultiCallable(_MultiCallable):
-    """Streams both ways."""
+    """A stream of requests, a stream of responses."""
 
     __slots__ = ()
 

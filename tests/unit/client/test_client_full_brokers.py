@@ -10,7 +10,7 @@ import pytest
 from support.client.fake_cluster import FakeCluster
 
 from logcluster.model import errors
-from logcluster.rpc.lane.server import no_place
+from logcluster.rpc.lane.server import connection_limit_error
 
 
 def fill(cluster: FakeCluster, *full: int) -> None:
@@ -18,7 +18,7 @@ def fill(cluster: FakeCluster, *full: int) -> None:
 
     async def refuse(broker_id: int, method: str, request: Any) -> None:
         if broker_id in full:
-            raise no_place(f"broker {broker_id}", 4_096)
+            raise connection_limit_error(f"broker {broker_id}", 4_096)
 
     cluster.before = refuse
 

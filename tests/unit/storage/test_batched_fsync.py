@@ -16,7 +16,7 @@ from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.storage import log_flush
 from logcluster.storage.batched_fsync import FILES_MAX, FileSyncer
 from logcluster.storage.log import LogConfig, PartitionLog
-from logcluster.storage.log_flush import run_together
+from logcluster.storage.log_flush import run_batched
 from logcluster.storage.log_manager import LogManager
 from logcluster.storage.posix_filesystem import PosixFile, PosixFilesystem
 
@@ -25,7 +25,7 @@ CONFIG = LogConfig(segment_bytes=4000)
 
 @pytest.fixture(autouse=True)
 def few_are_enough(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log_flush, "SYNCED_TOGETHER_MIN", 3)
+    monkeypatch.setattr(log_flush, "BATCHED_FILES_MIN", 3)
 
 
 @pytest.fixture
@@ -46,7 +46,7 @@ def flush(logs: Sequence[PartitionLog]) -> list[int]:
     """As a broker does; returns what counts as synced afterwards."""
     group = [pending for log in logs if (pending := log.prepare_flush()) is not None]
     try:
-        run_together(group)
+        run_batched(group)
     finally:
         offsets = [log.complete_flush(pending) for log, pending in zip(logs, group, strict=True)]
     return offsets

@@ -25,7 +25,7 @@ def step_aside(storage: Any) -> bytes:
 
 
 def look_again(storage: Any) -> PartitionLog | None:
-    look = storage.manager.prepare_second_look(storage.key)
+    look = storage.manager.prepare_recheck(storage.key)
     assert look is not None
     log = look.run()
     if log is not None:
@@ -98,12 +98,12 @@ def test_a_log_found_damaged_at_the_start_gets_no_second_look(storage: Any) -> N
     storage.disk.flip_bit(f"{storage.directory}/{storage.segments()[0]}", 8 * 700)
     storage.open()
     assert storage.manager.get(storage.key) is None
-    assert storage.manager.prepare_second_look(storage.key) is None
+    assert storage.manager.prepare_recheck(storage.key) is None
 
 
 def test_a_second_look_that_is_overtaken_changes_nothing(storage: Any) -> None:
     step_aside(storage)
-    look = storage.manager.prepare_second_look(storage.key)
+    look = storage.manager.prepare_recheck(storage.key)
     log = look.run()
     storage.manager.replace_quarantined(storage.key)
     assert not storage.manager.readmit(look, log)

@@ -129,7 +129,7 @@ class Life:
         manager.replace_quarantined(third.topic_id_partition)
         fourth = self.log(manager, 4)
         fourth.fail(CorruptLog("cannot read"))
-        look = manager.prepare_second_look(fourth.topic_id_partition)
+        look = manager.prepare_recheck(fourth.topic_id_partition)
         log = None if look is None else look.run()
         if look is not None and log is None:
             raise LogClusterError("the log still cannot be read")
