@@ -56,7 +56,7 @@ class LoadedTls:
 
 
 def as_client(files: TlsSection) -> Tls:
-    """The context for connections to other nodes."""
+    """Return the client configuration for connections to other nodes, with the same files."""
     return Tls(ca_file=files.ca_file, cert_file=files.cert_file, key_file=files.key_file)
 
 

@@ -50,7 +50,7 @@ from logcluster.wire.rights_records import RIGHTS_FROM_PB, rights_record_to_pb
 PIECE_SIZE_BYTES: Final = 8 * 1024
 """Of entries and snapshots that are read in pieces: some hundred records, and some milliseconds."""
 PIECE_RECORDS: Final = 250
-"""The same when they are written."""
+"""The number of records in a piece when entries and snapshots are written."""
 
 
 def encode_batch(records: Iterable[MetadataRecord], *, feature_level: int = FEATURE_LEVEL_MIN) -> bytes:

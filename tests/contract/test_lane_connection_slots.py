@@ -112,5 +112,5 @@ async def test_a_node_of_the_first_release_gets_in_by_what_it_calls(lane: Carrie
     assert isinstance(channel, LaneChannel)
     with pytest.raises(AioRpcError) as caught:
         await channel.unary_unary("/logcluster.internal.v1.NodeService/Probe")(b"", timeout=10)
-    assert error_from_rpc(caught.value).message == "no method /logcluster.internal.v1.NodeService/Probe here"
+    assert error_from_rpc(caught.value).message == "this server has no method /logcluster.internal.v1.NodeService/Probe"
     assert channel.is_connected

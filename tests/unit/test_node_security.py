@@ -42,10 +42,14 @@ class Steps(SystemClock):
         self.states.pop(0)
 
 
-async def told(monkeypatch: pytest.MonkeyPatch, settings: list[str], states: list[RightsImage | None]) -> list[str]:
+async def told(
+    monkeypatch: pytest.MonkeyPatch, settings: list[str], states: list[RightsImage | None], field: str = ""
+) -> list[str]:
     """The warnings of a node with these settings, while the metadata go through these states."""
     events: list[str] = []
-    monkeypatch.setattr(node_security, "log", SimpleNamespace(warning=lambda event, **fields: events.append(event)))
+    monkeypatch.setattr(
+        node_security, "log", SimpleNamespace(warning=lambda event, **fields: events.append(fields.get(field, event)))
+    )
     clock, disk = Steps(states), ThreadedDisk(threads_max=1)
     clock.at_rest = asyncio.Event()
     async with NodeSecurity(load(None, [*NODE, *settings]), clock=clock, disk=disk, network=None) as security:
@@ -60,6 +64,15 @@ async def told(monkeypatch: pytest.MonkeyPatch, settings: list[str], states: lis
 async def test_a_node_that_others_reach_warns_of_what_is_missing(monkeypatch):
     states = [None, OPEN, CLOSED, OPEN]
     assert await told(monkeypatch, ["listeners.host=0.0.0.0"], states) == ["nodes_not_proven", "no_users", "no_users"]
+
+
+@pytest.mark.parametrize("is_required", [False, True])
+async def test_the_hint_for_the_first_user_authenticates_if_that_is_required(monkeypatch, tmp_path, is_required):
+    make_secret_file(tmp_path / "secret")
+    settings = ["listeners.host=::", f"security.secret_file={tmp_path / 'secret'}"]
+    settings.append(f"security.require_authentication={str(is_required).lower()}")
+    (hint,) = await told(monkeypatch, settings, [OPEN], field="hint")
+    assert ("--user __node --password-file" in hint) is is_required
 
 
 async def test_with_a_secret_and_users_there_is_nothing_to_warn_of(monkeypatch, tmp_path):

@@ -98,10 +98,10 @@ def test_a_nodes_own_commands_use_its_certificate_and_the_name_that_it_is_for() 
 @pytest.mark.parametrize(
     ("given", "named"),
     [
-        (FILES[:1], r"tls\.cert_file is set, and tls\.key_file and tls\.ca_file are not"),
-        (FILES[:2], r"tls\.cert_file is set, and tls\.ca_file is not"),
-        (FILES[1:], r"tls\.key_file is set, and tls\.cert_file is not"),
-        (FILES[2:], r"tls\.ca_file is set, and tls\.cert_file and tls\.key_file are not"),
+        (FILES[:1], r"tls\.cert_file is set, but tls\.key_file and tls\.ca_file are not"),
+        (FILES[:2], r"tls\.cert_file is set, but tls\.ca_file is not"),
+        (FILES[1:], r"tls\.key_file is set, but tls\.cert_file is not"),
+        (FILES[2:], r"tls\.ca_file is set, but tls\.cert_file and tls\.key_file are not"),
         (["tls.client_auth=required"], r"tls\.client_auth"),
         ([*FILES, "tls.client_auth=maybe"], r"tls\.client_auth"),
         ([*FILES, "tls.reload_interval_s=0"], r"tls\.reload_interval_s"),
