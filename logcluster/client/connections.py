@@ -245,11 +245,12 @@ class Connections:
         ]
 
     async def connect(self) -> metadata_pb2.GetMetadataResponse:
-        """Find a broker that answers, within the connect timeout.
+        """Find a broker that responds within the connect timeout.
 
         Raises:
-            BrokerNotAvailable: nobody answers at any bootstrap address; said at once if for want of a place there.
-            TlsHandshakeFailed: nobody does, for some because of TLS; waiting would not help, so it is said at once.
+            BrokerNotAvailable: No bootstrap address is reachable. Raised immediately if a connection limit is the
+                cause.
+            TlsHandshakeFailed: No address is reachable, and TLS is the cause for some. Raised immediately.
         """
         failures: list[LogClusterError] = []
 

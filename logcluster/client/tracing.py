@@ -169,7 +169,7 @@ class TracedProducer(Producer):
         delay_ms: int | None = None,
         ttl_ms: int | None = None,
     ) -> RecordAck:
-        """As `Producer.send`; the span includes the wait for space."""
+        """Write one record in a span, which includes any wait for buffer space; see `Producer.send`."""
         span, pairs = _begin_sending(topic, headers, partition)
         take = partial(self._take, topic, value, key, pairs, partition, timestamp_ms)
         timing = {"deliver_at_ms": deliver_at_ms, "delay_ms": delay_ms, "ttl_ms": ttl_ms}
@@ -198,7 +198,7 @@ class TracedProducer(Producer):
         delay_ms: int | None = None,
         ttl_ms: int | None = None,
     ) -> RecordFuture:
-        """As `Producer.send_nowait`."""
+        """Buffer one record in a span that ends with its result; see `Producer.send_nowait`."""
         span, pairs = _begin_sending(topic, headers, partition)
         try:
             future = self._take(
@@ -226,7 +226,7 @@ class TracedProducer(Producer):
         partition: int | None = None,
         headers: Headers | Mapping[str, bytes | None] = (),
     ) -> SentRecords:
-        """As `Producer.send_many`, with one span for all of them, which ends when this returns or raises."""
+        """Write many records in one span, which ends when this call does; see `Producer.send_many`."""
         span, pairs = _begin_sending(topic, headers, partition)
         if isinstance(records, Sized):
             span.set_attribute(RECORD_COUNT, len(records))

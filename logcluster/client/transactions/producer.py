@@ -61,7 +61,7 @@ class TransactionalProducer(Producer):
         return [f"a transaction of {self._instance.transactional_id!r} is open, and will be aborted"]
 
     def transaction(self, consumer: GroupConsumer | None = None, *, prepare: bool = False) -> Transaction:
-        """See `Producer.transaction`."""
+        """Create the next transaction; see `Producer.transaction`."""
         with beginning(consumer):
             super()._check_open()
             self._instance.check()
@@ -87,7 +87,7 @@ class TransactionalProducer(Producer):
         return 0 if transaction is None else transaction.buffered_size_bytes
 
     async def flush(self) -> None:
-        """As `Producer.flush`, for the open transaction."""
+        """Wait for the records of the open transaction; see `Producer.flush`."""
         transaction = self._instance.current
         if transaction is not None:
             await transaction.flush()
