@@ -102,20 +102,23 @@ def register(group: typer.Typer) -> None:
     )(broker_drain)
 
 
+SelfOption = Annotated[
+    bool,
+    typer.Option(
+        "--self",
+        help=(
+            "Drain all brokers of the local node, as configured for `serve`. The drain is undone when the "
+            "command exits, so the node leads partitions again after its restart. Requires --wait. Intended "
+            "for a pod's preStop hook."
+        ),
+    ),
+]
+
+
 async def broker_drain(
     settings: Settings,
     broker_id: Annotated[int | None, typer.Argument(metavar="ID", help="Broker id. Omit it with --self.")] = None,
-    is_self: Annotated[
-        bool,
-        typer.Option(
-            "--self",
-            help=(
-                "Drain all brokers of the local node, as configured for `serve`. The drain is undone when the "
-                "command exits, so the node leads partitions again after its restart. Requires --wait. Intended "
-                "for a pod's preStop hook."
-            ),
-        ),
-    ] = False,
+    is_self: SelfOption = False,
     undo: Annotated[
         bool, typer.Option("--undo", help="End the drain, so that the broker can lead partitions again.")
     ] = False,

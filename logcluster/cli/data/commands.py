@@ -119,6 +119,35 @@ KeepPartitionsOption = Annotated[
         "--keep-partitions", help="With --format json, send each record to the partition in its `partition` field."
     ),
 ]
+PartitionOption = Annotated[
+    int | None,
+    typer.Option(
+        "-p",
+        "--partition",
+        min=0,
+        help="Partition for every record. [default: by key; records without a key are spread]",
+    ),
+]
+DelayOption = Annotated[
+    str | None,
+    typer.Option(
+        "--delay",
+        metavar="DURATION",
+        help=("Deliver the records to the topic after this delay, such as 10m. Until then, `schedule ls` lists them."),
+    ),
+]
+DeliverAtOption = Annotated[
+    str | None,
+    typer.Option(
+        "--deliver-at",
+        metavar="TIME",
+        help="Deliver the records to the topic at this time, such as 2026-12-24T08:00.",
+    ),
+]
+TtlOption = Annotated[
+    str | None,
+    typer.Option("--ttl", metavar="DURATION", help="Time to live, such as 1h. Consumers skip records that are older."),
+]
 
 
 async def produce_command(  # noqa: PLR0913  (one per option)
@@ -136,40 +165,11 @@ async def produce_command(  # noqa: PLR0913  (one per option)
     raw: RawOption = False,
     acks: AcksOption = "all",
     compression: CompressionOption = None,
-    partition: Annotated[
-        int | None,
-        typer.Option(
-            "-p",
-            "--partition",
-            min=0,
-            help="Partition for every record. [default: by key; records without a key are spread]",
-        ),
-    ] = None,
+    partition: PartitionOption = None,
     keep_partitions: KeepPartitionsOption = False,
-    delay: Annotated[
-        str | None,
-        typer.Option(
-            "--delay",
-            metavar="DURATION",
-            help=(
-                "Deliver the records to the topic after this delay, such as 10m. Until then, `schedule ls` lists them."
-            ),
-        ),
-    ] = None,
-    deliver_at: Annotated[
-        str | None,
-        typer.Option(
-            "--deliver-at",
-            metavar="TIME",
-            help="Deliver the records to the topic at this time, such as 2026-12-24T08:00.",
-        ),
-    ] = None,
-    ttl: Annotated[
-        str | None,
-        typer.Option(
-            "--ttl", metavar="DURATION", help="Time to live, such as 1h. Consumers skip records that are older."
-        ),
-    ] = None,
+    delay: DelayOption = None,
+    deliver_at: DeliverAtOption = None,
+    ttl: TtlOption = None,
 ) -> None:
     """Write records to a topic, one per input line.
 
@@ -301,23 +301,35 @@ IsolationOption = Annotated[
         ),
     ),
 ]
+FromOption = Annotated[
+    str,
+    typer.Option(
+        "--from",
+        metavar="POSITION",
+        help=(
+            "Start position: beginning, end, an offset, -5 (the last five records of each partition), or "
+            "a time such as -15m, now, today, yesterday, 2026-11-22T08:00 (local time) or @1700000000 "
+            "(Unix time)."
+        ),
+    ),
+]
+GroupOption = Annotated[
+    str | None,
+    typer.Option(
+        "-g",
+        "--group",
+        help=(
+            "Join this consumer group and resume from its committed offsets. --from then applies only to "
+            "partitions without a committed offset."
+        ),
+    ),
+]
 
 
 async def consume_command(
     settings: Settings,
     topic: TopicArgument,
-    start: Annotated[
-        str,
-        typer.Option(
-            "--from",
-            metavar="POSITION",
-            help=(
-                "Start position: beginning, end, an offset, -5 (the last five records of each partition), or "
-                "a time such as -15m, now, today, yesterday, 2026-11-22T08:00 (local time) or @1700000000 "
-                "(Unix time)."
-            ),
-        ),
-    ] = "beginning",
+    start: FromOption = "beginning",
     until: Annotated[
         str | None,
         typer.Option(
@@ -333,17 +345,7 @@ async def consume_command(
     partitions: Annotated[
         list[int] | None, typer.Option("-p", "--partition", min=0, help="Read only this partition. Can be repeated.")
     ] = None,
-    group: Annotated[
-        str | None,
-        typer.Option(
-            "-g",
-            "--group",
-            help=(
-                "Join this consumer group and resume from its committed offsets. --from then applies only to "
-                "partitions without a committed offset."
-            ),
-        ),
-    ] = None,
+    group: GroupOption = None,
     with_expired: Annotated[
         bool, typer.Option("--with-expired", help="Include records whose time to live has expired.")
     ] = False,

@@ -103,6 +103,30 @@ def seed_range(text: str) -> range:
     return range(first, last + 1)
 
 
+ReplayOption = Annotated[
+    Path | None,
+    typer.Option(
+        "--replay",
+        metavar="FILE",
+        help="Repeat the run in this replay file, and report whether its findings and trace are the same.",
+    ),
+]
+ModeOption = Annotated[
+    Mode | None,
+    typer.Option(
+        "--mode",
+        help=(
+            "With promised, inject only faults that the cluster must survive. With beyond, inject worse "
+            "faults: the cluster may stop but must not serve wrong data. [default: promised]"
+        ),
+    ),
+]
+DurationOption = Annotated[
+    int | None,
+    typer.Option("--duration-ms", min=1, help="Virtual duration of the fault phase in milliseconds. [default: 8000]"),
+]
+
+
 @command(
     app,
     "run",
@@ -118,34 +142,13 @@ def run(  # noqa: PLR0913  (one per option)
     seeds: Annotated[
         str | None, typer.Option("--seeds", metavar="A..B", help="Run this inclusive range of seeds.")
     ] = None,
-    replay: Annotated[
-        Path | None,
-        typer.Option(
-            "--replay",
-            metavar="FILE",
-            help="Repeat the run in this replay file, and report whether its findings and trace are the same.",
-        ),
-    ] = None,
+    replay: ReplayOption = None,
     jobs: JobsOption = None,
     ablate: Annotated[
         str | None, typer.Option("--ablate", metavar="NAME", help="Disable this safeguard. See `sim list ablations`.")
     ] = None,
-    mode: Annotated[
-        Mode | None,
-        typer.Option(
-            "--mode",
-            help=(
-                "With promised, inject only faults that the cluster must survive. With beyond, inject worse "
-                "faults: the cluster may stop but must not serve wrong data. [default: promised]"
-            ),
-        ),
-    ] = None,
-    duration_ms: Annotated[
-        int | None,
-        typer.Option(
-            "--duration-ms", min=1, help="Virtual duration of the fault phase in milliseconds. [default: 8000]"
-        ),
-    ] = None,
+    mode: ModeOption = None,
+    duration_ms: DurationOption = None,
     brokers: Annotated[
         int | None, typer.Option("--brokers", min=1, max=9, help="Number of brokers. [default: 3]")
     ] = None,
