@@ -32,7 +32,7 @@ def test_a_newer_setting_waits_for_its_level():
     request = AlterTopicConfig(topic="t", set_values={"segment.ms": "7"})
     bench = Bench(3)
     bench.topic()
-    with pytest.raises(InvalidConfig, match=r"segment\.ms needs feature level 2"):
+    with pytest.raises(InvalidConfig, match=r"segment\.ms requires feature level 2"):
         bench.do(request)
     bench.do_records([FeatureLevelRecord(feature_level=2)])
     bench.do(request)
