@@ -20,7 +20,9 @@ from logcluster.model.ids import TopicId
 MaySee = Callable[[str], bool]
 HIDDEN: Final = "(hidden topic)"
 _TOPIC_IN_REASON: Final = re.compile(
-    r"[^ ,]+(?= is new| is gone| has \d+ partitions)|(?<=may not read )\S+(?= any more)"
+    r"[^ ,]+(?= was added| was removed| changed from \d+ to \d+ partitions)|(?<=no longer allowed to read )\S+"
+    # The wording of earlier versions.
+    r"|[^ ,]+(?= is new| is gone| has \d+ partitions)|(?<=may not read )\S+(?= any more)"
 )
 """Where `core.coordinators.groups.assignment` names a topic. Events are stored as text, also those of old versions."""
 

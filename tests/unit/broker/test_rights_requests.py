@@ -184,7 +184,12 @@ def test_rules_are_found_by_filter() -> None:
         (ROOT, "Role:guests", "orders.new", (False, None, "no ACL allows it")),
         (ROOT, "User:root", "bills", (True, None, "root is a super user")),
         (NOBODY, "", "bills", (False, None, "no ACL allows it for anonymous clients")),
-        (ALICE._replace(is_node=True), "", "bills", (True, None, "the caller is a cluster node, and nodes have full access")),
+        (
+            ALICE._replace(is_node=True),
+            "",
+            "bills",
+            (True, None, "the caller is a cluster node, and nodes have full access"),
+        ),
     ],
 )
 def test_it_says_who_may_do_what_and_why(caller: Caller, principal: str, name: str, answer: Any) -> None:

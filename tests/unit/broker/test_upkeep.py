@@ -36,8 +36,8 @@ class Disk:
 def make(**parts: Any) -> ReplicaUpkeep:
     """One that hosts nothing, on a disk with room; it works for a second once it runs."""
     log_manager: Any = SimpleNamespace(
-        failure=None, space=SimpleNamespace(room=DiskSpaceLevel.PLENTY, measure=lambda: DiskSpaceLevel.PLENTY), collect_trash=list,
-        keep_ballast=lambda: True,
+        failure=None, space=SimpleNamespace(room=DiskSpaceLevel.PLENTY, measure=lambda: DiskSpaceLevel.PLENTY),
+        collect_trash=list, keep_ballast=lambda: True,
     )  # fmt: skip
     hosted: Any = []
     rest: Any = {"flusher": SimpleNamespace(has_many_waiting=False), "clock": Clock(), **parts}
