@@ -72,6 +72,6 @@ def test_groups_with_settings_are_bounded(bench, monkeypatch):
     monkeypatch.setattr("logcluster.core.controller.groups.GROUPS_WITH_SETTINGS_MAX", 1)
     bench.do(alter(paused="true"))
     bench.do(alter(in_flight_max="5"))
-    with pytest.raises(InvalidConfig, match="limit of .* is reached") as caught:
+    with pytest.raises(InvalidConfig, match=r"limit of .* is reached") as caught:
         bench.do(alter(group="more", paused="true"))
     assert "unset" in caught.value.hint

@@ -260,7 +260,11 @@ def test_of_a_broker_that_is_away_nobody_knows(bench):
 
 @pytest.mark.parametrize(
     ("voters", "said"),
-    [({1: True, 2: False}, "disabled on node 2"), ({1: None, 2: True}, "cannot reach node 1"), ({1: None, 2: False}, "node 2")],
+    [
+        ({1: True, 2: False}, "disabled on node 2"),
+        ({1: None, 2: True}, "cannot reach node 1"),
+        ({1: None, 2: False}, "node 2"),
+    ],
 )
 def test_voters_that_are_no_brokers_have_to_tell_nodes_apart_too(bench, voters, said):
     bench.now_ms = NODES_HEARD_WITHIN_MS

@@ -109,7 +109,9 @@ def test_a_majority_with_empty_disks_begins_no_new_history() -> None:
     findings, log = run(two_disks_lost)
     assert not findings
     for node_id in (0, 1):
-        assert any(f"node-{node_id} " in line and "reason=voter 2: its cluster is already bootstrapped" in line for line in log)
+        assert any(
+            f"node-{node_id} " in line and "reason=voter 2: its cluster is already bootstrapped" in line for line in log
+        )
         assert any("node-2 " in line and f"voter {node_id} restarted with an empty disk" in line for line in log)
 
 

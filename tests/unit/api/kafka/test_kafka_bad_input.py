@@ -32,7 +32,10 @@ BAD = {
     "HTTP": (b"GET /metrics HTTP/1.1\r\nHost: broker\r\n\r\n", "uses HTTP"),
     "gRPC": (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "uses gRPC"),
     "lane": (lane.encode_preface(stream_credit_bytes=1_000, frame_size_bytes_max=10_000), "uses the lane protocol"),
-    "half a message": (frame(METADATA.api.key, 4, 1, b"\x00\x00\x00\x05\x00\x01a"), "malformed Metadata request of version 4"),
+    "half a message": (
+        frame(METADATA.api.key, 4, 1, b"\x00\x00\x00\x05\x00\x01a"),
+        "malformed Metadata request of version 4",
+    ),
     "list without end": (frame(METADATA.api.key, 4, 1, b"\x7f\xff\xff\xff"), "malformed Metadata request of version 4"),
 }
 
