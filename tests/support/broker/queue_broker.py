@@ -143,7 +143,7 @@ class Letters:
         self.names.append(topic)
         return DeadLetterTarget(topic, self.topic_id, 0, self.size_bytes_max)
 
-    def known_place(self, topic: str, origin_partition: int) -> DeadLetterTarget:
+    def known_target(self, topic: str, origin_partition: int) -> DeadLetterTarget:
         return DeadLetterTarget(topic, self.topic_id, 0, self.size_bytes_max)
 
     async def send(self, topic: str, topic_id: TopicId, partition: int, batch: bytes, *, timeout_ms: int) -> int:
