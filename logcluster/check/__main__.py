@@ -17,10 +17,14 @@ from logcluster.check.registry import CheckOptions
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Runs the checker over a file and prints its report; returns the exit code."""
-    parser = argparse.ArgumentParser(prog="python -m logcluster.check", description="Judge a client history.")
+    parser = argparse.ArgumentParser(
+        prog="python -m logcluster.check", description="Check a client history for anomalies."
+    )
     parser.add_argument("history", help="a JSONL file, or - for standard input")
     parser.add_argument("-o", "--output", choices=("text", "json"), default="text")
-    parser.add_argument("--drain-required", action="store_true", help="fail partitions that no final drain covered")
+    parser.add_argument(
+        "--drain-required", action="store_true", help="report partitions that were not covered by a final drain"
+    )
     parser.add_argument("--tolerate", action="append", default=[], metavar="ANOMALY", choices=sorted(rules()))
     parser.add_argument("--compacted", action="append", default=[], metavar="TOPIC")
     parser.add_argument("--unavailability-max-ms", type=int, metavar="MS")

@@ -48,7 +48,7 @@ class _Builder:
         last_index, last_ns = -1, 0
         for event in self.index.events:
             if event.index <= last_index or event.t_ns < last_ns:
-                self.index.malformed.append(("its index or time is not above the one before", event))
+                self.index.malformed.append(("its index or time is out of order", event))
             last_index, last_ns = event.index, event.t_ns
             if event.type == "invoke":
                 self._invoke(event)
@@ -67,7 +67,7 @@ class _Builder:
 
     def _invoke(self, event: Event) -> None:
         if event.f in DATA_OPERATIONS and event.process in self._dead:
-            self.index.malformed.append(("its process had ended with an unknown outcome", event))
+            self.index.malformed.append(("its process had already ended with an unknown outcome", event))
         self._latest_open[event.process] = event.index
         if event.f == "send":
             sends = sends_of(event.value)
@@ -99,11 +99,11 @@ class _Builder:
                 return
             begun = _Open(begun.invoke, [begun])
         if begun is not None and begun.invoke.f != event.f:
-            self.index.malformed.append((f"it completes event {invoked}, which is another operation", event))
+            self.index.malformed.append((f"it completes event {invoked}, which is a different operation", event))
             return
         if begun is None:
             if event.f in PAIRED_OPERATIONS:
-                self.index.malformed.append(("it completes nothing", event))
+                self.index.malformed.append(("it has no matching invocation", event))
                 return
             begun = _Open(event, [])
         if event.f == "send":
@@ -166,7 +166,7 @@ class _Builder:
         if event.type != "ok":
             return
         if answer is None or answer[2] != write.value or full_key(answer[0], event.meta) != write.key:
-            self.index.malformed.append((f"it does not say where {write.value!r} went in {write.key}", event))
+            self.index.malformed.append((f"it does not give the offset of {write.value!r} in {write.key}", event))
             return
         offset = write.offset = answer[1]
         key_index.took_a_write(event)

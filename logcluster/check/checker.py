@@ -44,7 +44,7 @@ def rules() -> dict[str, str]:
         for check_ in checks:
             for name, why in check_.rules.items():
                 if name in known:
-                    raise ValueError(f"two checks report {name!r}")
+                    raise ValueError(f"two checks declare the anomaly {name!r}")
                 known[name] = why
     return known
 

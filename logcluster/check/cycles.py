@@ -129,10 +129,10 @@ def shortest_cycle(graph: Graph, component: set[int], start: int) -> list[int]:
 CHECKS = (
     Check(
         check_own_reads,
-        {"precommitted-read": "A transaction read a value that it sent itself, before it was committed."},
+        {"precommitted-read": "A transaction read its own write before it was committed."},
     ),
     Check(
         check_cycles,
-        {"G1c": "Transactions read from one another in a circle: at least one saw something not yet committed."},
+        {"G1c": "Transactions read from one another in a cycle, so at least one read uncommitted data."},
     ),
 )

@@ -71,7 +71,7 @@ def _group_of(index: Index, operation: Operation) -> GroupIndex | None:
     if event.f == "seek" and name is None:
         return None
     if not isinstance(name, str) or not name:
-        index.malformed.append(("it names no group", event))
+        index.malformed.append(("it has no group", event))
         return None
     group = index.groups.get(name)
     if group is None:
@@ -79,10 +79,10 @@ def _group_of(index: Index, operation: Operation) -> GroupIndex | None:
     if member is None and event.f not in OF_MEMBERS:
         return group
     if not isinstance(member, str):
-        index.malformed.append(("it names no member", event))
+        index.malformed.append(("it has no member", event))
         return None
     if group.client_of.setdefault(member, event.client) != event.client:
-        index.malformed.append((f"member {member} is of another client: names are of one life", event))
+        index.malformed.append((f"member {member} belongs to another client; a member id must not be reused", event))
         return None
     return group
 

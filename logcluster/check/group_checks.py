@@ -19,19 +19,20 @@ from logcluster.check.group_register import Impossible, RegisterSweep
 from logcluster.check.registry import Check, Findings
 
 REGISTER_RULES = {
-    "commit-lost": "A committed offset was read that an acknowledged commit had replaced: commits are durable.",
-    "commit-phantom": "An offset was read as committed that nobody had tried to commit.",
-    "spurious-reset": "A member began by its start policy although an offset was committed and in range: "
-    "records come again, or never.",
+    "commit-lost": "An offset fetch returned an offset that an acknowledged commit had replaced.",
+    "commit-phantom": "An offset fetch returned an offset that no client had tried to commit.",
+    "spurious-reset": (
+        "A member used its start policy although a committed offset was in range, so records are repeated or skipped."
+    ),
 }
 ORDER_RULES = {
-    "offset-regression": "A member's commit undid a higher one although nobody had moved the group back.",
-    "resumed-elsewhere": "A member began to read at another place than the committed offset.",
-    "zombie-commit": "A commit was accepted from a member that had left, or whose partition was another one's by then.",
-    "double-ownership": "A partition had two owners, though its first owner was still there or had given it up.",
+    "offset-regression": "A member's commit overwrote a higher offset although the group was not rewound.",
+    "resumed-elsewhere": "A member started reading at a position other than the committed offset.",
+    "zombie-commit": "A commit was accepted from a member that had left or no longer owned the partition.",
+    "double-ownership": "A partition had two owners at once, or a member read it after giving it up.",
 }
 GAP_RULES = {
-    "group-gap": "The group is past a record that none of its members was ever handed: at-least-once is broken.",
+    "group-gap": "The group advanced past a record that no member received, which violates at-least-once delivery.",
 }
 _SHOWN = 3
 
@@ -64,21 +65,31 @@ def _report_read(group: GroupIndex, group_key: GroupKey, found: Impossible, find
         known = "nothing was committed"
     else:
         events += floor.events
-        who = floor.member or "a client outside of the group"
-        known = "the offset was removed" if floor.offset is None else f"{who} had {floor.offset} acknowledged"
+        who = floor.member or "a client outside the group"
+        known = (
+            "the offset was removed"
+            if floor.offset is None
+            else f"a commit of {floor.offset} by {who} was acknowledged"
+        )
     refused = group_key.refused.get(read.offset) if read.offset is not None else None
     if read.is_by_policy:
-        name, what = "spurious-reset", f"{read.completion.meta.get('member')} began by its policy, but {known}"
+        name, what = "spurious-reset", f"{read.completion.meta.get('member')} used its start policy, but {known}"
     elif read.offset is None:
-        name, what = "commit-lost", f"nothing was said to be committed, but {known}"
+        name, what = "commit-lost", f"no committed offset was returned, but {known}"
     elif source is not None:
         events += source.events
-        name, what = "commit-lost", f"{read.offset} was said to be committed, but {known} since"
+        name, what = (
+            "commit-lost",
+            f"committed offset {read.offset} was returned, but {known} later",
+        )
     else:
-        name, what = "commit-phantom", f"{read.offset} was said to be committed, which nobody had tried; {known}"
+        name, what = (
+            "commit-phantom",
+            f"committed offset {read.offset} was returned, but no client had tried to commit it; {known}",
+        )
         if refused is not None and refused.index < read.completion.index:
             events.append(refused.index)
-            what += ", and a commit of it had been refused"
+            what += ", and a commit of that offset had been rejected"
     offsets = [read.offset, floor.offset if floor is not None else None]
     findings.add(name, group_key.key, f"group {group.name}: {what}", events, offsets)
 
@@ -91,7 +102,8 @@ def check_order(index: Index, findings: Findings) -> None:
             findings.add(breach.name, group_key.key, detail, breach.events, breach.offsets)
         for span, passed in _passed_over(index, group_key.key, group_key.start_spans, {}, findings):
             detail = (
-                f"group {group.name}: a member began at {span.low}, was handed {span.end} and never {_listed(passed)}"
+                f"group {group.name}: a member started at {span.low} and received {span.end}, but never "
+                f"{_listed(passed)}"
             )
             findings.add("resumed-elsewhere", group_key.key, detail, span.events, [passed[0], span.end])
 
@@ -101,14 +113,16 @@ def check_gaps(index: Index, findings: Findings) -> None:
     for group, group_key in _partitions(index):
         handed = group_key.handed
         for span, missing in _passed_over(index, group_key.key, group_key.spans, handed, findings):
-            past = "handed out" if span.deadline == NEVER else "committed"
-            detail = f"group {group.name}: {past} up to {span.end}, but no member was handed {_listed(missing)}"
+            past = "delivered" if span.deadline == NEVER else "committed"
+            detail = f"group {group.name}: {past} up to {span.end}, but no member received {_listed(missing)}"
             events = [*span.events, *_witness(index.keys[group_key.key], missing[0])]
             findings.add("group-gap", group_key.key, detail, events, [missing[0], span.end])
         for span, passed in _passed_over(index, group_key.key, group_key.step_spans, {}, findings):
             others = [offset for offset in passed if handed.get(offset, NEVER) < span.event.index]
             if others:  # The rest is nobody's, and reported above.
-                detail = f"group {group.name}: a member went from {span.low} to {span.end}, past {_listed(others)}"
+                detail = (
+                    f"group {group.name}: a member went from {span.low} to {span.end} and skipped {_listed(others)}"
+                )
                 findings.add("group-gap", group_key.key, detail, span.events, [others[0], span.end])
 
 

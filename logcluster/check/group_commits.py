@@ -35,7 +35,7 @@ class Commits:
         """The moment that says what the commit must not fall behind."""
         event = operation.invoke
         if not isinstance(event.value, dict) or not all(isinstance(offset, int) for offset in event.value.values()):
-            self._malformed.append(("it does not say which offsets are to be committed", event))
+            self._malformed.append(("it does not give the offsets to commit", event))
             return
         claims = self._claims[event.index] = {}
         member = event.meta.get("member")
@@ -56,7 +56,7 @@ class Commits:
         for raw_key, offset, outcome in self._outcomes(operation):
             key = full_key(raw_key, event.meta)
             if key not in claims or not isinstance(offset, int):
-                self._malformed.append((f"it does not answer what was asked of {raw_key}", event))
+                self._malformed.append((f"its result does not match the request for {raw_key}", event))
                 continue
             group_key = group.key(key)
             group.commits[outcome] += 1
@@ -110,7 +110,7 @@ class Commits:
         """Each key of an operation with its offset (the answer's where it gives one) and how it ended."""
         event, asked = operation.completion, operation.invoke.value
         if not isinstance(asked, dict):
-            self._malformed.append(("it does not say which offsets", operation.invoke))
+            self._malformed.append(("it does not give the offsets", operation.invoke))
             return
         answered = event.value if event is not None and isinstance(event.value, dict) else {}
         outcome: EventType = "info" if event is None else event.type
@@ -120,7 +120,7 @@ class Commits:
             if own in COMPLETIONS:
                 yield raw_key, offset, own
             else:
-                self._malformed.append((f"{own!r} is no outcome", event or operation.invoke))
+                self._malformed.append((f"{own!r} is not a valid outcome", event or operation.invoke))
 
 
 def _is_chosen(event: Event) -> bool:
@@ -169,7 +169,7 @@ def _acknowledged(group_key: GroupKey, write: OffsetWrite, event: Event, claim: 
     offset, highest, began = write.offset or 0, claim.highest, write.events[0]
     if claim.over is not None:
         why, proof = claim.over
-        detail = f"{why}; a commit of {offset} that it began later was accepted"
+        detail = f"{why}; its later commit of {offset} was accepted"
         group_key.breaches.append(Breach("zombie-commit", detail, [proof.index, *write.events], [offset]))
     if _is_chosen(event):
         is_latest = group_key.moved_at == began  # Nobody moved the group since.

@@ -23,10 +23,10 @@ class Owners:
         event = operation.invoke
         member, epoch = event.meta["member"], event.meta.get("member_epoch")
         if not isinstance(epoch, int) or not isinstance(event.value, list | tuple):
-            self._malformed.append(("it does not say what was given, in which epoch of the member", event))
+            self._malformed.append(("it does not give the assigned partitions and the member epoch", event))
             return
         if member in group.left:
-            self._malformed.append((f"member {member} had left: names are of one life", event))
+            self._malformed.append((f"member {member} had left; a member id must not be reused", event))
             return
         for key in group.held.get(member, ()):
             _judge_holder(group.key(key), member, epoch, event)
@@ -45,7 +45,7 @@ class Owners:
         event = operation.invoke
         member = event.meta["member"]
         if event.value is not None and not isinstance(event.value, list | tuple):
-            self._malformed.append(("it does not say what was given up", event))
+            self._malformed.append(("it does not give the revoked partitions", event))
             return
         held = group.held.get(member, {})
         for key in list(held) if event.value is None else [full_key(raw_key, event.meta) for raw_key in event.value]:
@@ -67,7 +67,7 @@ def judge_owner(group_key: GroupKey, interval: Interval, ended: Event, poll: Ope
     if rival is None or rival.epoch < interval.epoch or not ended.index < rival.assigned.index < event.index:
         return
     detail = (
-        f"{interval.member} had given the partition up, asked again and was handed {offset}; {rival.member} owned it"
+        f"{interval.member} gave up the partition, polled again and received {offset} while {rival.member} owned it"
     )
     events = [ended.index, rival.assigned.index, poll.invoke.index, event.index]
     group_key.breaches.append(Breach("double-ownership", detail, events, [offset]))
@@ -79,8 +79,8 @@ def _judge_holder(group_key: GroupKey, member: str, epoch: int, event: Event) ->
     if rival is None or not interval.epoch < rival.epoch <= epoch:
         return
     detail = (
-        f"{member} holds the partition since epoch {interval.epoch} and came to epoch {epoch} with it, "
-        f"but {rival.member} was given it in epoch {rival.epoch}"
+        f"{member} has owned the partition since epoch {interval.epoch} and kept it until epoch {epoch}, but it was "
+        f"assigned to {rival.member} in epoch {rival.epoch}"
     )
     events = [interval.assigned.index, rival.assigned.index, event.index]
     group_key.breaches.append(Breach("double-ownership", detail, events, []))

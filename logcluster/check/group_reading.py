@@ -39,11 +39,13 @@ class Reading:
             return
         why, member = event.meta.get("why"), event.meta["member"]
         if why not in STARTS:
-            self._index.malformed.append((f"a member resumes for one of {sorted(STARTS)}, not {why!r}", event))
+            self._index.malformed.append(
+                (f"the reason for resuming must be one of {sorted(STARTS)}, not {why!r}", event)
+            )
             return
         for raw_key, offset in self._offsets(event).items():
             if offset is None:
-                self._index.malformed.append((f"it does not say where {raw_key} goes on", event))
+                self._index.malformed.append((f"it does not give the offset at which {raw_key} resumes", event))
                 continue
             group_key = group.key(full_key(raw_key, event.meta))
             group_key.is_started = True
@@ -67,7 +69,9 @@ class Reading:
         seen = group_key.handed.get(position - 1, NEVER)
         if seen < operation.invoke.index and position >= key_index.deleted_below(event.index):
             member = event.meta["member"]
-            detail = f"{member} started over: {position} was out of range, but {position - 1} had been read"
+            detail = (
+                f"{member} reset its position because {position} was out of range, but {position - 1} had been read"
+            )
             group_key.breaches.append(Breach("spurious-reset", detail, [seen, event.index], [position]))
 
     def polled(self, group: GroupIndex, operation: Operation) -> None:
@@ -109,7 +113,7 @@ class Reading:
         value = event.value
         if isinstance(value, dict) and all(offset is None or isinstance(offset, int) for offset in value.values()):
             return value
-        self._index.malformed.append(("it does not say which offsets", event))
+        self._index.malformed.append(("it does not give the offsets", event))
         return {}
 
 
@@ -125,11 +129,14 @@ def _judge_start(group_key: GroupKey, offset: int, operation: Operation, *, is_b
         if told.offset is None:
             group_key.reads.append(OffsetRead(None, operation.invoke, event, is_by_policy))
         else:
-            detail = f"{member} began by its policy at {offset} although it was told that {told.offset} is committed"
+            detail = (
+                f"{member} started at {offset} by its start policy although it had fetched the committed "
+                f"offset {told.offset}"
+            )
             events = [*told.events, event.index]
             group_key.breaches.append(Breach("spurious-reset", detail, events, [told.offset, offset]))
     elif told.offset != offset:
-        detail = f"{member} went on at {offset} although it was told that {told.offset} is committed"
+        detail = f"{member} resumed at {offset} although it had fetched the committed offset {told.offset}"
         events = [*told.events, event.index]
         group_key.breaches.append(Breach("resumed-elsewhere", detail, events, [told.offset, offset]))
 
@@ -138,7 +145,7 @@ def _judge_step(group_key: GroupKey, member: str, position: Position, first: int
     """The first record of a poll is the first one at or above the member's position."""
     offset, since = position.offset, position.event
     if first < offset and position.is_start:
-        detail = f"{member} began at {offset} and was handed {first}"
+        detail = f"{member} started at {offset} but received {first}"
         breach = Breach("resumed-elsewhere", detail, [since.index, event.index], [first, offset])
         group_key.breaches.append(breach)
     elif first > offset:

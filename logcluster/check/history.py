@@ -79,9 +79,9 @@ class Recorder:
     def complete(self, invoked: int, type: EventType, value: Any, error: str | None = None, **meta: Any) -> None:  # noqa: A002
         """Notes how the operation `invoked` ended; its meta is inherited. Raises ValueError if it ended before."""
         if invoked not in self._open:
-            raise ValueError(f"operation {invoked} was never invoked or is complete")
+            raise ValueError(f"operation {invoked} was never invoked or is already complete")
         if type not in COMPLETIONS:
-            raise ValueError(f"{type!r} completes nothing")
+            raise ValueError(f"{type!r} is not a completion type")
         self._open.discard(invoked)
         begun = self.events[invoked]
         if type == "info":

@@ -16,12 +16,15 @@ from logcluster.check.entries import Gap, Index, KeyIndex, Write
 from logcluster.check.registry import Check, Findings
 
 LOSS_RULES = {
-    "lost-write": "A write acknowledged with acks=all is missing although readers went past it: acked is durable.",
-    "unseen": "An acknowledged write was not read by the end of the final drain: lost tail or stuck consumer.",
-    "undrained": "The run promised a final drain and acknowledged writes to this partition, but nothing drained it.",
+    "lost-write": "A write acknowledged with acks=all is missing although consumers read past its offset.",
+    "unseen": (
+        "An acknowledged write was not read by the end of the final drain: the log's tail is lost or a consumer is "
+        "stuck."
+    ),
+    "undrained": "The run requires a final drain, but a partition with acknowledged writes was not drained.",
 }
 NODE_RULES = {
-    "lost-on-node": "One broker never served a record that others did, though readers went past it there: split brain.",
+    "lost-on-node": "One broker skipped a record that other brokers served, which indicates a split brain.",
 }
 
 
@@ -97,15 +100,15 @@ def _report_lost(
         events = list(write.events)
         shown = [write.offset]
         if gap is not None:
-            passed = f"a reader went from offset {gap.low} to {gap.high}"
+            passed = f"a consumer went from offset {gap.low} to {gap.high}"
             events += [gap.before.index, gap.event.index]
             shown += [gap.low, gap.high]
         else:
-            passed = f"readers came to offset {key_index.offset_of[highest]}"
+            passed = f"consumers reached offset {key_index.offset_of[highest]}"
             events.append(key_index.first_reader[highest].index)
         detail = (
-            f"value {write.value!r}, acknowledged at offset {write.offset}, was never read though {passed} "
-            f"({place} of what {write.invoke.client} sent)"
+            f"value {write.value!r}, acknowledged at offset {write.offset}, was never read although {passed} ({place} "
+            f"of the writes of {write.invoke.client})"
         )
         findings.add("lost-write", key_index.key, detail, events, shown)
 
@@ -138,7 +141,7 @@ def _check_tail(
         return
     low = key_index.deleted_below()
     bound = key_index.readers_end()
-    came_to = "nothing was read" if bound is None else f"readers came to offset {bound}"
+    came_to = "nothing was read" if bound is None else f"consumers reached offset {bound}"
     drained = () if key_index.drained_by is None else (key_index.drained_by.index,)
     for write in _unread(key_index):
         if write.value in lost or (write.offset is not None and write.offset < low):
@@ -160,7 +163,7 @@ def check_nodes(index: Index, findings: Findings) -> None:
             missing = next((offset for offset in passed if offset not in served), None)
             if missing is not None:
                 value = key_index.read_at[missing]
-                detail = f"node {gap.node} served offsets {gap.low} and {gap.high}, and never {value!r} at {missing}"
+                detail = f"node {gap.node} served offsets {gap.low} and {gap.high}, but never {value!r} at {missing}"
                 events = [gap.before.index, gap.event.index, key_index.first_reader[value].index]
                 findings.add("lost-on-node", key_index.key, detail, events, [missing, gap.high])
 

@@ -17,18 +17,21 @@ from logcluster.check.registry import Check, Findings
 
 SKIP_NAMES = {"inside": "int-poll-skip", "between": "poll-skip", "head": "head-skip"}
 POLL_RULES = {
-    "int-poll-skip": "One poll passed over a record that exists: a consumer would never process it.",
-    "poll-skip": "Two polls of an assigned consumer leave out a record between them that exists.",
-    "head-skip": "The first poll after an assignment passed over a record at or above the assigned position.",
-    "int-nonmonotonic-poll": "One poll went backwards or repeated a record.",
-    "nonmonotonic-poll": "An assigned consumer was given a record at or below one it had already been given.",
-    "order-in-poll": "Offsets inside one poll did not strictly ascend (values that stand in two places).",
+    "int-poll-skip": "A poll skipped an existing record, so the consumer would never process it.",
+    "poll-skip": "An existing record was skipped between two polls of an assigned consumer.",
+    "head-skip": "The first poll after an assignment skipped a record at or above the assigned position.",
+    "int-nonmonotonic-poll": "A poll went backwards or repeated a record.",
+    "nonmonotonic-poll": "An assigned consumer received a record at or below an offset that it had already received.",
+    "order-in-poll": (
+        "The offsets within a poll are not strictly ascending, and its values appear at more than one offset."
+    ),
 }
 SEND_RULES = {
-    "int-nonmonotonic-send": "Two sends of one operation stand in the log in reverse order.",
-    "nonmonotonic-send": "Two sends of one idempotent producer stand in the log in reverse order.",
-    "realtime-offset-regression": "A send that began after another was acknowledged got a lower offset: "
-    "appends are linearizable.",
+    "int-nonmonotonic-send": "Two sends of one operation appear in the log in reverse order.",
+    "nonmonotonic-send": "Two sends of one idempotent producer appear in the log in reverse order.",
+    "realtime-offset-regression": (
+        "A send that started after another was acknowledged got a lower offset, which violates linearizability."
+    ),
 }
 
 
@@ -50,8 +53,12 @@ def _check_gap(index: Index, key_index: KeyIndex, gap: Gap, findings: Findings) 
     if first is None:
         return
     value = key_index.read_at[first]
-    whence = f"assigned to {gap.low + 1}, began" if gap.kind == "head" else f"from offset {gap.low} went on"
-    detail = f"{whence} at {gap.high} and passed over {len(places)} records, among them {value!r} at offset {first}"
+    whence = (
+        f"a consumer assigned to offset {gap.low + 1} started"
+        if gap.kind == "head"
+        else f"after offset {gap.low}, a consumer continued"
+    )
+    detail = f"{whence} at {gap.high} and skipped {len(places)} records, including {value!r} at offset {first}"
     witness = key_index.first_reader[value].index
     findings.add(
         SKIP_NAMES[gap.kind], key_index.key, detail, [gap.before.index, gap.event.index, witness], [first, gap.high]
@@ -76,7 +83,7 @@ def _report_backward(key_index: KeyIndex, step: Backward, findings: Findings) ->
         name = "order-in-poll"
     else:
         name = "int-nonmonotonic-poll"
-    detail = f"expected offset {step.expected} or above, was given {step.value!r} at offset {step.offset}"
+    detail = f"expected offset {step.expected} or above, but received {step.value!r} at offset {step.offset}"
     findings.add(name, key_index.key, detail, [step.before.index, step.event.index], [step.offset, step.expected])
 
 
@@ -114,8 +121,8 @@ def _check_producers(key_index: KeyIndex, findings: Findings) -> int:
             continue
         name = "int-nonmonotonic-send" if is_inside else "nonmonotonic-send"
         detail = (
-            f"{earlier.value!r} was sent before {later.value!r} but stands behind it: "
-            f"offsets {earlier_offset} and {later_offset}"
+            f"{earlier.value!r} was sent before {later.value!r} but follows it in the log: offsets {earlier_offset} "
+            f"and {later_offset}"
         )
         findings.add(name, key_index.key, detail, [*earlier.events, *later.events], [earlier_offset, later_offset])
     return skips

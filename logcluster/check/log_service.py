@@ -20,7 +20,7 @@ def check_ends(index: Index, findings: Findings) -> None:
     """list_offsets(latest) must answer above everything acknowledged or read before it was asked."""
     for key, key_index in index.keys.items():
         for stale in key_index.stale_ends:
-            detail = f"answered {stale.offset}, but an end of {stale.floor} was known before the question"
+            detail = f"end offset {stale.offset} was returned, but {stale.floor} was known before the request"
             events = [stale.evidence.index, stale.event.index]
             findings.add("stale-list-offsets", key, detail, events, [stale.offset, stale.floor - 1])
 
@@ -36,11 +36,11 @@ def measure_service(index: Index, findings: Findings) -> None:
         lag[key] = lag_ms = key_index.lag_ns // _MS
         bound_ms = options.unavailability_max_ms
         if bound_ms is not None and gap_ms > bound_ms and key_index.unavailable_until is not None and not is_deleted:
-            detail = f"no send succeeded for {gap_ms} ms while some were tried; the bound is {bound_ms} ms"
+            detail = f"no send succeeded for {gap_ms} ms despite attempts; the limit is {bound_ms} ms"
             findings.add("unavailable", key, detail, [key_index.unavailable_until.index])
         bound_ms = options.realtime_lag_max_ms
         if bound_ms is not None and lag_ms > bound_ms and key_index.lag_event is not None and not is_deleted:
-            detail = f"a reader asked from a position that was {lag_ms} ms old; the bound is {bound_ms} ms"
+            detail = f"a consumer fetched from a position that was {lag_ms} ms old; the limit is {bound_ms} ms"
             findings.add("lagging", key, detail, [key_index.lag_event.index])
     findings.metrics["unavailability_max_ms"] = unavailable
     findings.metrics["realtime_lag_max_ms"] = lag
@@ -91,16 +91,13 @@ def measure_unseen(index: Index, findings: Findings) -> None:
 CHECKS = (
     Check(
         check_ends,
-        {
-            "stale-list-offsets": "The end of the log was reported below a record already acknowledged or read: "
-            "the high watermark that clients see never goes back."
-        },
+        {"stale-list-offsets": "The reported end offset was below a record already acknowledged or read."},
     ),
     Check(
         measure_service,
         {
-            "unavailable": "A partition took no write for longer than the run allows.",
-            "lagging": "A reader stayed behind the newest record for longer than the run allows.",
+            "unavailable": "A partition accepted no write for longer than the run allows.",
+            "lagging": "A consumer lagged behind the latest record for longer than the run allows.",
         },
     ),
     Check(measure_counts, {}),

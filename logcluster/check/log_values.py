@@ -14,15 +14,15 @@ from logcluster.check.history import Event
 from logcluster.check.registry import Check, Findings
 
 WRITTEN_RULES = {
-    "phantom": "A reader was given a value that no client ever tried to send to that partition.",
-    "resurrection": "A record of one incarnation of a topic was served under another: deleted data must stay deleted.",
-    "G1a": "A reader was given a value whose send had definitely failed, or whose transaction was aborted.",
-    "G1c-realtime": "A value was read before its send, or the commit of its transaction, had begun.",
+    "phantom": "A consumer received a value that no client tried to send to that partition.",
+    "resurrection": "A record of a deleted topic was served by a new topic with the same name.",
+    "G1a": "A consumer received a value whose send had definitely failed or whose transaction was aborted.",
+    "G1c-realtime": "A value was read before its send, or the commit of its transaction, had started.",
 }
 PLACE_RULES = {
-    "duplicate": "One send of an idempotent producer stands in the log twice: a retry must never append again.",
-    "inconsistent-offsets": "Two values were seen at one offset: below the high watermark there is one history.",
-    "offset-reassigned": "After an offset had been acknowledged for one value, another value was read there.",
+    "duplicate": "One send of an idempotent producer appears in the log twice.",
+    "inconsistent-offsets": "Two different values were observed at the same offset.",
+    "offset-reassigned": "An offset was acknowledged for one value, and another value was later read there.",
 }
 
 
@@ -48,21 +48,21 @@ def check_written(index: Index, findings: Findings) -> None:
             if write is None or write.key != key:
                 _unwritten(findings, key, value, offset, reader.index, write)
             elif write.outcome == "fail":
-                detail = f"value {value!r} was definitely refused, yet read at offset {offset}"
+                detail = f"value {value!r} was definitely rejected, but was read at offset {offset}"
                 findings.add("G1a", key, detail, [*write.events, reader.index], [offset])
             elif reader.index < write.invoke.index:
-                detail = f"value {value!r} was read at offset {offset} before anybody had sent it"
+                detail = f"value {value!r} was read at offset {offset} before it was sent"
                 findings.add("G1c-realtime", key, detail, [reader.index, write.invoke.index], [offset])
             elif reader.index < write.visible_from and reader.meta.get("isolation") != "read_uncommitted":
                 detail = (
-                    f"value {value!r} was read at offset {offset} before the commit of its transaction was asked for"
+                    f"value {value!r} was read at offset {offset} before the commit of its transaction was requested"
                 )
                 findings.add("G1c-realtime", key, detail, [reader.index, *write.events], [offset])
 
 
 def _unwritten(findings: Findings, key: str, value: str, offset: int, reader: int, write: Write | None) -> None:
     if write is None:
-        findings.add("phantom", key, f"value {value!r} at offset {offset} was sent by nobody", [reader], [offset])
+        findings.add("phantom", key, f"value {value!r} at offset {offset} was never sent", [reader], [offset])
         return
     same_name = key.partition("@")[0] == write.key.partition("@")[0]
     name = "resurrection" if same_name else "phantom"
@@ -122,7 +122,7 @@ def _report_places(
             offsets = sorted(places[value])
             seen = [sightings[key, offset, value].index for offset in offsets if (key, offset, value) in sightings]
             events = [*seen, *_acks(index, key, value)]
-            findings.add("duplicate", key, f"value {value!r} stands at offsets {offsets}", events, offsets)
+            findings.add("duplicate", key, f"value {value!r} appears at offsets {offsets}", events, offsets)
         for offset in sorted(contents):
             values = sorted(contents[offset])
             acked = list(_acked_here(index, key, offset, values))
@@ -157,12 +157,16 @@ def _reassigned(acked: list[Write], reads: list[tuple[str, Event]]) -> Iterator[
 CHECKS = (
     Check(
         check_malformed,
-        {"malformed-history": "The history breaks its own format, so the recorder is wrong and nothing can be proved."},
+        {
+            "malformed-history": (
+                "The history violates its format, so the recorder is faulty and no other result is reliable."
+            )
+        },
     ),
     Check(check_written, WRITTEN_RULES),
     Check(
         check_corrupt,
-        {"corrupt-value": "A reader was given damaged bytes, or another key or timestamp than was sent."},
+        {"corrupt-value": "A consumer received corrupt bytes, or a key or timestamp other than the one that was sent."},
     ),
     Check(check_places, PLACE_RULES),
 )

@@ -11,7 +11,7 @@ def check_ended(index: Index, findings: Findings) -> None:
     for operation in index.operations.get("node_ended", ()):
         event = operation.completion or operation.invoke
         findings.add(
-            "node-ended", "", f"node {event.value} ended by itself; it said last: {event.error}", [event.index]
+            "node-ended", "", f"node {event.value} exited unexpectedly; last output: {event.error}", [event.index]
         )
 
 
@@ -19,10 +19,10 @@ def check_let_in(index: Index, findings: Findings) -> None:
     """Every `let_in` is an anomaly: the recorder knows that whoever it was had no right."""
     for operation in index.operations.get("let_in", ()):
         event = operation.completion or operation.invoke
-        findings.add("let-in", "", f"without a right, {event.client} {event.value}", [event.index])
+        findings.add("let-in", "", f"{event.client} {event.value} without permission", [event.index])
 
 
 CHECKS = (
-    Check(check_ended, {"node-ended": "A node stopped although nobody had stopped, killed or damaged it."}),
-    Check(check_let_in, {"let-in": "Somebody did what no rule allowed."}),
+    Check(check_ended, {"node-ended": "A node exited although it was not stopped, killed or damaged."}),
+    Check(check_let_in, {"let-in": "A client performed an operation that no ACL allows."}),
 )

@@ -38,15 +38,15 @@ def encode(value_id: str, size_bytes: int = 0) -> bytes:
 def decode(payload: bytes) -> str:
     """The value's id. Raises CorruptPayload when a byte is missing, added or changed."""
     if len(payload) < _HEADER.size:
-        raise CorruptPayload(f"{len(payload)} bytes are too few")
+        raise CorruptPayload(f"the payload is too short: {len(payload)} bytes")
     magic, crc, id_bytes = _HEADER.unpack_from(payload)
     if magic != MAGIC:
-        raise CorruptPayload(f"begins with {magic.hex()}")
+        raise CorruptPayload(f"wrong magic bytes {magic.hex()}")
     if zlib.crc32(memoryview(payload)[8:]) != crc:
-        raise CorruptPayload(f"checksum differs in {len(payload)} bytes")
+        raise CorruptPayload(f"checksum mismatch in {len(payload)} bytes")
     identity = bytes(payload[_HEADER.size : _HEADER.size + id_bytes])
     if len(identity) != id_bytes or not identity:
-        raise CorruptPayload("the id is cut off")
+        raise CorruptPayload("the id is truncated")
     return identity.decode()
 
 

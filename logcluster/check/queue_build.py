@@ -23,7 +23,7 @@ def build_queues(index: Index) -> None:
             event = operation.completion or operation.invoke
             group = event.meta.get("group")
             if not isinstance(group, str) or not isinstance(event.value, dict):
-                index.malformed.append(("it names no group, or no partitions", event))
+                index.malformed.append(("it has no group or no partitions", event))
                 continue
             for raw_key, part in event.value.items():
                 key = full_key(raw_key, event.meta)
@@ -33,7 +33,7 @@ def build_queues(index: Index) -> None:
                 try:
                     read(queue, operation, event, part)
                 except (KeyError, TypeError, ValueError) as error:
-                    index.malformed.append((f"it says less of a queue than it must: {error!r}", event))
+                    index.malformed.append((f"a required queue field is missing or invalid: {error!r}", event))
     index.queues = list(queues.values())
 
 

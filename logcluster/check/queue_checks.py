@@ -27,26 +27,28 @@ Wrong = tuple[str, str, list[int]]
 """A name, what is wrong, and the events that show it."""
 
 ENDING_RULES = {
-    "acked-redelivered": "A record was handed out although a worker had been told that it is accepted.",
-    "rejected-redelivered": "A record was handed out although a worker had been told that it is rejected.",
-    "ended-twice": "A record was accepted, and ended otherwise, too; or an accept overruled a delivery's release.",
+    "acked-redelivered": "A record was delivered again after its accept had been confirmed to a worker.",
+    "rejected-redelivered": "A record was delivered again after its reject had been confirmed to a worker.",
+    "ended-twice": "A record was accepted and also had another final outcome, or a released delivery was accepted.",
 }
 HOLDING_RULES = {
-    "double-acquire": "One leader handed a record to two workers as the same delivery.",
-    "non-holder-settled": "A worker was told that a delivery ended as it said, though another one had begun.",
-    "delivery-count": "Deliveries or failures of a record were counted wrongly: they only grow, up to the limit.",
+    "double-acquire": "One leader gave the same delivery of a record to two workers.",
+    "non-holder-settled": "A worker's settlement was confirmed although a later delivery of the record had started.",
+    "delivery-count": "A record's delivery or failure count decreased, or exceeded the limit.",
 }
 ORDER_RULES = {
-    "key-order": "A record was handed out although an earlier one with its key was not finished.",
+    "key-order": "A record was delivered before an earlier record with the same key was finished.",
 }
 VALUE_RULES = {
-    "aborted-delivery": "A worker was given what is not in the log for readers of committed records: aborted, refused, "
-    "never sent, or of another place.",
+    "aborted-delivery": (
+        "A worker received a record that is not visible to read_committed consumers: aborted, rejected, never sent, or "
+        "from another offset."
+    ),
 }
 STATE_RULES = {
-    "lost-job": "A queue is done with a record that nobody has accepted or given up.",
-    "early-end": "A record was given up although no worker had rejected it, and it had not failed often enough.",
-    "queue-stuck": "At the end workers waited for records, and some were left that none of them was given.",
+    "lost-job": "A queue finished a record that was neither accepted nor given up.",
+    "early-end": "A record was given up although no worker had rejected it and it had not reached the failure limit.",
+    "queue-stuck": "At the end of the run, workers were waiting while records remained undelivered.",
 }
 
 
@@ -55,7 +57,7 @@ def check_endings(index: Index, findings: Findings) -> None:
     for queue in index.queues:
         if queue.state is not None and queue.state.ended_again:
             again = queue.state.ended_again
-            detail = f"group {queue.group}: {again[:_SHOWN]} became more than one dead letter each"
+            detail = f"group {queue.group}: offsets {again[:_SHOWN]} each produced more than one dead letter"
             findings.add("ended-twice", queue.key, detail, [queue.state.event.index], again)
         remembers = _remembers_all(queue)
         for job in queue.jobs.values():
@@ -75,20 +77,23 @@ def _wrong_endings(queue: Queue, job: Job, *, remembers: bool) -> Iterator[Wrong
         for settlement in settlements:
             again = next((one for one in job.deliveries if one.asked > settlement.answered), None)
             if again is not None:
-                detail = f"{settlement.session} could {settlement.kind} it, then it was given to {again.session}"
+                detail = (
+                    f"the {settlement.kind} by {settlement.session} was confirmed, and then it was delivered "
+                    f"to {again.session}"
+                )
                 yield name, detail, [*settlement.events, again.event.index]
                 break
     if not accepted or not remembers:
         return
     ending = None if queue.state is None else queue.state.ended.get(job.offset)
     if rejected:
-        detail = f"{accepted[0].session} could accept it, {rejected[0].session} could reject it"
+        detail = f"both the accept by {accepted[0].session} and the reject by {rejected[0].session} were confirmed"
         yield "ended-twice", detail, [*accepted[0].events, *rejected[0].events]
     elif queue.state is not None and ending is not None:
-        detail = f"{accepted[0].session} could accept it, and it was given up: {ending.reason}"
+        detail = f"the accept by {accepted[0].session} was confirmed, but the record was given up: {ending.reason}"
         yield "ended-twice", detail, [*accepted[0].events, queue.state.event.index]
     elif (release := _overruled_release(job)) is not None:
-        detail = f"{release.session} released delivery {release.count}, and could accept it afterwards"
+        detail = f"{release.session} released delivery {release.count}, and its later accept was confirmed"
         yield "ended-twice", detail, [*release.events, *accepted[0].events]
 
 
@@ -130,7 +135,7 @@ def _wrong_holders(job: Job) -> Iterator[Wrong]:
     for delivery in job.deliveries:
         same = known.setdefault((delivery.given.epoch, delivery.count), delivery)
         if same is not delivery:
-            detail = f"delivery {delivery.count} went to {same.session} and to {delivery.session}"
+            detail = f"delivery {delivery.count} went to both {same.session} and {delivery.session}"
             yield "double-acquire", detail, [same.event.index, delivery.event.index]
 
 
@@ -138,8 +143,8 @@ def _wrong_settlements(job: Job) -> Iterator[Wrong]:
     for settlement in job.settled("release", "return", "reject", "renew"):
         since = next((one for one in job.deliveries if _is_begun_before(one, settlement)), None)
         if since is not None:
-            what = f"{settlement.session} could {settlement.kind} delivery {settlement.count}"
-            detail = f"{what}, though {since.session} had been given delivery {since.count}"
+            what = f"the {settlement.kind} of delivery {settlement.count} by {settlement.session} was confirmed"
+            detail = f"{what}, although {since.session} had received delivery {since.count}"
             yield "non-holder-settled", detail, [since.event.index, *settlement.events]
 
 
@@ -158,18 +163,18 @@ def _wrong_counts(queue: Queue, job: Job) -> Iterator[Wrong]:
     before: Delivery | None = None
     for delivery in sorted(job.deliveries, key=lambda one: (one.given.epoch, one.count)):
         if limit is not None and delivery.failure_count >= limit:
-            detail = f"delivered after {delivery.failure_count} failures, though {limit} end it"
+            detail = f"delivered after {delivery.failure_count} failures, although the limit is {limit}"
             yield "delivery-count", detail, [delivery.event.index]
         if before is not None:
             events = [before.event.index, delivery.event.index]
             settlement = known.get((before.given.epoch, before.count))
             if delivery.count < before.count or before.asked > delivery.given:
-                yield "delivery-count", f"delivery {delivery.count} came after delivery {before.count}", events
+                yield "delivery-count", f"delivery {delivery.count} followed delivery {before.count}", events
             elif delivery.failure_count < before.failure_count:
-                what = f"{delivery.failure_count} failures came after {before.failure_count}"
+                what = f"the failure count went from {before.failure_count} to {delivery.failure_count}"
                 yield "delivery-count", what, events
             elif settlement is not None and delivery.count == before.count:
-                what = f"delivery {before.count} was known to have ended, and came again"
+                what = f"delivery {before.count} was repeated after it was known to have ended"
                 yield "delivery-count", what, [*events, *settlement.events]
         before = delivery
 
@@ -206,7 +211,10 @@ def _only_end(job: Job) -> Settlement | None:
 
 
 def _report_order(findings: Findings, queue: Queue, earlier: Job, later: Job, events: list[int]) -> None:
-    detail = f"{_of(queue, later)} was handed out before {earlier.offset} was finished; both have {later.record_key!r}"
+    detail = (
+        f"{_of(queue, later)} was delivered before {earlier.offset} was finished; both have the key "
+        f"{later.record_key!r}"
+    )
     findings.add("key-order", queue.key, detail, events, [earlier.offset, later.offset])
 
 
@@ -219,7 +227,7 @@ def check_values(index: Index, findings: Findings) -> None:
                 if why:
                     write = index.writes.get(delivery.value)
                     events = [delivery.event.index, *(() if write is None else write.events)]
-                    detail = f"{_of(queue, job)}: {delivery.session} was given {delivery.value!r}, but {why}"
+                    detail = f"{_of(queue, job)}: {delivery.session} received {delivery.value!r}, but {why}"
                     findings.add("aborted-delivery", queue.key, detail, events, [job.offset])
                     break
 
@@ -228,13 +236,13 @@ def _why_not_there(index: Index, key: str, offset: int, delivery: Delivery) -> s
     """Why no reader of committed records could be given this; empty: one could."""
     write, key_index = index.writes.get(delivery.value), index.keys.get(key)
     if write is None or write.key != key:
-        return "nobody has sent it there"
+        return "it was never sent to that partition"
     if write.outcome == "fail":
-        return "its send was refused, or its transaction aborted"
+        return "its send was rejected or its transaction was aborted"
     if delivery.event.index < write.visible_from:
-        return "its commit had not been asked for"
+        return "its commit had not been requested"
     read = None if key_index is None else key_index.read_at.get(offset)
-    return "" if read in (None, delivery.value) else f"others read {read!r} there"
+    return "" if read in (None, delivery.value) else f"other clients read {read!r} at that offset"
 
 
 def check_states(index: Index, findings: Findings) -> None:
@@ -244,7 +252,7 @@ def check_states(index: Index, findings: Findings) -> None:
         if state is None:
             continue
         for offset in state.left[:_SHOWN]:
-            detail = f"group {queue.group}: {offset} is left, of {len(state.left)}"
+            detail = f"group {queue.group}: offset {offset} is unfinished ({len(state.left)} in total)"
             findings.add("queue-stuck", queue.key, detail, [state.event.index], [offset])
         for offset, ending in state.ended.items():
             if not _is_justified(queue, state, offset):
@@ -252,7 +260,7 @@ def check_states(index: Index, findings: Findings) -> None:
                 findings.add("early-end", queue.key, detail, [state.event.index], [offset])
         for offset in _forgotten(index, queue, state):
             events = [one.event.index for one in queue.job(offset).deliveries]
-            detail = f"group {queue.group}, offset {offset}: the queue is done with it, and nobody has accepted it"
+            detail = f"group {queue.group}, offset {offset}: the queue finished the record, but no worker accepted it"
             findings.add("lost-job", queue.key, detail, [*events, state.event.index], [offset])
 
 

@@ -80,7 +80,7 @@ class Report:
             if event is not None:
                 lines.append("  " + render_event(event, anomaly))
         if len(anomaly.events) > _EVENTS_SHOWN:
-            lines.append(f"  and {len(anomaly.events) - _EVENTS_SHOWN} events more")
+            lines.append(f"  and {len(anomaly.events) - _EVENTS_SHOWN} more events")
         return lines
 
 

@@ -69,7 +69,7 @@ def check_torn(index: Index, findings: Findings) -> None:
         ]
         if missing:
             witness = index.keys[seen[0].key].first_reader[seen[0].value]
-            detail = f"{_listed(seen)} of one transaction can be read, {_listed(missing)} cannot"
+            detail = f"in one transaction, {_listed(seen)} can be read but {_listed(missing)} cannot"
             findings.add("torn-transaction", missing[0].key, detail, [*transaction.events, witness.index])
     findings.metrics["transactions"] = outcomes
 
@@ -94,7 +94,7 @@ def check_zombies(index: Index, findings: Findings) -> None:
             begun = successor.completion or successor.invoke
             detail = (
                 f"{meta.get('instance')} of {meta.get('transactional_id')} committed after "
-                f"{begun.meta.get('instance')} had begun"
+                f"{begun.meta.get('instance')} had started"
             )
             findings.add("zombie-transaction", "", detail, [successor.invoke.index, begun.index, *transaction.events])
 
@@ -124,7 +124,9 @@ def check_stable_offsets(index: Index, findings: Findings) -> None:
             continue
         measured[key] = unstable_ms = key_index.unstable_ns // _MS
         if bound_ms is not None and unstable_ms > bound_ms and key_index.topic not in index.deleted_topics:
-            detail = f"records were kept from readers for {unstable_ms} ms; the bound is {bound_ms} ms"
+            detail = (
+                f"records were withheld from read_committed consumers for {unstable_ms} ms; the limit is {bound_ms} ms"
+            )
             findings.add("hanging-transaction", key, detail, [event.index])
     if measured:
         findings.metrics["unstable_max_ms"] = measured
@@ -163,7 +165,7 @@ def check_chains(index: Index, findings: Findings) -> None:
                 findings.add("chain-duplicate", key, detail, events, [offset])
         for offset, behind in _left_out(index, key, processed, findings):
             value = index.keys[key].read_at[offset]
-            detail = f"{chain}: {value!r} at {offset} was processed by no transaction, though what follows it was"
+            detail = f"{chain}: no transaction processed {value!r} at {offset}, although later records were processed"
             events = [*behind.events, index.keys[key].first_reader[value].index]
             findings.add("chain-gap", key, detail, events, [offset])
 
@@ -205,28 +207,35 @@ def check_sums(index: Index, findings: Findings) -> None:
         for key in keys
     )
     if total and is_known:
-        findings.add("sum-changed", "", f"all transfers that can be read add up to {total} instead of 0", unbalanced)
+        findings.add("sum-changed", "", f"the readable transfers add up to {total} instead of 0", unbalanced)
 
 
 CHECKS = (
     Check(
         check_torn,
-        {"torn-transaction": "Some records of one transaction can be read and others cannot: all or nothing."},
+        {"torn-transaction": "Some records of a transaction can be read and others cannot, which violates atomicity."},
     ),
     Check(
         check_zombies,
-        {"zombie-transaction": "An instance committed a transaction though another one had replaced it by then."},
+        {"zombie-transaction": "A producer instance committed a transaction after another instance had replaced it."},
     ),
     Check(
         check_stable_offsets,
-        {"hanging-transaction": "A transaction that nobody ends keeps readers from what was written after it."},
+        {
+            "hanging-transaction": (
+                "A transaction that is never completed blocks read_committed consumers from later records."
+            )
+        },
     ),
     Check(
         check_chains,
         {
-            "chain-duplicate": "Two committed transactions of a chain processed the same record: not exactly once.",
-            "chain-gap": "A chain is past a record that none of its committed transactions has processed.",
+            "chain-duplicate": (
+                "Two committed transactions of a chain processed the same record, which violates exactly-once "
+                "processing."
+            ),
+            "chain-gap": "A chain advanced past a record that none of its committed transactions processed.",
         },
     ),
-    Check(check_sums, {"sum-changed": "Transfers add up to something: a part of one counts, or one counts twice."}),
+    Check(check_sums, {"sum-changed": "The transfers do not add up to zero: one was applied partially or twice."}),
 )

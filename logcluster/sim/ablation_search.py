@@ -133,7 +133,7 @@ class AblationSearch:
 
 def markdown_table(rows: Sequence[Mapping[str, Any]]) -> str:
     """The rows of the searches as a table in Markdown."""
-    lines = ["| ablation | the safeguard that is away | found as | seeds needed |", "|---|---|---|---|"]
+    lines = ["| ablation | disabled safeguard | detected as | seeds needed |", "|---|---|---|---|"]
     for row in rows:
         cells = [
             f"`{row['ablation']}`",

@@ -254,13 +254,13 @@ class WorkerPool:
         """
         wall_ms = worker.job_ms()
         self._remove(worker)
-        said = worker.last_words or "(it said nothing)"
+        said = worker.last_words or "(no output)"
         if not worker.is_ready:
-            raise CampaignFailed(f"a worker of the simulator did not start:\n{said}")
+            raise CampaignFailed(f"a simulator worker did not start:\n{said}")
         if wall_ms >= self._wall_ms_max:
-            trouble = f"no result within {self._wall_ms_max / 1000:g} s; it was here:\n{said}"
+            trouble = f"no result within {self._wall_ms_max / 1000:g} s; the worker's stack was:\n{said}"
         else:
-            trouble = f"the worker ended with exit code {worker.exit_code}:\n{said}"
+            trouble = f"the worker exited with code {worker.exit_code}:\n{said}"
         return Outcome(job, None, trouble, wall_ms)
 
 

@@ -356,7 +356,7 @@ class SimulatedDisk:
     def lock(self, path: str) -> SimulatedLock:
         self.open(path, create=True).close()
         if path in self.locks:
-            raise BlockingIOError(errno.EWOULDBLOCK, "another holder has the lock", path)
+            raise BlockingIOError(errno.EWOULDBLOCK, "the lock is already held", path)
         lock = SimulatedLock(self, path)
         self.locks[path] = lock
         return lock

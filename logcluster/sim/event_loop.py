@@ -306,7 +306,7 @@ class SimulatedEventLoop(base_events.BaseEventLoop):
                 return
             self._now = max(self._now, timers[0][0])
             if self._now > self.time_max:
-                raise SimulationTimeUp(f"virtual time is up after {self._now:.3f} s")
+                raise SimulationTimeUp(f"the virtual time limit was reached after {self._now:.3f} s")
         while timers and timers[0][0] <= self._now:
             _when, _sequence, timer = heapq.heappop(timers)
             timer._scheduled = False  # type: ignore[attr-defined]
@@ -330,7 +330,7 @@ class SimulatedEventLoop(base_events.BaseEventLoop):
 
 
 def _refuse(*_args: Any, **_options: Any) -> NoReturn:
-    raise SimulationFence("threads, sockets, signals and subprocesses do not exist in the simulated world")
+    raise SimulationFence("threads, sockets, signals and subprocesses are not available in the simulation")
 
 
 FENCED: Final = (

@@ -368,6 +368,6 @@ def _note_unexpected(parts: _Parts) -> Any:
 def _derived(world: WorldOptions, workload: WorkloadOptions) -> tuple[str, ...]:
     lines = [f"{key} = {value}" for key, value in sorted(world.settings.items())]
     lines.append(f"link delay {world.link_delay_ms} ms, disk latency {world.disk_latency_ms} ms")
-    lines.append(f"nodes know feature level {world.feature_level_max} until they restart")
+    lines.append(f"nodes support feature levels up to {world.feature_level_max} until they restart")
     lines.append(f"workload {workload.to_dict()}")
     return tuple(lines)

@@ -104,7 +104,7 @@ class _Search:
 
     def drop_faults(self) -> None:
         """Leave out ever smaller parts, until no single fault can go."""
-        if self.best.faults and self._try((), "no fault at all"):
+        if self.best.faults and self._try((), "no faults"):
             return
         parts = 2
         while len(self.best.faults) > 1:

@@ -178,7 +178,7 @@ class World:
         await self.wait(
             lambda: all(node.is_active for node in self.nodes.values()),
             timeout_ms=timeout_ms,
-            what="all brokers active",
+            what="all brokers are active",
         )
 
     async def wait(self, condition: Callable[[], bool], *, timeout_ms: int, what: str, poll_ms: int = 20) -> None:
@@ -190,7 +190,7 @@ class World:
         deadline_ms = self.now_ms + timeout_ms
         while not condition():
             if self.now_ms >= deadline_ms:
-                raise SimulationError(f"waited {timeout_ms} ms in vain for: {what}")
+                raise SimulationError(f"timed out after {timeout_ms} ms waiting until: {what}")
             await self.sleep_ms(poll_ms)
 
     def run(self, main: Callable[[], Coroutine[Any, Any, Result]], *, time_ms_max: int = 600_000) -> Result:

@@ -30,7 +30,7 @@ LOSS: Final = frozenset(
 ABLATIONS: Final = (
     Ablation(
         name="fsync-before-ack",
-        safeguard="a replica reports what is on its disk, not what it has appended",
+        safeguard="a replica reports its flushed offset, not its log end offset",
         promise="P1",
         source="NATS #7564; Redpanda on fsync",
         expected=frozenset({"durability-gap", "high-watermark-not-replicated"}) | LOSS,
@@ -39,7 +39,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="directory-sync",
-        safeguard="the name of a file is on disk before what it holds counts",
+        safeguard="a file's directory entry is synced before its contents count as durable",
         promise="P1",
         source="ALICE, OSDI 2014; ext4 semantics of fsync",
         expected=frozenset({"durability-gap", "high-watermark-not-replicated", "restart-lost-records"}) | LOSS,
@@ -48,9 +48,9 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="epochs-before-checkpoint",
-        safeguard="the recovery point stays below what the file of leader epochs does not know yet",
+        safeguard="the recovery point stays below the offsets that the leader epoch file does not cover yet",
         promise="P8",
-        source="docs/protocol/storage.md, leader epochs follow later",
+        source="docs/protocol/storage.md, on the leader epoch file",
         expected=frozenset({"durability-gap", "restart-lost-records", "epoch-history-disorder"}) | LOSS,
         profile="restarts",
         patch=Patch(
@@ -59,7 +59,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="failed-fsync-stops",
-        safeguard="after a failed fsync the data counts as lost and the log directory stops",
+        safeguard="after a failed fsync, the data is treated as lost and the log directory goes offline",
         promise="P8",
         source="Rebello et al., ATC 2020; PostgreSQL's fsync errors of 2018",
         expected=frozenset({"durability-gap", "high-watermark-not-replicated", "restart-lost-records"}) | LOSS,
@@ -77,7 +77,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="min-insync-replicas",
-        safeguard="fewer than min.insync.replicas in sync take no write with acks=all and commit nothing",
+        safeguard="with fewer than min.insync.replicas in sync, acks=all writes are rejected and nothing is committed",
         promise="P1",
         source="Jepsen on Kafka 0.8, 2013",
         expected=frozenset({"min-isr-violation", "durability-gap"}) | LOSS,
@@ -90,7 +90,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="high-watermark-freeze",
-        safeguard="the high watermark stands still below min.insync.replicas",
+        safeguard="the high watermark does not advance while the ISR is below min.insync.replicas",
         promise="P1",
         source="KIP-966",
         expected=frozenset({"min-isr-violation", "isr-member-incomplete", "durability-gap"}) | LOSS,
@@ -99,7 +99,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="high-watermark-covers-isr",
-        safeguard="the high watermark waits for every member of the in-sync set",
+        safeguard="the high watermark waits for every member of the ISR",
         promise="P1",
         source="Kafka's replication design",
         expected=frozenset({"high-watermark-not-replicated", "durability-gap"}) | LOSS,
@@ -107,7 +107,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="isr-shrink-after-commit",
-        safeguard="a member leaves the in-sync set only when the controller has committed that (the maximal set)",
+        safeguard="a replica leaves the ISR only after the controller has committed the change (maximal ISR)",
         promise="P1",
         source="KIP-497",
         expected=frozenset({"isr-divergence", "high-watermark-not-replicated", "durability-gap"}) | LOSS,
@@ -122,7 +122,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="isr-join-caught-up",
-        safeguard="a replica joins the in-sync set only when it holds all that may be committed",
+        safeguard="a replica joins the ISR only when it has every record that may be committed",
         promise="P1",
         source="Kafka's Partition.isFollowerInSync; KIP-207",
         expected=frozenset({"isr-member-incomplete", "high-watermark-not-replicated"}) | LOSS,
@@ -138,7 +138,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="isr-join-after-epoch-start",
-        safeguard="a replica joins the in-sync set only when it holds all that its leader's epoch began with",
+        safeguard="a replica joins the ISR only when it has reached the start offset of the current leader epoch",
         promise="P1",
         source="KIP-207; Kafka's Partition.isFollowerInSync",
         expected=frozenset({"isr-member-incomplete", "high-watermark-not-replicated"}) | LOSS,
@@ -147,7 +147,9 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="progress-per-process",
-        safeguard="what a follower's earlier process held does not count for the next one, nor in the in-sync set",
+        safeguard=(
+            "offsets that a follower reported before a restart do not count afterwards, even if it is in the ISR"
+        ),
         promise="P1",
         source="KIP-903",
         expected=frozenset({"isr-member-incomplete", "high-watermark-not-replicated"}) | LOSS,
@@ -165,7 +167,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="reports-after-agreement",
-        safeguard="nothing a follower reports counts before its history was found to agree with the leader's",
+        safeguard="a follower's reports count only after its log has been checked for divergence from the leader's",
         promise="P2",
         source="KIP-101; Raft paper §5.3",
         expected=frozenset({"log-divergence", "high-watermark-not-replicated"}) | LOSS,

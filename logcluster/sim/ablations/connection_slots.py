@@ -11,7 +11,7 @@ from logcluster.sim.ablations.editing import Edit, Patch
 ABLATIONS: Final = (
     Ablation(
         name="places-of-nodes",
-        safeguard="nodes find places at one another, however many clients there are",
+        safeguard="connection slots are reserved for other nodes, regardless of the number of clients",
         promise="P10",
         source="KIP-402",
         expected=frozenset({"broker-locked-out"}),

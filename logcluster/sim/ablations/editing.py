@@ -75,7 +75,7 @@ class Patch:
         for function in changed:
             clashes = [name for name in self.names if name in function.__globals__]
             if clashes:
-                raise AblationDoesNotFit(f"{_label(function)}: its module has names {clashes} of its own")
+                raise AblationDoesNotFit(f"{_label(function)}: its module already defines the names {clashes}")
         try:
             for function, code in changed.items():
                 _edited[function] = function.__code__
@@ -91,7 +91,7 @@ class Patch:
 
     def _compile(self, function: FunctionType) -> CodeType:
         if function in _edited:
-            raise AblationDoesNotFit(f"{_label(function)} is edited already")
+            raise AblationDoesNotFit(f"{_label(function)} is already edited")
         source = _Source(function)
         text = source.text
         if not _is_same(source.compile(text), function.__code__):
@@ -101,11 +101,13 @@ class Patch:
                 continue
             count = text.count(edit.old)
             if count != 1:
-                raise AblationDoesNotFit(f"{_label(function)} holds {count} times instead of once: {edit.old!r}")
+                raise AblationDoesNotFit(
+                    f"{_label(function)} must contain the fragment once, but contains it {count} times: {edit.old!r}"
+                )
             text = text.replace(edit.old, edit.new)
         code = source.compile(text)
         if code.co_freevars != function.__code__.co_freevars:
-            raise AblationDoesNotFit(f"{_label(function)}: what it encloses cannot change")
+            raise AblationDoesNotFit(f"{_label(function)}: an edit must not change the function's closure variables")
         return code
 
 
@@ -113,7 +115,7 @@ def _function(target: Any) -> FunctionType:
     found = target.fget if isinstance(target, property) else getattr(target, "__func__", target)
     if not isinstance(found, FunctionType):
         hint = ": start Python with LOGCLUSTER_PURE=1" if running_build() == COMPILED else ""
-        raise AblationDoesNotFit(f"{target!r} is no function that can be changed{hint}")
+        raise AblationDoesNotFit(f"{target!r} is not a function that can be edited{hint}")
     return found
 
 
@@ -144,7 +146,7 @@ class _Source:
         try:
             module = _compile_module("".join(lines), original.co_filename)
         except SyntaxError as error:
-            raise AblationDoesNotFit(f"{self._label}: the changed source does not compile: {error}") from error
+            raise AblationDoesNotFit(f"{self._label}: the edited source does not compile: {error}") from error
         for code in _nested(module):
             if code.co_qualname == original.co_qualname and code.co_firstlineno == original.co_firstlineno:
                 return code

@@ -13,7 +13,7 @@ from logcluster.sim.ablations.editing import Edit, Patch
 ABLATIONS: Final = (
     Ablation(
         name="election-from-isr",
-        safeguard="leaders are elected from the in-sync set",
+        safeguard="leaders are elected from the ISR",
         promise="P1",
         source="Kafka's replication design",
         expected=frozenset({"unsafe-election", "truncation-below-high-watermark"}) | LOSS,
@@ -29,7 +29,9 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="unclean-election-off",
-        safeguard="a replica that is neither in sync nor eligible does not lead unless the topic allows it",
+        safeguard=(
+            "a replica that is neither in sync nor eligible is elected only if the topic allows unclean election"
+        ),
         promise="P1",
         source="Kafka's unclean.leader.election.enable; Jepsen on Kafka 0.8",
         expected=frozenset({"unsafe-election", "truncation-below-high-watermark"}) | LOSS,
@@ -38,7 +40,10 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="eligible-leader-replicas",
-        safeguard="who leaves below min.insync.replicas stays eligible, and leads before a last replica in doubt",
+        safeguard=(
+            "a replica that leaves an ISR below min.insync.replicas stays eligible, and is preferred to a "
+            "last replica that shut down uncleanly"
+        ),
         promise="P1",
         source="KIP-966",
         expected=frozenset({"unsafe-election", "unseen", "partition-not-writable", "no-convergence"}),
@@ -47,7 +52,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="lost-disk-detection",
-        safeguard="a replica on another disk than before counts as empty, whatever its broker held",
+        safeguard="a replica whose disk was replaced is treated as empty, regardless of what its broker had before",
         promise="P1",
         source="KIP-858; TigerBeetle's Jepsen report",
         expected=frozenset({"unsafe-election", "isr-member-incomplete"}) | LOSS,
@@ -56,7 +61,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="unclean-restart-detection",
-        safeguard="a process that did not stop cleanly is taken out of sync when it registers again",
+        safeguard="a broker that registers after an unclean shutdown is removed from the ISR",
         promise="P1",
         source="KIP-966; KAFKA-18635; NATS #7567",
         expected=frozenset({"unsafe-election", "isr-member-incomplete"}) | LOSS,
@@ -71,7 +76,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="commit-before-answer",
-        safeguard="the controller answers when what it decided is committed",
+        safeguard="the controller responds only after its decision is committed",
         promise="P1",
         source="Raft paper §8; Kafka's QuorumController purgatory",
         expected=frozenset({"isr-divergence", "isr-member-incomplete", "unsafe-election"}) | LOSS,

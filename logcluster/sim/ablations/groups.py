@@ -24,7 +24,7 @@ SHARED: Final = frozenset({"double-ownership", "core-check"})
 ABLATIONS: Final = (
     Ablation(
         name="commit-by-members-only",
-        safeguard="a commit under the id of a member that the group does not have is refused",
+        safeguard="an offset commit with an unknown member id is rejected",
         promise="P6",
         source="KIP-848; KAFKA-5600",
         expected=ZOMBIE,
@@ -39,7 +39,9 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="commit-fence",
-        safeguard="a member commits only for partitions that it has, in the epoch in which it got them or later",
+        safeguard=(
+            "a member commits only for partitions that it owns, with the epoch of that assignment or a later one"
+        ),
         promise="P6",
         source="KIP-848, KIP-1251",
         expected=ZOMBIE,
@@ -48,16 +50,16 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="commit-order",
-        safeguard="a commit that was held up cannot undo a later one of the same member",
+        safeguard="a delayed offset commit cannot overwrite a later commit of the same member",
         promise="P6",
         source="KAFKA-8104",
         expected=ZOMBIE,
-        dormant="requests of one connection keep their order, and a coordinator that was replaced appends nothing",
+        dormant="requests on one connection stay in order, and a replaced coordinator cannot append",
         patch=Patch(Edit(offsets._check_order, "0 < request.sequence < session.commit_sequence", "False")),
     ),
     Ablation(
         name="answer-after-commit",
-        safeguard="a coordinator answers when the records behind the answer are committed",
+        safeguard="a coordinator responds only after the records that the response depends on are committed",
         promise="P6",
         source="KIP-98, KIP-848",
         expected=FORGOTTEN,
@@ -72,7 +74,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="fetch-is-not-stale",
-        safeguard="a coordinator that is asked for committed offsets proves first that it still leads",
+        safeguard="a coordinator confirms that it is still the leader before it returns committed offsets",
         promise="P6",
         source="KIP-447; Raft paper, section 8",
         expected=FORGOTTEN,
@@ -87,7 +89,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="load-to-the-epoch-start",
-        safeguard="a coordinator serves when it has taken over everything from before its leadership",
+        safeguard="a coordinator serves requests only after it has loaded all records from earlier leaders",
         promise="P6",
         source="KAFKA-4362, KAFKA-5600",
         expected=FORGOTTEN,
@@ -102,9 +104,9 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="coordinator-store-of-one-boot",
-        safeguard="a coordinators' store that a power cut may have left with a hole starts over",
+        safeguard="a coordinator store that may have a gap after a power loss is rebuilt",
         promise="P6",
-        source="RocksDB's kPointInTimeRecovery, which cannot see a log that ends early behind a whole record",
+        source="RocksDB's kPointInTimeRecovery, which cannot detect a log truncated at a record boundary",
         expected=FORGOTTEN,
         profile="quick-reboot",
         patch=Patch(
@@ -117,7 +119,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="partition-is-free-first",
-        safeguard="a partition is given to a member only when nobody else holds it",
+        safeguard="a partition is assigned to a member only when no other member owns it",
         promise="P6",
         source="KIP-848",
         expected=SHARED,
@@ -132,7 +134,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="two-step-revocation",
-        safeguard="a partition leaves its holder when the holder says that it has let go",
+        safeguard="a partition is taken from its owner only after the owner confirms the revocation",
         promise="P6",
         source="KIP-848, KIP-429",
         expected=SHARED | ZOMBIE,
@@ -148,17 +150,17 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="owned-of-the-newest-assignment",
-        safeguard="a heartbeat from before its sender's newest assignment gives nothing up",
+        safeguard="a heartbeat that predates the member's latest assignment revokes no partition",
         promise="P6",
         source="KIP-848; found by the model of groups",
         expected=SHARED,
         profile="groups",
-        dormant="a client has one heartbeat under way at a time, and its connection repeats nothing",
+        dormant="a client has at most one heartbeat in flight, and its connection does not duplicate requests",
         patch=Patch(Edit(assignment.lead, "if version is not None and version != current.version:", "if False:")),
     ),
     Ablation(
         name="commit-what-came-back",
-        safeguard="automatic commits stop below the records that the application has not come back from",
+        safeguard="automatic commits exclude the records that the application has not finished processing",
         promise="P6",
         source="KIP-41",
         expected=frozenset({"skipped-records"}),
@@ -173,7 +175,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="commit-as-who-read",
-        safeguard="a commit that waited for another one is that of the membership in which its records were read",
+        safeguard="a queued commit uses the member id and epoch under which its records were read",
         promise="P6",
         source="KIP-447",
         expected=ZOMBIE,
@@ -189,7 +191,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="commit-what-was-handed-out",
-        safeguard="what a read gathers is not committed before the read has returned",
+        safeguard="records that a read has collected are not committed before the read returns",
         promise="P6",
         source="found by the simulator",
         expected=frozenset({"skipped-records"}),
@@ -204,11 +206,13 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="heartbeats-beside-the-loop",
-        safeguard="a member whose application keeps the event loop busy is kept in the group by a second loop",
+        safeguard="a background loop sends a member's heartbeats while the application blocks the event loop",
         promise="P6",
         source="kafka-python issue 2070, aiokafka issue 700",
         expected=frozenset({"evicted-within-limits", "handled-again"}),
-        dormant="faults of a run evict members, too, and excuse what comes again; a scenario shows it without faults",
+        dormant=(
+            "injected faults also evict members, which makes redelivery legal; a scenario shows it without faults"
+        ),
         patch=Patch(
             Edit(BackgroundHeartbeat._is_due, "return last.again.member_id != self._over and", "return False and")
         ),

@@ -20,7 +20,7 @@ DIVERGENCE: Final = frozenset({"log-divergence", "replicas-differ-at-rest", "off
 ABLATIONS: Final = (
     Ablation(
         name="truncation-by-epoch",
-        safeguard="a follower cuts its log where its leader's history parts from its own, not at its high watermark",
+        safeguard="a follower truncates its log where it diverges from the leader's, not at its high watermark",
         promise="P2",
         source="KIP-101",
         expected=frozenset({"truncation-below-high-watermark"}) | DIVERGENCE | LOSS,
@@ -36,7 +36,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="truncation-before-data",
-        safeguard="a follower is sent nothing before what its leader does not have is cut off",
+        safeguard="a follower receives no records until it has truncated those that the leader does not have",
         promise="P2",
         source="KIP-101; Raft paper §5.3",
         expected=DIVERGENCE | LOSS,
@@ -45,7 +45,9 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="epoch-in-lookup-reply",
-        safeguard="a leader says of which epoch it names the end, so that a follower cuts to the largest common one",
+        safeguard=(
+            "a leader returns the epoch with its end offset, so that a follower truncates to the largest common epoch"
+        ),
         promise="P2",
         source="KIP-279",
         expected=DIVERGENCE | LOSS,
@@ -64,7 +66,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="deposed-leader-stream",
-        safeguard="what a deposed leader still sends is dropped, and its subscription ended",
+        safeguard="a follower discards data from a deposed leader and closes that subscription",
         promise="P2",
         source="Kafka's fetch sessions with leader epochs, KIP-320",
         expected=DIVERGENCE | LOSS,
@@ -81,7 +83,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="stale-leader-fencing",
-        safeguard="the controller takes changes of the in-sync set only from the leader of the present epoch",
+        safeguard="the controller accepts ISR changes only from the leader of the current epoch",
         promise="P2",
         source="KIP-497; Kafka's AlterPartition",
         expected=frozenset({"isr-divergence", "isr-member-incomplete", "unsafe-election"}) | DIVERGENCE | LOSS,
@@ -95,17 +97,20 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="partition-epoch-check",
-        safeguard="the controller takes a change of the in-sync set only if it builds on the committed one",
+        safeguard="the controller accepts an ISR change only if it is based on the committed partition epoch",
         promise="P1",
         source="KIP-497",
         expected=frozenset({"isr-divergence", "isr-member-incomplete"}) | LOSS,
         profile="delays",
-        dormant="who left meanwhile is refused as fenced or re-registered; the replication core's simulator finds it",
+        dormant=(
+            "a replica that left in the meantime is rejected as fenced or re-registered; the replication core "
+            "simulator detects it"
+        ),
         patch=Patch(Edit(alter_partitions._check, "item.partition_epoch < partition_epoch", "False")),
     ),
     Ablation(
         name="new-epoch-after-restart",
-        safeguard="a leader that restarted leads again only in a new epoch, and a broker refuses to lead one twice",
+        safeguard="a restarted leader resumes only in a new epoch, and a broker never leads the same epoch twice",
         promise="P2",
         source="KAFKA-15021; NATS #7567; Raft paper §5.2",
         expected=frozenset({"split-brain"}) | DIVERGENCE | LOSS,

@@ -11,9 +11,11 @@ from logcluster.sim.ablations.editing import Edit, Patch
 ABLATIONS: Final = (
     Ablation(
         name="queue-enrolment",
-        safeguard="a queue accepts the first record in a transaction only when the coordinator knows whom to tell",
+        safeguard=(
+            "a queue accepts the first record in a transaction only after the coordinator has registered the queue"
+        ),
         promise="P5",
-        source="KIP-890: what the coordinator does not know of is never ended",
+        source="KIP-890: a transaction that is unknown to the coordinator never completes",
         expected=frozenset({"job-without-result"}),
         profile="transactions",
         patch=Patch(Edit(QueueTransactions._accept, "if transaction not in core.transactions:", "if core is None:")),

@@ -16,7 +16,7 @@ from logcluster.sim.ablations.transactions import HALF, HANGING
 ABLATIONS: Final = (
     Ablation(
         name="kafka-answer-order",
-        safeguard="answers leave a connection in the order of its requests",
+        safeguard="responses on a connection are sent in request order",
         promise="P4",
         source="Kafka's protocol guide, on the network",
         expected=frozenset({"kafka-protocol"}),
@@ -31,7 +31,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="classic-commit-fence",
-        safeguard="a member of a classic group commits only in the present generation",
+        safeguard="a member of a classic group commits only in the current generation",
         promise="P6",
         source="KAFKA-5600",
         expected=ZOMBIE,
@@ -46,7 +46,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="classic-leader-assigns",
-        safeguard="members of a classic group wait until their leader has said who reads what",
+        safeguard="members of a classic group wait until the group leader has sent the assignment",
         promise="P6",
         source="Kafka's client-side assignment proposal",
         expected=frozenset({"group-behind"}),
@@ -55,7 +55,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="classic-new-assignment",
-        safeguard="an assignment is for one generation: the next one begins without any",
+        safeguard="an assignment is valid for one generation; the next generation starts without one",
         promise="P6",
         source="Kafka's client-side assignment proposal",
         expected=frozenset({"group-behind", "double-ownership"}),
@@ -70,12 +70,12 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="classic-round-is-whole",
-        safeguard="a round of joining ends when all members have joined, or have had their time",
+        safeguard="a join phase completes when all members have joined or the rebalance timeout has expired",
         promise="P6",
         source="KIP-62",
         expected=frozenset({"group-behind", "handled-again"}),
         profile="kafka",
-        dormant="whoever is missing is evicted, commits nothing more, and joins again: it costs time only",
+        dormant="a missing member is evicted, cannot commit, and rejoins, which only costs time",
         patch=Patch(
             Edit(
                 Rounds.round_due_ms,
@@ -86,7 +86,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="aborted-epoch-is-over",
-        safeguard="whoever but the producer aborts its transaction uses its epoch up",
+        safeguard="an abort that the producer did not request bumps the producer epoch",
         promise="P5",
         source="KIP-98",
         expected=HALF,
@@ -101,12 +101,14 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="announced-partitions-only",
-        safeguard="a batch of a producer that keeps its epoch is refused where the open transaction was not announced",
+        safeguard=(
+            "a batch from a producer that keeps its epoch is rejected unless the partition was added to the transaction"
+        ),
         promise="P5",
         source="KIP-890",
         expected=HALF | HANGING,
         profile="kafka",
-        dormant="clients of a run end their instance when they are in doubt, and its next epoch keeps out what is late",
+        dormant="simulated clients reinitialize after an unknown outcome, and the new epoch fences late requests",
         patch=Patch(Edit(TransactionCoordinator.verify, "if not is_part:", "if False:")),
     ),
 )

@@ -23,7 +23,7 @@ FORGOTTEN: Final = frozenset({"duplicate", "producer-state-mismatch"})
 ABLATIONS: Final = (
     Ablation(
         name="sequence-check",
-        safeguard="a batch is refused when one before it is missing",
+        safeguard="a batch is rejected if an earlier sequence number is missing",
         promise="P4",
         source="KIP-98",
         expected=DISORDER | frozenset({"duplicate"}),
@@ -39,7 +39,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="duplicate-window",
-        safeguard="a batch that is in the log already is answered with its first place",
+        safeguard="a duplicate batch is acknowledged with its original offset",
         promise="P4",
         source="KIP-98; Redpanda #3039",
         expected=FORGOTTEN,
@@ -48,7 +48,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="producer-state-on-followers",
-        safeguard="every replica remembers the producers of what it appends, so that a failover knows a retry",
+        safeguard="every replica tracks producer state, so that a new leader recognizes a retry",
         promise="P4",
         source="KIP-98",
         expected=FORGOTTEN,
@@ -57,7 +57,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="producer-state-at-recovery",
-        safeguard="after a start the producers are read back from snapshot and log",
+        safeguard="producer state is restored from the snapshot and the log at startup",
         promise="P4",
         source="KIP-98; KAFKA-5152",
         expected=FORGOTTEN,
@@ -72,7 +72,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="producer-state-after-truncation",
-        safeguard="what is cut off the log is forgotten of its producers too",
+        safeguard="truncating the log also truncates the producer state",
         promise="P4",
         source="KIP-98; KAFKA-5431",
         expected=FORGOTTEN | LOSS,
@@ -87,12 +87,15 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="producer-epoch-check",
-        safeguard="a batch of an older epoch of its producer is refused",
+        safeguard="a batch with an older producer epoch is rejected",
         promise="P4",
         source="KIP-98, KIP-360",
         expected=DISORDER | FORGOTTEN,
         profile="connections",
-        dormant="a producer raises its epoch when all it sent is resolved, and a connection repeats nothing",
+        dormant=(
+            "a producer bumps its epoch only when all its batches are resolved, and a connection does not "
+            "duplicate requests"
+        ),
         patch=Patch(
             Edit(
                 ProducerStates.check_append,
@@ -103,7 +106,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="retry-keeps-sequence",
-        safeguard="a producer sends a batch again under the sequence it had",
+        safeguard="a producer retries a batch with its original sequence number",
         promise="P4",
         source="KIP-98; Redpanda #3039, #5355",
         expected=frozenset({"duplicate"}),
@@ -118,7 +121,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="no-new-epoch-while-in-doubt",
-        safeguard="a producer begins a new epoch only when every batch it sent is known to be written or not",
+        safeguard="a producer starts a new epoch only when the outcome of every sent batch is known",
         promise="P4",
         source="KAFKA-14034; Redpanda #5355",
         expected=frozenset({"duplicate"}) | DISORDER,
@@ -139,7 +142,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="first-batch-alone",
-        safeguard="a producer has one batch under way until its broker knows it",
+        safeguard="a producer has at most one batch in flight until the broker has state for it",
         promise="P4",
         source="KIP-360; Kafka's Sender",
         expected=DISORDER,
@@ -150,7 +153,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="doubt-is-remembered",
-        safeguard="a refusal after an attempt that may have been applied is reported as an unknown outcome",
+        safeguard="a rejection after an attempt that may have been applied is reported as an unknown outcome",
         promise="P9",
         source="Jepsen on Redpanda; Redpanda #5355",
         expected=frozenset({"G1a"}),
@@ -159,7 +162,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="indefinite-after-append",
-        safeguard="a broker that has appended a record never refuses it definitely",
+        safeguard="a broker never returns a definite error for a record that it has appended",
         promise="P9",
         source="Jepsen on Redpanda 21.10.1: an ambiguous error name",
         expected=frozenset({"G1a", "duplicate"}),

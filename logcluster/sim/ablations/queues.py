@@ -15,20 +15,23 @@ from logcluster.sim.ablations.editing import Edit, Patch
 ABLATIONS: Final = (
     Ablation(
         name="queue-answer-when-kept",
-        safeguard="a worker is told how a delivery ended when that is committed, and not before",
+        safeguard="a settlement is confirmed to the worker only after it is committed",
         promise="P7",
-        source="Pulsar issues 4849 and 22709: acknowledged messages come again after a failover",
+        source="Pulsar issues 4849 and 22709: acknowledged messages are redelivered after a failover",
         expected=frozenset({"acked-redelivered", "rejected-redelivered", "delivery-count"}),
         profile="queues",
         patch=Patch(Edit(StateWriter.when_kept, "if self._core.written_change >= change:", "if change >= 0:")),
     ),
     Ablation(
         name="queue-fencing",
-        safeguard="when a leader has read a queue's state, earlier ones cannot write it any more",
+        safeguard="after a leader has loaded a queue's state, earlier leaders can no longer write it",
         promise="P7",
         source="KIP-932: the state epoch of a share-partition",
         expected=frozenset({"acked-redelivered", "rejected-redelivered", "delivery-count", "queue-went-back"}),
-        dormant="writes of a former leader seldom come so late; that of `queue-written-by-a-former-leader` always does",
+        dormant=(
+            "writes of a former leader rarely arrive that late; the scenario "
+            "`queue-written-by-a-former-leader` forces it"
+        ),
         patch=Patch(
             Edit(_check_epoch, "leader_epoch < value.leader_epoch", "leader_epoch < 0"),
             Edit(_check_write, "if leader_epoch != value.leader_epoch or not", "if leader_epoch < 0 and not"),
@@ -36,11 +39,13 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="queue-lock-of-session",
-        safeguard="only the worker that has a record can release or reject it",
+        safeguard="only the worker that holds a record can release or reject it",
         promise="P7",
-        source="KIP-932: acknowledgements of a member that does not hold the record are refused",
+        source="KIP-932: acknowledgements from a member that does not hold the record are rejected",
         expected=frozenset({"non-holder-settled", "delivery-count"}),
-        dormant="workers of a run seldom speak of a record so late; the scenario `released-by-a-former-holder` does",
+        dormant=(
+            "simulated workers rarely settle a record that late; the scenario `released-by-a-former-holder` forces it"
+        ),
         patch=Patch(
             Edit(
                 QueuePartitionState.settle,
@@ -51,7 +56,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="queue-first-outcome",
-        safeguard="the first outcome of a delivery is stored, and a later accept is refused",
+        safeguard="the first outcome of a delivery is stored, and a later accept is rejected",
         promise="P7",
         source="clients of release 0.2.0: an accept follows every handler that returns",
         expected=frozenset({"ended-twice"}),
@@ -60,7 +65,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="queue-key-held-by-failed",
-        safeguard="a record that failed and waits for its next delivery keeps back those behind it with its key",
+        safeguard="a failed record that awaits redelivery blocks later records with the same key",
         promise="P7",
         source="Pulsar's Key_Shared subscriptions: redelivered messages out of order",
         expected=frozenset({"key-order"}),
@@ -75,9 +80,9 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="queue-history-kept",
-        safeguard="the start offset passes a record only when that is finished, or is kept on its own",
+        safeguard="the start offset passes a record only when the record is finished or is tracked individually",
         promise="P7",
-        source="KAFKA-18494: gaps in the state of a share-partition that was loaded again",
+        source="KAFKA-18494: gaps in the state of a reloaded share-partition",
         expected=frozenset({"lost-job", "delivery-count"}),
         profile="queues",
         patch=Patch(
@@ -90,9 +95,9 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="queue-way-when-kept",
-        safeguard="a record's next delivery, and its key's next record, wait until the last one's end is committed",
+        safeguard="a redelivery, or the next record with the same key, waits until the previous outcome is committed",
         promise="P7",
-        source="a leader that is cut off from the coordinator, but not from workers",
+        source="a leader that can reach its workers but not the coordinator",
         expected=frozenset({"key-order", "delivery-count"}),
         profile="queues",
         patch=Patch(

@@ -39,7 +39,7 @@ def _core(name: str, also: str = "") -> Patch:
 ABLATIONS: Final = (
     Ablation(
         name="vote-persistence",
-        safeguard="a vote is on disk before the answer leaves",
+        safeguard="a vote is synced to disk before the response is sent",
         promise="P2",
         source="Raft paper §5.1, figure 2",
         expected=DISAGREEMENT,
@@ -48,7 +48,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="log-freshness",
-        safeguard="a vote goes only to a candidate whose log is at least as fresh",
+        safeguard="a voter votes only for a candidate whose log is at least as up to date as its own",
         promise="P2",
         source="Raft paper §5.4.1",
         expected=DISAGREEMENT,
@@ -57,12 +57,12 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="single-changes",
-        safeguard="a lost disk leaves the voters before the new one of its node joins them",
+        safeguard="a voter's lost disk is removed from the voter set before its replacement is added",
         promise="P2",
         source="Raft dissertation §4.1",
         expected=DISAGREEMENT,
         profile="quorum",
-        dormant="the lost disk must turn up again within moments; tests of the Raft core show both sets of voters",
+        dormant="the lost disk must reappear within moments; tests of the Raft core cover both voter sets",
         patch=_core("single-changes"),
     ),
     Ablation(
@@ -72,22 +72,22 @@ ABLATIONS: Final = (
         source='Ongaro, "bug in single-server membership changes", raft-dev 2015',
         expected=DISAGREEMENT,
         profile="quorum",
-        dormant="it takes two leaders that each begin a change in the same moments; a test of the Raft core shows it",
+        dormant="two leaders must start a voter change at nearly the same time; a test of the Raft core covers it",
         patch=_core("own-term-change"),
     ),
     Ablation(
         name="own-term-commit",
-        safeguard="only an entry of the own term is committed by counting",
+        safeguard="a leader commits only entries of its own term by counting replicas",
         promise="P2",
         source="Raft paper §5.4.2, figure 8",
         expected=DISAGREEMENT,
         profile="figure-eight",
-        dormant="a leader's first own entry travels with the older ones; the simulator of the Raft core finds it",
+        dormant="a leader's first entry is replicated together with older ones; the Raft core simulator detects it",
         patch=_core("own-term-commit", " append_entries_max=1,"),
     ),
     Ablation(
         name="append-durability",
-        safeguard="an entry counts for a commit when it is on disk",
+        safeguard="an entry counts towards a commit only when it is on disk",
         promise="P1",
         source="Raft paper §5.1; NATS #7567",
         expected=DISAGREEMENT,
@@ -96,7 +96,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="resigned-restart",
-        safeguard="a leader that restarted does not go on in its old term",
+        safeguard="a restarted leader does not resume its old term",
         promise="P2",
         source="Raft paper §5.2; KAFKA-15021",
         expected=DISAGREEMENT,
@@ -105,7 +105,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="quorum-store-sync",
-        safeguard="term, vote and entries of the quorum are written with a sync",
+        safeguard="the quorum's term, vote and entries are synced to disk",
         promise="P1",
         source="NATS #7564, #7567",
         expected=DISAGREEMENT,
@@ -114,7 +114,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="append-consistency-check",
-        safeguard="a follower takes entries only behind one that its leader also has there",
+        safeguard="a follower appends entries only if the preceding entry matches the leader's",
         promise="P2",
         source="Raft paper §5.3, log matching",
         expected=DISAGREEMENT,
@@ -123,7 +123,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="own-entry-before-serving",
-        safeguard="a new leader serves when it has applied an entry of its own term",
+        safeguard="a new leader serves requests only after it has applied an entry of its own term",
         promise="P2",
         source="Raft paper §8; Redpanda #5090",
         expected=DISAGREEMENT | LOSS | frozenset({"core-check"}),

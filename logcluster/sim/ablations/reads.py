@@ -13,7 +13,7 @@ from logcluster.sim.ablations.editing import Edit, Patch
 ABLATIONS: Final = (
     Ablation(
         name="reads-below-high-watermark",
-        safeguard="consumers are given committed records only",
+        safeguard="consumers receive only committed records",
         promise="P3",
         source="Kafka's replication design; Redpanda #14794, #15330",
         expected=frozenset({"G1a", "G1c-realtime", "nonmonotonic-poll", "phantom"}) | LOSS,
@@ -22,16 +22,19 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="deposed-leader-judges-nobody",
-        safeguard="a leader says where logs differ only for readers that come from no later epoch than its own",
+        safeguard="a leader reports log divergence only to consumers whose epoch is not later than its own",
         promise="P6",
         source="KIP-320; found by the chaos suite",
         expected=frozenset({"resumed-elsewhere"}),
-        dormant="members of a run read all the time, and so know who leads; the scenario judged-by-a-deposed-leader",
+        dormant=(
+            "simulated members read continuously and so know the leader; the scenario "
+            "`judged-by-a-deposed-leader` forces it"
+        ),
         patch=Patch(Edit(_find_divergence, "if last_fetched_epoch > leadership.leader_epoch:", "if False:")),
     ),
     Ablation(
         name="latest-offset-of-own-epoch",
-        safeguard="a new leader names its latest offset only once it knows all that was committed before it",
+        safeguard="a new leader reports the latest offset only after its high watermark has reached its epoch's start",
         promise="P3",
         source="KIP-207",
         expected=frozenset({"stale-list-offsets"}),

@@ -12,9 +12,9 @@ from logcluster.sim.ablations.editing import Edit, Patch
 ABLATIONS: Final = (
     Ablation(
         name="schedule-flight",
-        safeguard="a coordinator that takes over sends the batch that the one before it had made, and no other",
+        safeguard="a new coordinator resends exactly the batch that its predecessor had built",
         promise="P4",
-        source="KIP-98: a retry is known by producer id and sequence",
+        source="KIP-98: a retry is identified by producer id and sequence",
         expected=frozenset({"schedule-twice"}),
         profile="schedules",
         patch=Patch(
@@ -27,9 +27,9 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="schedule-memory",
-        safeguard="a request that comes again does not begin anew what was delivered or cancelled",
+        safeguard="a repeated request does not reschedule a record that was delivered or cancelled",
         promise="P4",
-        source="a retry after a lost answer, which overtakes the record's time",
+        source="a retry after a lost response that arrives after the record's due time",
         expected=frozenset({"schedule-twice", "schedule-unwanted"}),
         profile="schedules",
         patch=Patch(
@@ -42,7 +42,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="schedule-on-its-way",
-        safeguard="what is on its way to its partition cannot be cancelled any more",
+        safeguard="a scheduled record cannot be cancelled while it is being written to its partition",
         promise="P9",
         source="RocketMQ's recall of delayed messages",
         expected=frozenset({"schedule-unwanted", "schedule-lost"}),

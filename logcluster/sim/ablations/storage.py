@@ -25,7 +25,7 @@ CORRUPTION: Final = frozenset({"corrupt-value"}) | DIVERGENCE
 ABLATIONS: Final = (
     Ablation(
         name="replica-checksum",
-        safeguard="a replica checks every batch that it reads from disk for others or takes from its leader",
+        safeguard="a replica verifies every batch that it serves from disk or receives from the leader",
         promise="P8",
         source="Ganesan et al., FAST 2017",
         expected=CORRUPTION | frozenset({"partition-not-readable", "undrained"}),
@@ -38,7 +38,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="recovery-checksum",
-        safeguard="recovery checks every batch above the recovery point, and cuts a torn tail",
+        safeguard="recovery verifies every batch above the recovery point and truncates a torn tail",
         promise="P8",
         source="Pillai et al., OSDI 2014 (torn writes)",
         expected=CORRUPTION | LOSS,
@@ -47,7 +47,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="middle-corruption-quarantine",
-        safeguard="damage in the middle of a log sets the replica aside; nothing is cut",
+        safeguard="corruption in the middle of a log takes the replica out of service; the log is not truncated",
         promise="P8",
         source="NATS #7549; Alagappan et al., FAST 2018 (protocol-aware recovery)",
         expected=frozenset({"restart-lost-records", "truncation-below-high-watermark"}) | LOSS,
@@ -59,12 +59,12 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="topic-id-in-directories",
-        safeguard="a log belongs to a topic by id, so that a topic created again under a name never meets old records",
+        safeguard="a log belongs to a topic id, so a topic recreated under the same name never gets the old records",
         promise="P8",
         source="KIP-516",
         expected=frozenset({"resurrection", "topic-resurrection", "phantom", "inconsistent-offsets"}) | DIVERGENCE,
         profile="restarts",
-        dormant="no client of a run creates a topic again under a name it deleted",
+        dormant="no simulated client recreates a topic under a name that it deleted",
         patch=Patch(
             Edit(
                 HostedPartitions.delete_removed_topics,
@@ -91,7 +91,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="deletion-by-tombstone",
-        safeguard="a log is deleted when a deletion is committed, never because the metadata does not name it",
+        safeguard="a log is deleted only for a committed deletion, never because it is absent from the metadata",
         promise="P8",
         source="NATS #7556",
         expected=frozenset({"restart-lost-records", "truncation-below-high-watermark", "durability-gap"}) | LOSS,
@@ -112,19 +112,23 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="retention-below-high-watermark",
-        safeguard="retention deletes committed records only",
+        safeguard="retention deletes only committed records",
         promise="P1",
         source="KAFKA-5413; Kafka's UnifiedLog.deletableSegments",
         expected=frozenset({"head-skip", "high-watermark-beyond-log-end"}) | LOSS,
         profile="last-replica",
-        dormant="retention may delete these records once they are committed; nothing watches where a log starts",
+        dormant=(
+            "retention may delete these records once they are committed, and no invariant checks the log start offset"
+        ),
         patch=Patch(Edit(log_retention.count_deletable, "segment.next_offset > high_watermark or ", "")),
     ),
     Ablation(
         name="reserve-for-others",
-        safeguard="users' records stop before the disk is full; the rest is for the quorum, coordinators and deletions",
+        safeguard=(
+            "user writes stop before the disk is full; the rest is reserved for the quorum, coordinators and deletions"
+        ),
         promise="P10",
-        source="KIP-112, where a full disk is a failed one",
+        source="KIP-112, which treats a full disk as a failed disk",
         expected=frozenset({"reserve-taken"}),
         profile="full-disks",
         patch=Patch(
@@ -134,21 +138,23 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="full-follower-leaves",
-        safeguard="a follower whose disk takes no more leaves the in-sync set with the next record",
+        safeguard="a follower with a full disk is removed from the ISR at the next write",
         promise="P10",
-        source="KIP-16, whose lag time would hold up every write for as long",
+        source="KIP-16, whose lag timeout would block all writes until it expires",
         expected=frozenset({"partition-not-writable"}),
         profile="full-disks",
-        dormant="writes go on when the lag time is over, and at the end of a run every disk has room",
+        dormant="writes resume after the lag timeout, and every disk has free space at the end of a run",
         patch=Patch(Edit(LeaderState._is_in_time, "if remote.room is DiskSpaceLevel.NONE:", "if False:")),
     ),
     Ablation(
         name="retention-by-last-write",
-        safeguard="a segment whose largest timestamp cannot be right ages by its last write",
+        safeguard="a segment with an implausible largest timestamp ages from its last write",
         promise="P8",
         source="Redpanda #9820; KAFKA-6482 and KIP-937",
         expected=frozenset({"retention-stopped"}),
-        dormant="few runs stamp wrongly what is to be deleted within them; the scenario `clock-ahead` always does",
+        dormant=(
+            "few runs put a wrong timestamp on records that expire within the run; the scenario `clock-ahead` forces it"
+        ),
         patch=Patch(
             Edit(log_retention._newest_ms, "if is_plausible(segments[0].max_timestamp_ms, now_ms):", "if True:")
         ),

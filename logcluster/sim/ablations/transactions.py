@@ -24,7 +24,7 @@ HANGING: Final = frozenset({"orphaned-transaction", "partition-not-readable"})
 ABLATIONS: Final = (
     Ablation(
         name="epoch-per-transaction",
-        safeguard="a commit or an abort that comes late cannot end the next transaction, which has another epoch",
+        safeguard="a late commit or abort cannot complete the next transaction, which has a different epoch",
         promise="P5",
         source="KIP-890; Bufstream's report on Kafka's transactions",
         expected=HALF | {"marker-disagreement"},
@@ -41,7 +41,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="enrolment-check",
-        safeguard="a partition takes the first record of a transaction only when the coordinator knows of it",
+        safeguard="a partition accepts the first record of a transaction only after verifying it with the coordinator",
         promise="P5",
         source="KAFKA-14402, KIP-890",
         expected=HANGING,
@@ -56,7 +56,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="last-stable-offset",
-        safeguard="readers of committed records are given nothing that belongs to an open transaction",
+        safeguard="read_committed consumers receive no records of an open transaction",
         promise="P5",
         source="KIP-98; KoP #1283",
         expected=HALF,
@@ -65,7 +65,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="marker-fence",
-        safeguard="a marker that comes late does not end the next transaction",
+        safeguard="a late marker does not complete the next transaction",
         promise="P5",
         source="KIP-890; Redpanda #3232",
         expected=HALF | {"undecided-records-served"},
@@ -82,7 +82,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="idempotent-end",
-        safeguard="a producer that asks again how its transaction ended is told the same",
+        safeguard="a producer that retries a commit or abort receives the same outcome",
         promise="P5",
         source="Redpanda #3501",
         expected=frozenset({"G1a"}),
@@ -99,7 +99,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="stable-offsets",
-        safeguard="who takes a partition over waits until no transaction can change where to begin",
+        safeguard="a partition's new owner waits until no transaction has pending offsets for it",
         promise="P5",
         source="KIP-447; Redpanda #9571, #10669",
         expected=frozenset({"chain-duplicate"}),
@@ -114,7 +114,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="transactions-on-followers",
-        safeguard="every replica knows which transactions are open in its log, also one that leads later",
+        safeguard="every replica tracks the open transactions in its log, so that a new leader knows them",
         promise="P5",
         source="KIP-98; Redpanda #6018",
         expected=HALF | HANGING | {"undecided-records-served", "producer-state-mismatch"},
@@ -123,7 +123,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="continued-transactions",
-        safeguard="a transaction that may have begun without its coordinator is aborted when nobody ends it",
+        safeguard="a transaction that may have started without its coordinator is aborted if no client completes it",
         promise="P5",
         source="KIP-890",
         expected=HANGING,
@@ -132,7 +132,7 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="ends-across-failovers",
-        safeguard="a new coordinator goes on telling participants how a transaction ended",
+        safeguard="a new coordinator resumes sending the markers of decided transactions",
         promise="P5",
         source="KIP-98, KIP-664",
         expected=HANGING,

@@ -11,12 +11,12 @@ from logcluster.sim.ablations.ablation import Ablation
 from logcluster.sim.ablations.editing import Edit, Patch
 
 TOO_LONG: Final = frozenset({"turn-too-long"})
-_SOURCE: Final = "brokers fenced for a million empty records in 745 KiB"
+_SOURCE: Final = "brokers fenced while validating a million empty records in 745 KiB"
 
 ABLATIONS: Final = (
     Ablation(
         name="check-in-steps",
-        safeguard="a broker looks at the records of a large batch a piece per turn of its event loop",
+        safeguard="a broker validates a large batch in parts, one per turn of its event loop",
         promise="P10",
         source=_SOURCE,
         expected=TOO_LONG,
@@ -24,7 +24,9 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="unpack-in-steps",
-        safeguard="a broker unpacks records for clients without a codec a piece per turn of its event loop",
+        safeguard=(
+            "a broker decompresses records for clients that lack the codec in parts, one per turn of its event loop"
+        ),
         promise="P10",
         source=_SOURCE,
         expected=TOO_LONG,
@@ -32,7 +34,9 @@ ABLATIONS: Final = (
     ),
     Ablation(
         name="full-turn-takes-no-more",
-        safeguard="once a turn of the event loop has had its share of record work, other batches wait for later ones",
+        safeguard=(
+            "when a turn of the event loop has used its budget for record work, other batches wait for later turns"
+        ),
         promise="P10",
         source=_SOURCE,
         expected=TOO_LONG,

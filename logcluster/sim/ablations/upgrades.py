@@ -11,7 +11,7 @@ from logcluster.sim.ablations.editing import Edit, Patch
 ABLATIONS: Final = (
     Ablation(
         name="feature-level-of-all",
-        safeguard="the feature level rises to what every broker and every voter knows, and no further",
+        safeguard="the feature level rises only to the highest level that every broker and voter supports",
         promise="P2",
         source="KIP-584",
         expected=frozenset({"feature-level-unknown"}),

@@ -53,7 +53,7 @@ class LogView:
         offset = max(self.log_end_offset, log.log_start_offset)
         while offset < log.log_end_offset:
             read = log.read_tail(offset, size_bytes_max=_READ_SIZE_BYTES_MAX, end_offset=log.log_end_offset)
-            assert read is not None, "what was just appended is in memory"
+            assert read is not None, "records that were just appended must be in memory"
             for _, header in iterate_headers(read.data):
                 self.batches.append(header)
                 self._bases.append(header.base_offset)

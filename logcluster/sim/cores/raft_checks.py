@@ -121,12 +121,17 @@ class RaftChecks:
             case _:
                 return
         if broken:
-            self._book.find("promise-before-disk", f"n{member.node_id} at {hard_state}, {disk.last_index}: {message}")
+            self._book.find(
+                "promise-before-disk",
+                f"n{member.node_id} sent {message} with {hard_state} and last index {disk.last_index} on disk",
+            )
 
     def _note_vote(self, member: RaftMember, term: int, candidate_id: int) -> None:
         known = self._votes.setdefault((member.node_id, member.directory_id, term), candidate_id)
         if known != candidate_id:
-            self._book.find("vote-changed", f"n{member.node_id} term {term}: for n{known}, then for n{candidate_id}")
+            self._book.find(
+                "vote-changed", f"n{member.node_id} term {term}: voted for n{known}, then for n{candidate_id}"
+            )
 
     def on_vote_counted(self, candidate: RaftMember, voter_id: int, vote: VoteResponse) -> None:
         """A vote reaches who asked for it: it counts if the disk that gave it is a voter there."""
@@ -138,7 +143,9 @@ class RaftChecks:
             return
         known = self._counted.setdefault((voter_id, vote.term), candidate.node_id)
         if known != candidate.node_id:
-            self._book.find("voted-twice", f"n{voter_id} term {vote.term}: for n{known} and n{candidate.node_id}")
+            self._book.find(
+                "voted-twice", f"n{voter_id} term {vote.term}: voted for both n{known} and n{candidate.node_id}"
+            )
 
     def on_apply(self, member: RaftMember, entry: Entry) -> None:
         """State machine safety, entry by entry."""
@@ -146,7 +153,9 @@ class RaftChecks:
         if index != member.applied + 1:
             self._book.find("apply-order", f"n{member.node_id} applied {index} after {member.applied}")
         if not member.disk.holds(index, entry.term):
-            self._book.find("apply-not-durable", f"n{member.node_id} applied {index}@{entry.term} before its disk")
+            self._book.find(
+                "apply-not-durable", f"n{member.node_id} applied {index}@{entry.term} before it was on disk"
+            )
         member.applied = index
         content = b"%d/%d/%s" % (entry.term, entry.kind, entry.payload)
         member.digest = zlib.crc32(content, member.digest)
@@ -166,7 +175,9 @@ class RaftChecks:
     def _note_digest(self, member: RaftMember) -> None:
         known = self._digests.setdefault(member.applied, member.digest)
         if known != member.digest:
-            self._book.find("state-machine-safety", f"n{member.node_id} differs from others at {member.applied}")
+            self._book.find(
+                "state-machine-safety", f"n{member.node_id} differs from other nodes at index {member.applied}"
+            )
 
     def on_acked(self, member: RaftMember, index: int, payload: bytes) -> None:
         """The driver tells a caller that its proposal is committed."""
@@ -178,7 +189,7 @@ class RaftChecks:
         """What can be told from a node's public face; cheap, after every step."""
         term = node.term
         if term < member.term_seen:
-            self._book.find("term-regressed", f"n{member.node_id}: {term} after {member.term_seen}")
+            self._book.find("term-regressed", f"n{member.node_id}: term {term} after {member.term_seen}")
         member.term_seen = term
         commit_index = node.commit_index
         if commit_index != member.commit_seen:
@@ -196,14 +207,18 @@ class RaftChecks:
 
     def _on_commit(self, member: RaftMember, node: RaftNode, commit_index: int) -> None:
         if commit_index < member.commit_seen:
-            self._book.find("commit-regressed", f"n{member.node_id}: {commit_index} after {member.commit_seen}")
+            self._book.find(
+                "commit-regressed", f"n{member.node_id}: commit index {commit_index} after {member.commit_seen}"
+            )
         memory = member.memory
         for index in range(max(member.commit_seen, memory.base_index) + 1, commit_index + 1):
             term = memory.term_at(index)
             assert term is not None
             known = self._committed.setdefault(index, (term, node.term))
             if known[0] != term:
-                self._book.find("committed-changed", f"n{member.node_id}: {index} is {term}, was {known[0]}")
+                self._book.find(
+                    "committed-changed", f"n{member.node_id}: entry {index} has term {term}, but had term {known[0]}"
+                )
         member.commit_seen = commit_index
         if node.role_name == "Leader":
             self._check_durable(member, node, commit_index)
@@ -240,7 +255,7 @@ class RaftChecks:
         base_index = memory.base_index
         for index, (term, committed_in) in self._committed.items():
             if index > base_index and committed_in < leader_term and memory.term_at(index) != term:
-                self._book.find("leader-completeness", f"n{member.node_id} leads without {index}@{term}")
+                self._book.find("leader-completeness", f"n{member.node_id} is leader without entry {index}@{term}")
                 return
 
     def check_start(self, member: RaftMember) -> None:

@@ -302,7 +302,7 @@ class RaftStorm:
             member.node.describe() if member.node is not None else f"n{member.node_id} down"
             for member in world.members.values()
         )
-        world.book.find("no-progress", f"{problem} after {world.now_ms - start_ms} ms of calm: {nodes}")
+        world.book.find("no-progress", f"{problem} after {world.now_ms - start_ms} ms without faults: {nodes}")
 
     def _propose_last(self, member: RaftMember) -> None:
         self._proposals += 1

@@ -120,7 +120,7 @@ class FollowerEnd(StreamEnd[pb.ReplicateResponse | list[PartitionNews]]):
     async def write(self, request: pb.ReplicateRequest) -> None:
         """Send it; the stream may be over without anybody here knowing."""
         if self._is_over:
-            raise asyncio.InvalidStateError("the stream is over")
+            raise asyncio.InvalidStateError("the stream is closed")
         self._link.send_up(request.SerializeToString())
 
     def cancel(self) -> bool:

@@ -85,7 +85,7 @@ def patched(ablations: frozenset[str]) -> Iterator[None]:
     """
     unknown = sorted(ablations - REPLICATION_ABLATIONS.keys())
     if unknown:
-        raise ValueError(f"no such safeguards: {', '.join(unknown)}")
+        raise ValueError(f"unknown safeguards: {', '.join(unknown)}")
     with ExitStack() as stack:
         for name in sorted(ablations):
             stack.enter_context(_PATCHES[name]())

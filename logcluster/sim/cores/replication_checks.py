@@ -93,7 +93,9 @@ class ReplicationChecks:
             return
         known = self._watermarks.get(leader.leader_epoch, 0)
         if high_watermark < known:
-            self._book.find("high-watermark-regressed", f"{broker.broker_id}: {high_watermark} after {known}")
+            self._book.find(
+                "high-watermark-regressed", f"broker {broker.broker_id}: high watermark {high_watermark} after {known}"
+            )
         self._watermarks[leader.leader_epoch] = high_watermark
         self._compare(broker, before, high_watermark, is_leader=True)
         registration = self._world.controller.partition
@@ -107,7 +109,7 @@ class ReplicationChecks:
         epoch = leader.leader_epoch
         earlier = max((each for known, each in self._latest.items() if known < epoch), default=0)
         if latest < earlier:
-            self._book.find("latest-regressed", f"{broker.broker_id}: {latest} after {earlier}")
+            self._book.find("latest-regressed", f"broker {broker.broker_id}: latest offset {latest} after {earlier}")
         self._latest[epoch] = latest
 
     def on_follower_learned(self, broker: SimBroker, leader_epoch: int, before: int) -> None:
@@ -117,7 +119,8 @@ class ReplicationChecks:
             return
         if high_watermark > self.exposed_end:
             self._book.find(
-                "exposed-changed", f"follower {broker.broker_id}: {high_watermark} beyond {self.exposed_end}"
+                "exposed-changed",
+                f"follower {broker.broker_id}: high watermark {high_watermark} is beyond {self.exposed_end}",
             )
         self._compare(broker, before, high_watermark, is_leader=False)
 
@@ -127,7 +130,9 @@ class ReplicationChecks:
         while offset < high_watermark:
             batch = log.batch_at(offset)
             if batch is None:
-                self._book.find("exposed-changed", f"{broker.broker_id} exposes {offset}, which it does not have")
+                self._book.find(
+                    "exposed-changed", f"broker {broker.broker_id} exposes offset {offset}, which it does not have"
+                )
                 return
             known = self.exposed.get(batch.base_offset)
             if known is None and is_leader and batch.base_offset >= self.exposed_end:
@@ -196,7 +201,9 @@ class ReplicationChecks:
         """A broker begins to lead: it must hold everything that was exposed."""
         epoch = leader.leader_epoch
         if self._leaders.setdefault(epoch, broker.broker_id) != broker.broker_id:
-            self._book.find("two-leaders", f"epoch {epoch}: {self._leaders[epoch]} and {broker.broker_id}")
+            self._book.find(
+                "two-leaders", f"epoch {epoch} has two leaders: {self._leaders[epoch]} and {broker.broker_id}"
+            )
         current = self._world.controller.partition
         if current is None or current.leader_epoch != epoch:
             self._book.probe("core.replication.outdated_leader_began")
@@ -247,7 +254,9 @@ class ReplicationChecks:
             if batch.base_offset >= self.deleted_below and self.exposed.get(batch.base_offset) == batch
         ]
         if rightly_held:
-            self._book.find("truncated-exposed", f"{broker.broker_id} cut {describe_batches(rightly_held[:5])}")
+            self._book.find(
+                "truncated-exposed", f"broker {broker.broker_id} truncated {describe_batches(rightly_held[:5])}"
+            )
 
     def check_producers(self, broker: SimBroker) -> None:
         """The producer state equals a replay of the log, as far as the log goes back."""

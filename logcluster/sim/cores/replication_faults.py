@@ -37,7 +37,7 @@ class ReplicationStorm:
             return
         world.controller.create_topic()
         if not self._wait(self._has_leader, _START_MS_MAX):
-            world.book.find("no-progress", "the new partition found no leader")
+            world.book.find("no-progress", "no leader was elected for the new partition")
             return
         world.is_calm = False
         world.at(1, self._produce)
@@ -270,7 +270,7 @@ class ReplicationStorm:
         """Everything offered is acknowledged, all replicas are in sync and equal, within the bound."""
         world = self._world
         start_ms = world.now_ms
-        problem: str | None = "nothing looked at"
+        problem: str | None = "not checked yet"
         last = False
         while world.now_ms - start_ms <= CONVERGENCE_MS_MAX and len(world.book.findings) < 8:
             world.run_until(world.now_ms + _TURN_MS)
@@ -285,7 +285,7 @@ class ReplicationStorm:
                 for producer in world.producers:
                     producer.offer()
         if problem is not None:
-            world.book.find("no-progress", f"{problem} after {world.now_ms - start_ms} ms of calm")
+            world.book.find("no-progress", f"{problem} after {world.now_ms - start_ms} ms without faults")
         leader = self._leader()
         if leader is not None:
             world.checks.check_order(leader.log.batches)
@@ -314,13 +314,13 @@ class ReplicationStorm:
         if waiting:
             return f"unacknowledged writes: {waiting}; {leader.leader.describe()}"
         if len(partition.in_sync_replicas) < len(partition.replicas):
-            return f"not all in sync: {partition}; {leader.leader.describe()}"
+            return f"not all replicas are in sync: {partition}; {leader.leader.describe()}"
         if leader.high_watermark != leader.log.log_end_offset:
             return f"uncommitted records: {leader.leader.describe()}"
         for broker_id in partition.replicas:
             broker = world.brokers[broker_id]
             if partition_of(broker.image) != partition:
-                return f"broker {broker_id} does not know the newest metadata"
+                return f"broker {broker_id} does not have the latest metadata"
             start = max(leader.log.log_start_offset, broker.log.log_start_offset)
             ours = [each for each in leader.log.batches if each.next_offset > start]
             if [each for each in broker.log.batches if each.next_offset > start] != ours:

@@ -108,7 +108,7 @@ class ReplicationWorld(Schedule):
             if not self.is_lost(CONTROLLER_ID, broker.broker_id):
                 self.at(self.delay_ms(), reply, response)
 
-        self.at(CONTROLLER_TIMEOUT_MS, reply, RequestTimedOut("the controller did not answer"))
+        self.at(CONTROLLER_TIMEOUT_MS, reply, RequestTimedOut("the controller did not respond"))
         if self.is_lost(broker.broker_id, CONTROLLER_ID):
             return
         delay_ms = self.delay_ms()

@@ -114,7 +114,7 @@ class SimProducer:
         if world.is_lost(CLIENT_ID, broker_id):
             self._break(broker_id, connection)
             return
-        world.at(REQUEST_TIMEOUT_MS, self._answered, sending, attempt, RequestTimedOut("no answer"))
+        world.at(REQUEST_TIMEOUT_MS, self._answered, sending, attempt, RequestTimedOut("no response"))
         connection.up_ms = max(connection.up_ms, world.now_ms + world.delay_ms())
 
         def answer(outcome: int | LogClusterError) -> None:

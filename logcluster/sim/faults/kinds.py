@@ -90,11 +90,11 @@ class ArgumentSpec:
             return None if isinstance(value, bool) else "must be true or false"
         if isinstance(self.default, str):
             if not isinstance(value, str):
-                return "must be text"
+                return "must be a string"
             return f"must be one of {', '.join(self.choices)}" if self.choices and value not in self.choices else None
         numbers = (int,) if isinstance(self.default, int) else (int, float)
         if isinstance(value, bool) or not isinstance(value, numbers):
-            return "must be a whole number" if isinstance(self.default, int) else "must be a number"
+            return "must be an integer" if isinstance(self.default, int) else "must be a number"
         return None if self.low <= value <= self.high else f"must be from {self.low} to {self.high}"
 
 
@@ -133,24 +133,26 @@ _REPAIR = ArgumentSpec("process", choices=REPAIRS)
 _COUNT = ArgumentSpec(1, 1, 1_000)
 
 KINDS: Final[Mapping[FaultKind, KindSpec]] = {
-    FaultKind.CRASH: KindSpec(_P, "crash {targets}, start again after {duration_ms} ms"),
+    FaultKind.CRASH: KindSpec(_P, "crash {targets}, restart after {duration_ms} ms"),
     FaultKind.POWER_LOSS: KindSpec(
-        _P, "cut the power of {targets} for {duration_ms} ms (torn writes: {torn})", arguments={"torn": _TORN}
+        _P, "power off {targets} for {duration_ms} ms (torn writes: {torn})", arguments={"torn": _TORN}
     ),
     FaultKind.QUICK_RESTART: KindSpec(
         _P,
-        "crash {targets}, start again after {duration_ms} ms, before a session ends (power lost: {power_loss})",
+        "crash {targets}, restart after {duration_ms} ms, within the session timeout (power loss: {power_loss})",
         arguments={"power_loss": ArgumentSpec(False)},
     ),
-    FaultKind.SHUTDOWN: KindSpec(_P, "shut {targets} down in order, start again after {duration_ms} ms"),
+    FaultKind.SHUTDOWN: KindSpec(_P, "shut down {targets} gracefully, restart after {duration_ms} ms"),
     FaultKind.PAUSE: KindSpec(_P, "pause {targets} for {duration_ms} ms"),
     FaultKind.SLOW_NODE: KindSpec(
-        _P, "slow {targets} down by {factor} for {duration_ms} ms", arguments={"factor": ArgumentSpec(3.0, 1, 100)}
+        _P,
+        "slow down {targets} by a factor of {factor} for {duration_ms} ms",
+        arguments={"factor": ArgumentSpec(3.0, 1, 100)},
     ),
     FaultKind.FAILPOINT: KindSpec(
         _P,
-        "within {duration_ms} ms, crash {targets} at hit {hit} of {name}, start again after {down_ms} ms "
-        "(power lost: {power_loss})",
+        "within {duration_ms} ms, crash {targets} at hit {hit} of {name}, restart after {down_ms} ms (power loss: "
+        "{power_loss})",
         arguments={
             "name": ArgumentSpec(""),
             "hit": ArgumentSpec(1, 1, 1_000_000),
@@ -160,41 +162,41 @@ KINDS: Final[Mapping[FaultKind, KindSpec]] = {
     ),
     FaultKind.ROLLING_RESTART: KindSpec(
         _P,
-        "restart all nodes one by one within {duration_ms} ms (controlled: {controlled}), each {down_ms} ms down",
+        "restart all nodes one by one within {duration_ms} ms (controlled: {controlled}), each down for {down_ms} ms",
         targets_min=0,
         arguments={"controlled": ArgumentSpec(True), "down_ms": ArgumentSpec(100, 1, 600_000)},
     ),
     FaultKind.RESTART_STORM: KindSpec(
         _P,
-        "restart random nodes {restarts} times within {duration_ms} ms (power lost: {power_loss})",
+        "restart random nodes {restarts} times within {duration_ms} ms (power loss: {power_loss})",
         targets_min=0,
         arguments={"restarts": ArgumentSpec(5, 1, 100), "power_loss": ArgumentSpec(False)},
     ),
-    FaultKind.LEADERSHIP_TRANSFER: KindSpec(_P, "let {targets} lead the metadata quorum", lasts=False),
+    FaultKind.LEADERSHIP_TRANSFER: KindSpec(_P, "transfer leadership of the metadata quorum to {targets}", lasts=False),
     FaultKind.CLOCK_SKEW: KindSpec(
         _C,
-        "set the clock of {targets} {skew_ms} ms off for {duration_ms} ms",
+        "skew the clock of {targets} by {skew_ms} ms for {duration_ms} ms",
         arguments={"skew_ms": ArgumentSpec(1_000, -SKEW_MS_MAX, SKEW_MS_MAX)},
     ),
     FaultKind.CLOCK_JUMP: KindSpec(
         _C,
-        "let the clock of {targets} jump by {jump_ms} ms",
+        "step the clock of {targets} by {jump_ms} ms",
         lasts=False,
         arguments={"jump_ms": ArgumentSpec(1_000, -SKEW_MS_MAX, SKEW_MS_MAX)},
     ),
     FaultKind.CLOCK_DRIFT: KindSpec(
         _C,
-        "let the clock of {targets} drift by {drift} for {duration_ms} ms",
+        "drift the clock of {targets} at rate {drift} for {duration_ms} ms",
         arguments={"drift": ArgumentSpec(0.01, -0.9, 10)},
     ),
     FaultKind.ISOLATE: KindSpec(
         _N,
-        "cut {targets} off from all other nodes for {duration_ms} ms (clients too: {clients})",
+        "isolate {targets} from all other nodes for {duration_ms} ms (clients too: {clients})",
         arguments={"clients": ArgumentSpec(False)},
     ),
     FaultKind.ISOLATE_ONE_WAY: KindSpec(
         _N,
-        "hold back what goes {direction} of {targets} for {duration_ms} ms (clients too: {clients})",
+        "block traffic of {targets} (direction: {direction}) for {duration_ms} ms (clients too: {clients})",
         arguments={"direction": ArgumentSpec("out", choices=("in", "out")), "clients": ArgumentSpec(False)},
     ),
     FaultKind.CUT_LINK: KindSpec(
@@ -204,32 +206,32 @@ KINDS: Final[Mapping[FaultKind, KindSpec]] = {
         arguments={"one_way": ArgumentSpec(False)},
     ),
     FaultKind.MAJORITY_RING: KindSpec(
-        _N, "for {duration_ms} ms every node sees a majority, no two the same", targets_min=0
+        _N, "partition the network for {duration_ms} ms so that each node reaches a different majority", targets_min=0
     ),
     FaultKind.SWIZZLE: KindSpec(
         _N,
-        "cut {nodes} random nodes off one by one, and heal them in another order within {duration_ms} ms",
+        "isolate {nodes} random nodes one by one and reconnect them in another order within {duration_ms} ms",
         targets_min=0,
         arguments={"nodes": ArgumentSpec(2, 1, 100)},
     ),
     FaultKind.CLIENTS_CUT: KindSpec(
         _N,
-        "cut {percent} % of the clients off from {targets} for {duration_ms} ms (one way: {one_way})",
+        "cut off {percent} % of the clients from {targets} for {duration_ms} ms (one way: {one_way})",
         arguments={"percent": ArgumentSpec(100, 1, 100), "one_way": ArgumentSpec(False)},
     ),
     FaultKind.DELAY: KindSpec(
         _N,
-        "delay all to and from {targets} by {delay_ms_min} to {delay_ms_max} ms for {duration_ms} ms",
+        "delay all traffic of {targets} by {delay_ms_min} to {delay_ms_max} ms for {duration_ms} ms",
         arguments={"delay_ms_min": ArgumentSpec(5, 0, 60_000), "delay_ms_max": ArgumentSpec(50, 1, 60_000)},
     ),
     FaultKind.SLOW_TAIL: KindSpec(
         _N,
-        "delay {probability} of all to and from {targets} by up to {delay_ms_max} ms for {duration_ms} ms",
+        "delay traffic of {targets} by up to {delay_ms_max} ms with probability {probability} for {duration_ms} ms",
         arguments={"probability": ArgumentSpec(0.01, 0, 1), "delay_ms_max": ArgumentSpec(300, 1, 60_000)},
     ),
     FaultKind.RESETS: KindSpec(
         _N,
-        "reset connections of {targets} with {probability} of the writes for {duration_ms} ms",
+        "reset connections of {targets} with probability {probability} per write for {duration_ms} ms",
         arguments={"probability": ArgumentSpec(0.01, 0, 1)},
     ),
     FaultKind.RESET_STORM: KindSpec(
@@ -239,7 +241,7 @@ KINDS: Final[Mapping[FaultKind, KindSpec]] = {
     ),
     FaultKind.SLOW_DISK: KindSpec(
         _D,
-        "let the disk of {targets} take {latency_ms_min} to {latency_ms_max} ms for {duration_ms} ms",
+        "raise the disk latency of {targets} to between {latency_ms_min} and {latency_ms_max} ms for {duration_ms} ms",
         arguments={"latency_ms_min": ArgumentSpec(5.0, 0, 60_000), "latency_ms_max": ArgumentSpec(50.0, 0, 60_000)},
     ),
     FaultKind.READ_ERROR: KindSpec(
@@ -254,7 +256,7 @@ KINDS: Final[Mapping[FaultKind, KindSpec]] = {
     ),
     FaultKind.SYNC_ERROR: KindSpec(
         _D,
-        "fail {count} syncs on {targets} and lose what they were to keep; repair by {repair} after {duration_ms} ms",
+        "fail {count} syncs on {targets} and lose the unsynced data; repair by {repair} after {duration_ms} ms",
         arguments={"count": _COUNT, "repair": _REPAIR},
     ),
     FaultKind.STORE_ERROR: KindSpec(
@@ -264,7 +266,7 @@ KINDS: Final[Mapping[FaultKind, KindSpec]] = {
     ),
     FaultKind.DISK_FULL: KindSpec(
         _D,
-        "leave {targets} {free_bytes} bytes of disk for {duration_ms} ms",
+        "limit free disk space on {targets} to {free_bytes} bytes for {duration_ms} ms",
         arguments={"free_bytes": ArgumentSpec(0, 0, 2**40)},
     ),
     FaultKind.BIT_FLIP: KindSpec(
@@ -275,7 +277,7 @@ KINDS: Final[Mapping[FaultKind, KindSpec]] = {
     ),
     FaultKind.TRUNCATE_FILE: KindSpec(
         _X,
-        "cut a segment of {targets} short, below what was synced (between batches: {between})",
+        "truncate a segment on {targets} below its synced size (at a batch boundary: {between})",
         lasts=False,
         arguments={"between": ArgumentSpec(False)},
     ),
@@ -290,7 +292,7 @@ KINDS: Final[Mapping[FaultKind, KindSpec]] = {
     ),
     FaultKind.STALE_BLOCK: KindSpec(
         _X,
-        "give {targets} back a block as it was {duration_ms} ms earlier",
+        "revert a disk block on {targets} to its contents of {duration_ms} ms earlier",
         arguments={"size_bytes": ArgumentSpec(4_096, 1, 1 << 20)},
     ),
     FaultKind.DERIVED_DAMAGE: KindSpec(
@@ -302,5 +304,5 @@ KINDS: Final[Mapping[FaultKind, KindSpec]] = {
             "how": ArgumentSpec("flip", choices=("flip", "cut", "remove")),
         },
     ),
-    FaultKind.WIPE: KindSpec(_X, "crash {targets}, give it an empty disk, start it after {duration_ms} ms"),
+    FaultKind.WIPE: KindSpec(_X, "crash {targets}, replace its disk with an empty one, restart after {duration_ms} ms"),
 }

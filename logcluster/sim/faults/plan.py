@@ -57,15 +57,15 @@ class Fault:
     def _problem(self) -> str | None:
         spec = KINDS[self.kind]
         if self.at_ms < 0 or self.duration_ms < 0 or self.number < 0:
-            return "times and numbers are not negative"
+            return "times and numbers must not be negative"
         if spec.lasts != (self.duration_ms > 0):
-            return "needs a duration above 0" if spec.lasts else "takes no duration"
+            return "requires a duration above 0" if spec.lasts else "does not take a duration"
         if len(self.targets) < spec.targets_min or (self.targets and not spec.targets_min):
             return f"takes {spec.targets_min or 'no'} target(s), not {len(self.targets)}"
         for name, value in self.arguments.items():
             argument = spec.arguments.get(name)
             if argument is None:
-                return f"takes no argument {name!r} (known: {', '.join(spec.arguments) or 'none'})"
+                return f"does not take the argument {name!r} (known: {', '.join(spec.arguments) or 'none'})"
             why = argument.problem(value)
             if why is not None:
                 return f"argument {name} = {value!r} {why}"
@@ -133,10 +133,10 @@ class Fault:
         try:
             kind = FaultKind(str(kind_text))
         except ValueError:
-            raise InvalidPlan(f"there is no kind of fault {kind_text!r}") from None
+            raise InvalidPlan(f"unknown fault kind {kind_text!r}") from None
         targets = values.get("targets", [])
         if not isinstance(targets, list) or not all(isinstance(target, str) for target in targets):
-            raise InvalidPlan(f"{kind}: targets must be a list of texts")
+            raise InvalidPlan(f"{kind}: targets must be a list of strings")
         return Fault(
             at_ms=_integer(values, "at_ms"),
             kind=kind,
@@ -177,16 +177,18 @@ class Plan:
 
     def __post_init__(self) -> None:
         if self.duration_ms <= 0 or self.brokers <= 0:
-            raise InvalidPlan("a plan has a duration and brokers above 0")
+            raise InvalidPlan("a plan's duration and number of brokers must be above 0")
         if self.mode not in MODES:
-            raise InvalidPlan(f"mode {self.mode!r} is none of {', '.join(MODES)}")
+            raise InvalidPlan(f"mode {self.mode!r} must be one of {', '.join(MODES)}")
         seen: dict[int, Fault] = {}
         for fault in self.faults:
             other = seen.setdefault(fault.number, fault)
             if other is not fault:
-                raise InvalidPlan(f"{other.kind} and {fault.kind} share the number {fault.number}")
+                raise InvalidPlan(f"{other.kind} and {fault.kind} have the same fault number {fault.number}")
             if fault.at_ms > self.duration_ms:
-                raise InvalidPlan(f"{fault.kind} at {fault.at_ms} ms is beyond the end at {self.duration_ms} ms")
+                raise InvalidPlan(
+                    f"{fault.kind} at {fault.at_ms} ms is after the end of the plan at {self.duration_ms} ms"
+                )
         object.__setattr__(self, "faults", tuple(sorted(self.faults, key=lambda fault: (fault.at_ms, fault.number))))
 
     def with_faults(self, faults: Iterable[Fault]) -> Plan:
@@ -225,12 +227,12 @@ class Plan:
             try:
                 document = json.loads(document)
             except ValueError as error:
-                raise InvalidPlan(f"the plan is no JSON: {error}") from error
+                raise InvalidPlan(f"the plan is not valid JSON: {error}") from error
         values = _mapping(document, "a plan")
         if values.get("format") != PLAN_FORMAT:
-            raise InvalidPlan(f"not a plan of faults: format is {values.get('format')!r}, not {PLAN_FORMAT!r}")
+            raise InvalidPlan(f"not a fault plan: format is {values.get('format')!r}, expected {PLAN_FORMAT!r}")
         if values.get("version") != PLAN_VERSION:
-            raise InvalidPlan(f"version {values.get('version')!r} of the plan; this is for version {PLAN_VERSION}")
+            raise InvalidPlan(f"unsupported plan version {values.get('version')!r}; expected version {PLAN_VERSION}")
         faults = values.get("faults")
         windows = values.get("windows", [])
         if not isinstance(faults, list) or not isinstance(windows, list):
@@ -248,7 +250,7 @@ def _window(document: object) -> Window:
     match document:
         case [int(start_ms), int(end_ms), bool(is_quiet)] if 0 <= start_ms < end_ms:
             return Window(start_ms, end_ms, is_quiet)
-    raise InvalidPlan(f"a window is [start_ms, end_ms, is_quiet], not {document!r}")
+    raise InvalidPlan(f"a window must be [start_ms, end_ms, is_quiet], not {document!r}")
 
 
 def _mapping(document: object, what: str) -> Mapping[str, Any]:
@@ -260,5 +262,5 @@ def _mapping(document: object, what: str) -> Mapping[str, Any]:
 def _integer(values: Mapping[str, Any], name: str, *, default: int | None = None) -> int:
     value = values.get(name, default)
     if not isinstance(value, int) or isinstance(value, bool):
-        raise InvalidPlan(f"{name} must be a whole number, not {value!r}")
+        raise InvalidPlan(f"{name} must be an integer, not {value!r}")
     return value

@@ -78,7 +78,7 @@ def check_selector(text: str) -> None:
             if equals:
                 check_selector(selector)
             return
-    raise InvalidSelector(f"{text!r} is no target; see logcluster/sim/faults/selectors.py")
+    raise InvalidSelector(f"{text!r} is not a valid target; see logcluster/sim/faults/selectors.py")
 
 
 def resolve(selectors: Sequence[str], roles: Roles, rng: random.Random, slots: MutableMapping[str, int]) -> list[int]:

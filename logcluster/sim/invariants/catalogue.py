@@ -13,51 +13,67 @@ from typing import Final
 INVARIANTS: Final[Mapping[str, str]] = MappingProxyType(
     {
         # elections
-        "split-brain": "one leader per partition and leader epoch, one active controller and one Raft leader per term",
-        "epoch-regression": "a node never goes back to an older leader epoch or term, nor changes its vote in a term",
-        "unsafe-election": "only an active member of the in-sync or eligible replicas is elected, never one whose disk "
-        "was replaced",
-        "leader-completeness": "the log of a new leader agrees with everything exposed in earlier leader epochs",
-        "committed-record-lost": "the log of a new leader reaches everything exposed in earlier leader epochs",
-        "ack-by-deposed-leader": "a deposed leader exposes nothing that a later leader began without",
+        "split-brain": (
+            "there is at most one leader per partition and leader epoch, and one active controller and Raft leader per "
+            "term"
+        ),
+        "epoch-regression": (
+            "a node never returns to an older leader epoch or term, and never changes its vote within a term"
+        ),
+        "unsafe-election": (
+            "only an active in-sync or eligible replica is elected, and never one whose disk was replaced"
+        ),
+        "leader-completeness": "a new leader's log matches all records exposed in earlier leader epochs",
+        "committed-record-lost": "a new leader's log contains all offsets exposed in earlier leader epochs",
+        "ack-by-deposed-leader": (
+            "a deposed leader exposes no record that a later leader did not have when it was elected"
+        ),
         # replication
-        "high-watermark-regression": "the high watermark of a leader epoch, or of a log that was not cut, never falls",
-        "high-watermark-beyond-log-end": "a high watermark lies within its log",
-        "high-watermark-not-replicated": "every member of the in-sync set holds what lies below the leader's high "
-        "watermark, on its disk with flush.mode=sync",
-        "high-watermark-invented": "a follower knows of no high watermark that no leader had",
-        "log-divergence": "below its high watermark a replica holds the batches that were committed there",
-        "truncation-below-high-watermark": "no replica cuts off committed batches that it held",
-        "isr-divergence": "the set a leader waits for contains the in-sync set committed at the controller",
-        "isr-member-incomplete": "who is committed as in-sync or eligible holds everything exposed so far",
-        "min-isr-violation": "nothing is committed while the in-sync set is below min.insync.replicas",
+        "high-watermark-regression": (
+            "the high watermark never decreases within a leader epoch, or in a log that was not truncated"
+        ),
+        "high-watermark-beyond-log-end": "the high watermark is within the log",
+        "high-watermark-not-replicated": (
+            "every ISR member has all records below the leader's high watermark (on disk with flush.mode=sync)"
+        ),
+        "high-watermark-invented": "a follower's high watermark never exceeds the highest one of any leader",
+        "log-divergence": "below its high watermark, a replica has exactly the committed batches",
+        "truncation-below-high-watermark": "a replica never truncates committed batches",
+        "isr-divergence": "the replicas that a leader waits for include the ISR committed by the controller",
+        "isr-member-incomplete": "a replica that is committed as in sync or eligible has all records exposed so far",
+        "min-isr-violation": "nothing is committed while the ISR is below min.insync.replicas",
         # durability
-        "durability-gap": "what was exposed stays on as many disks as min.insync.replicas asked for",
-        "restart-lost-records": "a restart brings back every committed batch that was on the disk",
+        "durability-gap": "exposed records stay on at least min.insync.replicas disks",
+        "restart-lost-records": "a restart recovers every committed batch that was on disk",
         # metadata
-        "metadata-divergence": "nodes at one metadata offset have one state, also when a snapshot brought them there",
-        "metadata-regression": "the metadata of a running node never goes back",
-        "feature-level-unknown": "the cluster writes nothing that came with a feature level which a node does not know",
-        "topic-resurrection": "no replica of a deleted topic takes part, and a topic's name leads to its own id",
+        "metadata-divergence": "nodes at the same metadata offset have the same state, even after loading a snapshot",
+        "metadata-regression": "the metadata offset of a running node never decreases",
+        "feature-level-unknown": (
+            "the cluster writes no record that requires a feature level that some node does not support"
+        ),
+        "topic-resurrection": "no replica of a deleted topic is active, and a topic name resolves to that topic's id",
         # quorum
-        "raft-log-matching": "two nodes never hold different entries at one committed index",
-        "raft-leader-completeness": "a new Raft leader holds every entry committed in earlier terms",
-        "raft-commit-regression": "the commit index of a running node never goes back",
+        "raft-log-matching": "two nodes never have different entries at the same committed index",
+        "raft-leader-completeness": "a new Raft leader has every entry committed in earlier terms",
+        "raft-commit-regression": "the commit index of a running node never decreases",
         "raft-commit-not-durable": "a committed entry is in the stores of a majority of the voters",
         # producers, storage
-        "producer-state-mismatch": "what a replica remembers of its producers is what its log says",
-        "marker-disagreement": "the markers of one transaction say the same in all partitions",
-        "undecided-records-served": "readers of committed records get none of a transaction that is open, or whose "
-        "marker is not committed",
-        "orphaned-transaction": "whatever is open in a partition has a coordinator that will end it",
-        "prepared-record-in-topic": "only the commit of a prepared transaction writes its records to a topic",
-        "epoch-history-disorder": "a log's epoch history ascends and agrees with its batches",
-        "coordinator-store-mismatch": "what a broker keeps of groups is what a replay of the log gives",
-        "queue-went-back": "what a queue has stored as finished stays finished, and nobody is given it",
-        "queue-key-order": "of a queue ordered by key, no two records with one key are in anybody's hands",
-        "reserve-taken": "no log of a user's topic grows while its broker keeps the rest of the disk for other things",
+        "producer-state-mismatch": "a replica's producer state matches its log",
+        "marker-disagreement": "the markers of a transaction have the same outcome in all partitions",
+        "undecided-records-served": (
+            "read_committed consumers receive no record of a transaction that is open or whose marker is not committed"
+        ),
+        "orphaned-transaction": "every open transaction in a partition has a coordinator that will complete it",
+        "prepared-record-in-topic": "the records of a prepared transaction are written to a topic only by its commit",
+        "epoch-history-disorder": "a log's leader epoch history is ascending and matches its batches",
+        "coordinator-store-mismatch": "a broker's stored group state equals the result of replaying the log",
+        "queue-went-back": "a record that a queue has stored as finished stays finished and is not delivered again",
+        "queue-key-order": "in a queue ordered by key, at most one record per key is held by a worker",
+        "reserve-taken": "no log of a user topic grows into the broker's reserved disk space",
         "turn-too-long": "no turn of a broker's event loop does more than a bounded amount of work",
-        "core-check": "every component's own check of itself passes",
-        "replicas-differ-at-rest": "at the end, replicas that caught up hold the same bytes or, compacted, values",
+        "core-check": "every component's internal consistency check passes",
+        "replicas-differ-at-rest": (
+            "at the end, replicas that have caught up have the same bytes (for compacted topics, the same values)"
+        ),
     }
 )

@@ -81,6 +81,7 @@ class Coordinators:
             self._context.report(
                 "coordinator-store-mismatch",
                 (key, watch.node_id),
-                f"{partition.topic_partition} on {watch.name}: at offset {position.next_offset} {len(wrong)} of "
-                f"{len(expected)} keys differ from the log, the first is {wrong[:1]}; counted {position.key_count}",
+                f"{partition.topic_partition} on {watch.name}: at offset {position.next_offset}, {len(wrong)} of "
+                f"{len(expected)} keys differ from the log (first: {wrong[:1]}); stored key count: "
+                f"{position.key_count}",
             )

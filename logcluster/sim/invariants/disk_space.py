@@ -26,7 +26,7 @@ class DiskSpace:
             self._context.report(
                 "reserve-taken",
                 (partition.topic_id_partition, watch.node_id),
-                f"{partition.topic_partition} grew on {watch.name}, whose disk had room for nothing of the kind",
+                f"{partition.topic_partition} grew on {watch.name}, whose disk had only reserved space left",
             )
 
 

@@ -15,8 +15,8 @@ from logcluster.sim.invariants.history import Copy, PartitionHistory
 from logcluster.sim.invariants.view import NodeView, damaged_logs, watch_damage, watch_io_faults
 
 WIPED = "its disk was replaced"
-DAMAGED = "its files were damaged on purpose"
-SET_ASIDE = "its log was set aside"
+DAMAGED = "its files were damaged by an injected fault"
+SET_ASIDE = "its log was taken out of service"
 REFETCHED = "its log is being fetched again"
 POWERLESS = "it lost power with flush.mode=async"
 RETENTION_KEYS = {"retention.ms", "retention.bytes"}
@@ -79,7 +79,7 @@ class Durability:
                 self._context.report(
                     "restart-lost-records",
                     (key, machine.node_id),
-                    f"{copy.history.name}: {machine.name} set its log aside, undamaged: {error.message}",
+                    f"{copy.history.name}: {machine.name} took an undamaged log out of service: {error.message}",
                 )
             copy.forgive(SET_ASIDE)
 
@@ -131,7 +131,7 @@ class Durability:
         self._context.report(
             "durability-gap",
             history.key,
-            f"{history.name}: committed to {end}, wanted on {history.holders_required} disks, held: {held}",
+            f"{history.name}: committed up to {end}, required on {history.holders_required} disks, held: {held}",
         )
 
     def _note_retention(self, copy: Copy) -> None:
@@ -178,6 +178,6 @@ class Durability:
                 self._context.report(
                     "restart-lost-records",
                     (copy.history.key, machine.node_id),
-                    f"{copy.history.name}: {machine.name} held [0, {before}) before it stopped, after its start "
-                    f"only [0, {reach})",
+                    f"{copy.history.name}: {machine.name} had [0, {before}) before it stopped, but only [0, {reach}) "
+                    "after the restart",
                 )

@@ -35,7 +35,7 @@ class Election:
             self._context.report(
                 "epoch-regression",
                 (copy.history.key, watch.node_id),
-                f"{copy.history.name} on {watch.name}: from leader epoch {copy.role_epoch} to {epoch}",
+                f"{copy.history.name} on {watch.name}: the leader epoch went from {copy.role_epoch} to {epoch}",
             )
         copy.role_epoch = epoch
         leader = partition.leader
@@ -74,8 +74,8 @@ class Election:
             self._context.report(
                 "committed-record-lost",
                 subject,
-                f"{history.name}: {watch.name} leads in epoch {epoch} with log end {log_end_offset}, {needed} was "
-                f"exposed before: {history.exposed_by_epoch}",
+                f"{history.name}: {watch.name} leads in epoch {epoch} with log end offset {log_end_offset}, but "
+                f"{needed} was already exposed: {history.exposed_by_epoch}",
             )
             return
         mismatch = copy.look(log_end_offset)
@@ -87,8 +87,8 @@ class Election:
             self._context.report(
                 "leader-completeness",
                 subject,
-                f"{history.name}: {watch.name} leads in epoch {epoch}, its files hold [0, {copy.held_to}), {needed} "
-                f"was exposed before",
+                f"{history.name}: {watch.name} leads in epoch {epoch} with [0, {copy.held_to}) in its files, but "
+                f"{needed} was already exposed",
             )
 
     def begin_anew(self) -> None:
@@ -102,5 +102,5 @@ class Election:
             self._context.report(
                 "split-brain",
                 ("controller", reign.term),
-                f"{watch.name} and {known.name} are active controllers in term {reign.term}",
+                f"{watch.name} and {known.name} are both active controllers in term {reign.term}",
             )

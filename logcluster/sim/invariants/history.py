@@ -51,9 +51,11 @@ class Mismatch(NamedTuple):
         found = self.found
         there = f"[{found.base_offset}, {found.next_offset}) epoch {found.leader_epoch} crc {found.crc:08x}"
         if self.committed is None:
-            return f"holds {there}, where no committed batch begins"
+            return f"has {there}, where no committed batch starts"
         next_offset, leader_epoch, crc = self.committed
-        return f"holds {there}, committed was [{self.offset}, {next_offset}) epoch {leader_epoch} crc {crc:08x}"
+        return (
+            f"has {there}, but the committed batch is [{self.offset}, {next_offset}) epoch {leader_epoch} crc {crc:08x}"
+        )
 
 
 class PartitionHistory:

@@ -48,5 +48,5 @@ class LoopWork:
             self._context.report(
                 "turn-too-long",
                 process.name,
-                f"{process.name} does work worth more than {TURN_WORK_MAX} looks at a record in one turn",
+                f"{process.name} does more work in one turn than the limit of {TURN_WORK_MAX} record inspections",
             )

@@ -66,7 +66,8 @@ class Metadata:
             self._context.report(
                 "feature-level-unknown",
                 image.offset,
-                f"entry {image.offset} needs level {needed} at level {image.feature_level}, unknown to {unaware}",
+                f"entry {image.offset} requires feature level {needed} (cluster level: {image.feature_level}), which "
+                f"{unaware} do not support",
             )
 
     def begin_anew(self) -> None:
@@ -124,16 +125,15 @@ class Metadata:
             self._context.report(
                 "unsafe-election",
                 (name, after.leader_epoch),
-                f"{name}: node {leader_id} is elected in epoch {after.leader_epoch}, in sync were "
-                f"{before.in_sync_replicas}, eligible {before.eligible_leader_replicas}, last known "
-                f"{before.last_known_leaders}",
+                f"{name}: node {leader_id} was elected in epoch {after.leader_epoch}; ISR {before.in_sync_replicas}, "
+                f"eligible {before.eligible_leader_replicas}, last known {before.last_known_leaders}",
             )
         broker = None if leader_id is None else image.brokers.get(leader_id)
         if broker is None or not broker.is_active:
             self._context.report(
                 "unsafe-election",
                 (name, after.leader_epoch, "inactive"),
-                f"{name}: node {leader_id} is elected in epoch {after.leader_epoch} and is not active: {broker}",
+                f"{name}: node {leader_id} was elected in epoch {after.leader_epoch} but is not active: {broker}",
             )
 
     def _check_replaced_disks(self, before: MetadataImage, image: MetadataImage, delta: MetadataDelta) -> None:
@@ -153,8 +153,8 @@ class Metadata:
                         self._context.report(
                             "unsafe-election",
                             (topic.topic_id, partition.partition, broker_id, new.broker_epoch),
-                            f"{topic.name}-{partition.partition}: node {broker_id} has another disk and still counts: "
-                            f"{partition}",
+                            f"{topic.name}-{partition.partition}: node {broker_id} has a new disk but is still in "
+                            f"sync or eligible: {partition}",
                         )
 
     def _check_members(self, key: PartitionKey, before: PartitionRegistration, after: PartitionRegistration) -> None:
@@ -179,9 +179,9 @@ class Metadata:
             self._context.report(
                 "isr-member-incomplete",
                 (key, after.partition_epoch, member),
-                f"{history.name}: node {member} counts (in sync {after.in_sync_replicas}, eligible "
-                f"{after.eligible_leader_replicas}, partition epoch {after.partition_epoch}), holds [0, {reach}) of "
-                f"[0, {end})",
+                f"{history.name}: node {member} is in sync or eligible (ISR {after.in_sync_replicas}, eligible "
+                f"{after.eligible_leader_replicas}, partition epoch {after.partition_epoch}) but has only [0, "
+                f"{reach}) of [0, {end})",
             )
 
     def _name(self, registration: PartitionRegistration) -> str:
@@ -200,7 +200,7 @@ class Metadata:
             self._context.report(
                 "metadata-regression",
                 (watch.name, who),
-                f"{who} of {watch.name}: from metadata offset {before.offset} to {image.offset}",
+                f"{who} of {watch.name}: the metadata offset went from {before.offset} to {image.offset}",
             )
         expected = self._images.get(image.offset)
         if expected is not None and expected != image:
@@ -223,8 +223,8 @@ class Metadata:
                 self._context.report(
                     "topic-resurrection",
                     (key, watch.node_id),
-                    f"{partition.topic_partition} on {watch.name} has id {key.topic_id.hex()}, the topic's is "
-                    f"{topic_id.hex() if topic_id is not None else None} at metadata offset {image.offset}",
+                    f"{partition.topic_partition} on {watch.name} has topic id {key.topic_id.hex()}, but the metadata "
+                    f"at offset {image.offset} has {topic_id.hex() if topic_id is not None else None}",
                 )
 
 
@@ -241,14 +241,14 @@ def _difference(expected: MetadataImage, found: MetadataImage) -> str:
     ):
         wanted, has = getattr(expected, field), getattr(found, field)
         if wanted != has:
-            return f"{field} is {has}, the log says {wanted}"
+            return f"{field} is {has}, but the log has {wanted}"
     for topic_id, topic in expected.topics.items():
         other = found.topics.get(topic_id)
         if other is None:
             return f"topic {topic.name} is missing"
         if other.config != topic.config:
-            return f"settings of {topic.name} are {dict(other.config)}, the log says {dict(topic.config)}"
+            return f"the settings of {topic.name} are {dict(other.config)}, but the log has {dict(topic.config)}"
         for index, partition in topic.partitions.items():
             if other.partitions.get(index) != partition:
-                return f"{topic.name}-{index} is {other.partitions.get(index)}, the log says {partition}"
-    return "it has more topics than the log says"
+                return f"{topic.name}-{index} is {other.partitions.get(index)}, but the log has {partition}"
+    return "it has topics that are not in the log"

@@ -186,8 +186,8 @@ class Invariants:
             self._context.report(
                 "restart-lost-records",
                 (key, watch.node_id),
-                f"{partition.topic_partition}: the log of {watch.name} ends at {partition.log.log_end_offset}, on its "
-                f"disk are committed records up to {copy.durable_to}",
+                f"{partition.topic_partition}: the log of {watch.name} ends at {partition.log.log_end_offset}, but "
+                f"its disk has committed records up to {copy.durable_to}",
             )
         self._changed(watch, seen, partition)
         return seen

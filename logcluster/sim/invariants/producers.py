@@ -59,8 +59,8 @@ class Producers:
             self._context.report(
                 "epoch-history-disorder",
                 (copy.history.key, watch.node_id),
-                f"{copy.history.name} on {watch.name}: batch at {header.base_offset} is of epoch "
-                f"{header.leader_epoch}, the history says {known}: {log.leader_epochs}",
+                f"{copy.history.name} on {watch.name}: the batch at {header.base_offset} has epoch "
+                f"{header.leader_epoch}, but the epoch history has {known}: {log.leader_epochs}",
             )
 
     def _compare(self, watch: Watch, copy: Copy, partition: Partition) -> None:
@@ -73,15 +73,17 @@ class Producers:
             stored = [batch for batch in batches if batch[3] >= copy.log_start_offset]
             if entry is None:
                 if stored and not copy.has_forgotten_producers:
-                    self._report(watch, copy, producer_id, f"unknown, the log has epoch {epoch} {stored}")
+                    self._report(watch, copy, producer_id, f"unknown, but the log has epoch {epoch} {stored}")
                 continue
             remembered = [tuple(batch) for batch in entry.batches]
             if stored and (entry.producer_epoch != epoch or not self._agree(copy, remembered, stored)):
-                self._report(watch, copy, producer_id, f"{_text(entry)}, the log has epoch {epoch} {stored}")
+                self._report(watch, copy, producer_id, f"{_text(entry)}, but the log has epoch {epoch} {stored}")
         if partition.log.log_start_offset == 0:
             for producer_id in entries:
                 if producer_id not in copy.shadow.entries:
-                    self._report(watch, copy, producer_id, f"{_text(entries[producer_id])}, the log has nothing of it")
+                    self._report(
+                        watch, copy, producer_id, f"{_text(entries[producer_id])}, but the log has no batch from it"
+                    )
 
     @staticmethod
     def _agree(copy: Copy, remembered: list[tuple[int, ...]], stored: list[tuple[int, int, int, int, int]]) -> bool:
@@ -107,4 +109,4 @@ class Producers:
 
 
 def _text(entry: ProducerEntry) -> str:
-    return f"remembered with epoch {entry.producer_epoch} {[tuple(batch) for batch in entry.batches]}"
+    return f"tracked with epoch {entry.producer_epoch} {[tuple(batch) for batch in entry.batches]}"

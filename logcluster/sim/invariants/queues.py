@@ -138,13 +138,16 @@ class Queues:
                 self._context.report(
                     "queue-went-back",
                     queue.name,
-                    f"{_name(queue)}: {watch.name} has handed out {finished[:3]}, which are finished",
+                    f"{_name(queue)}: {watch.name} delivered {finished[:3]}, which are finished",
                 )
         if queue.order == "key":
             order = core._backlog.order
             keys = [key for offset in held if (key := order.key_of(offset)) is not None]
             if len(keys) != len(set(keys)):
-                detail = f"{_name(queue)}: {watch.name} has handed out records with the same key: {sorted(held)[:10]}"
+                detail = (
+                    f"{_name(queue)}: {watch.name} delivered records with the same key concurrently: "
+                    f"{sorted(held)[:10]}"
+                )
                 self._context.report("queue-key-order", queue.name, detail)
 
 

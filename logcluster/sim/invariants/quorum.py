@@ -106,7 +106,7 @@ class Quorum:
             self._context.report(
                 "raft-commit-regression",
                 watch.name,
-                f"{watch.name}: from commit index {before} to {after} in term {state.term}",
+                f"{watch.name}: the commit index went from {before} to {after} in term {state.term}",
             )
             return
         base = state.log.base_index
@@ -130,7 +130,8 @@ class Quorum:
             self._context.report(
                 "raft-log-matching",
                 index,
-                f"{watch.name} committed at index {index} {_brief(entry)}, another node {_brief(known.entry)}",
+                f"{watch.name} committed {_brief(entry)} at index {index}, but another node committed "
+                f"{_brief(known.entry)}",
             )
 
     def _catch_up(self, watch: Watch, state: ReplicaState) -> None:
@@ -171,7 +172,7 @@ class Quorum:
             self._context.report(
                 "raft-commit-not-durable",
                 index,
-                f"{watch.name} commits entry {index} of term {term}, which is in the stores of {holders} only",
+                f"{watch.name} committed entry {index} of term {term}, which is stored only on {holders}",
             )
 
     def _holds(self, node_id: int, index: int, term: int | None) -> bool:
@@ -196,7 +197,7 @@ class Quorum:
         known = self._leaders.setdefault(term, watch)
         if known.process is not watch.process:
             self._context.report(
-                "split-brain", ("raft", term), f"{watch.name} and {known.name} lead the quorum in term {term}"
+                "split-brain", ("raft", term), f"{watch.name} and {known.name} both lead the quorum in term {term}"
             )
         index = self._last_index
         while index > 0 and index in self._committed and self._committed[index].seen_in_term >= term:
@@ -209,8 +210,8 @@ class Quorum:
             self._context.report(
                 "raft-leader-completeness",
                 term,
-                f"{watch.name} leads in term {term}, its log ({state.log.base_index}..{state.log.last_index}] has "
-                f"term {found} at index {index}, committed was term {committed.entry.term}",
+                f"{watch.name} leads in term {term} and its log ({state.log.base_index}..{state.log.last_index}] has "
+                f"term {found} at index {index}, but the committed entry has term {committed.entry.term}",
             )
 
 

@@ -53,8 +53,8 @@ class Replication:
             self._context.report(
                 "truncation-below-high-watermark",
                 (copy.history.key, watch.node_id),
-                f"{partition.topic_partition} on {watch.name}: cut from {seen.log_end_offset} to {log_end_offset}, "
-                f"held committed records up to {held}",
+                f"{partition.topic_partition} on {watch.name}: truncated from {seen.log_end_offset} to "
+                f"{log_end_offset}, but had committed records up to {held}",
             )
         copy.look_again()
 
@@ -78,7 +78,7 @@ class Replication:
             self._context.report(
                 "high-watermark-regression",
                 (seen.copy.history.key, watch.node_id),
-                f"{partition.topic_partition} on {watch.name}: from {seen.high_watermark} to "
+                f"{partition.topic_partition} on {watch.name}: the high watermark went from {seen.high_watermark} to "
                 f"{partition.high_watermark}, log end {partition.log.log_end_offset}",
             )
 
@@ -94,8 +94,8 @@ class Replication:
             self._context.report(
                 "high-watermark-invented",
                 (history.key, watch.node_id),
-                f"{partition.topic_partition} on {watch.name}: high watermark {partition.high_watermark}, no leader "
-                f"was beyond {history.exposed_to}",
+                f"{partition.topic_partition} on {watch.name}: high watermark {partition.high_watermark}, but no "
+                f"leader was beyond {history.exposed_to}",
             )
         mismatch = copy.look(partition.log.log_end_offset)
         if mismatch is not None and mismatch.offset < partition.high_watermark:
@@ -130,8 +130,8 @@ class Replication:
             self._context.report(
                 "high-watermark-not-replicated",
                 (history.key, watch.node_id, "leader"),
-                f"{partition.topic_partition}: leader {watch.name} exposes {high_watermark}, its files hold "
-                f"what was committed only up to {copy.held_to}",
+                f"{partition.topic_partition}: leader {watch.name} exposes {high_watermark}, but its files have "
+                f"committed records only up to {copy.held_to}",
             )
         copies = self._context.copies[history.key]
         others = [copies[member] for member in leader.in_sync_replicas if member in copies]
@@ -151,8 +151,8 @@ class Replication:
                 self._context.report(
                     "ack-by-deposed-leader",
                     (history.key, epoch),
-                    f"{history.name}: {watch.name} exposes {high_watermark} in epoch {epoch}, epoch {later} began "
-                    f"at {start_offset}",
+                    f"{history.name}: {watch.name} exposes {high_watermark} in epoch {epoch}, but epoch {later} "
+                    f"started at {start_offset}",
                 )
 
     def _check_advance(self, watch: Watch, copy: Copy, partition: Partition, leader: LeaderState) -> None:
@@ -172,8 +172,8 @@ class Replication:
             context.report(
                 "min-isr-violation",
                 (history.key, leader.leader_epoch),
-                f"{history.name}: {watch.name} commits {high_watermark} with in-sync set "
-                f"{leader.committing_replicas}, minimum {required}",
+                f"{history.name}: {watch.name} commits {high_watermark} with ISR {leader.committing_replicas}, but "
+                f"the minimum is {required}",
             )
         if not history.holders_required or required < history.holders_required:
             history.holders_required = required
@@ -185,8 +185,8 @@ class Replication:
                 context.report(
                     "high-watermark-not-replicated",
                     (history.key, leader.leader_epoch, member),
-                    f"{history.name}: {watch.name} commits {high_watermark} in epoch {leader.leader_epoch}, "
-                    f"in-sync node {member} holds {'on disk ' * (not history.was_async)}only [0, {reach})",
+                    f"{history.name}: {watch.name} commits {high_watermark} in epoch {leader.leader_epoch}, but "
+                    f"in-sync node {member} has only [0, {reach}){' on disk' * (not history.was_async)}",
                 )
         self.check_maximal_set(watch, copy, leader)
 
@@ -207,6 +207,6 @@ class Replication:
             self._context.report(
                 "isr-divergence",
                 (history.key, leader.leader_epoch),
-                f"{history.name}: {watch.name} waits for {maximal} and knows {leader.in_sync_replicas} in sync "
-                f"(partition epoch {leader.partition_epoch}), committed is {registration}",
+                f"{history.name}: {watch.name} waits for {maximal} with ISR {leader.in_sync_replicas} (partition "
+                f"epoch {leader.partition_epoch}), but the committed state is {registration}",
             )

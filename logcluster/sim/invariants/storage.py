@@ -91,8 +91,8 @@ class Storage:
                 self._context.report(
                     "replicas-differ-at-rest",
                     (copy.history.key, copy.node_id),
-                    f"{copy.history.name}: nodes {copies[0].node_id} and {copy.node_id} differ in the newest values of "
-                    f"{len(wrong)} keys, the first is {wrong[0]!r}",
+                    f"{copy.history.name}: nodes {copies[0].node_id} and {copy.node_id} differ in the latest values "
+                    f"of {len(wrong)} keys (first: {wrong[0]!r})",
                 )
 
 

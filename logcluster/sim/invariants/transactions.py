@@ -74,8 +74,8 @@ class Transactions:
             self._context.report(
                 "undecided-records-served",
                 (seen.copy.history.key, watch.node_id),
-                f"{seen.copy.history.name} on {watch.name}: readers of committed records come to {served}, a "
-                f"transaction is undecided from {stable_offset} on",
+                f"{seen.copy.history.name} on {watch.name}: read_committed consumers can read up to {served}, but a "
+                f"transaction is undecided from offset {stable_offset}",
             )
 
     def check_coordinators(self) -> None:
@@ -98,8 +98,8 @@ class Transactions:
                         "orphaned-transaction",
                         (key, producer_id),
                         f"{partition.topic_partition} on {watch.name}: producer {producer_id} epoch "
-                        f"{transaction.producer_epoch} is open from {transaction.first_offset} on, and no coordinator "
-                        "has to end it",
+                        f"{transaction.producer_epoch} has an open transaction from offset {transaction.first_offset} "
+                        "that no coordinator will complete",
                     )
 
     def _known_to_coordinators(self) -> dict[tuple[int, int], tuple[PartitionKey, ...]] | None:

@@ -58,9 +58,9 @@ def _read(paths: list[Path]) -> Iterator[Regression]:
         document = json.loads(path.read_text(encoding="utf-8"))
         try:
             if not all(isinstance(document[name], str) and document[name] for name in ("was", "fixed_in", "finding")):
-                raise ValueError(f"{path}: was, fixed_in and finding are texts that say something")
+                raise ValueError(f"{path}: the fields was, fixed_in and finding must be non-empty strings")
             if document["options"].get("ablation"):
-                raise ValueError(f"{path}: a regression runs with every safeguard")
+                raise ValueError(f"{path}: a regression must not have an ablation")
             yield Regression(
                 name=path.stem,
                 seed=document["seed"],

@@ -99,7 +99,7 @@ class Actor:
             await self._use(client)
 
     async def _use(self, client: Client) -> None:
-        raise AssertionError(f"{type(self).__name__} does nothing: {client}")
+        raise AssertionError(f"{type(self).__name__} does not implement its work: {client}")
 
     async def _stay(self) -> None:
         self._is_open = True
@@ -138,7 +138,7 @@ class Writer(Actor):
         timestamp_ms: int | None = None,
     ) -> Sent:
         """Give the client one record, stamped now or as told; its outcome appears in what is returned."""
-        assert self._producer is not None, "open it first"
+        assert self._producer is not None, "open() must be called first"
         self._count += 1
         sent = Sent(f"{self.name}-{self._count}", f"{topic}-{partition}")
         self.ledger.sent[sent.value] = SentRecord(key, None, ())
@@ -210,7 +210,7 @@ class Reader(Actor):
         return await self.process.spawn(self._poll(count_max, timeout_ms), name="poll")
 
     async def _poll(self, count_max: int, timeout_ms: int) -> list[ConsumerRecord]:
-        assert self._consumer is not None, "open it first"
+        assert self._consumer is not None, "open() must be called first"
         poll = self.voice.invoke("poll", {}, isolation=self._isolation)
         try:
             records = await self._consumer.read(count_max, timeout_ms=timeout_ms)
@@ -225,7 +225,7 @@ class Reader(Actor):
         return await self.process.spawn(self._latest(), name="latest")
 
     async def _latest(self) -> int | None:
-        assert self._client is not None, "open it first"
+        assert self._client is not None, "open() must be called first"
         key = f"{self._topic}-{self._partition}"
         ask = self.voice.invoke("list_offsets", [key])
         try:

@@ -40,7 +40,7 @@ class Profiles:
 
         await self._stage.ask(create)
         await self._stage.wait_until(
-            lambda: all(self._stage.log_is_there(node, TOPIC) for node in replicas), f"{TOPIC} is there"
+            lambda: all(self._stage.log_is_there(node, TOPIC) for node in replicas), f"{TOPIC} exists"
         )
 
     async def update(self, count: int) -> None:
@@ -85,7 +85,11 @@ class Profiles:
                 return {record.key: record.value async for record in consumer}  # the last one counts
 
         found = {key: value for key, value in (await self._stage.ask(read)).items() if value is not None}
-        self._stage.expect(found == self.newest, "script-value-lost", f"{len(found)} keys, or older values of them")
+        self._stage.expect(
+            found == self.newest,
+            "script-value-lost",
+            f"{len(found)} keys were read; keys are missing or have outdated values",
+        )
 
 
 async def _end_compacted_away(stage: Stage) -> None:
@@ -96,14 +100,14 @@ async def _end_compacted_away(stage: Stage) -> None:
     await profiles.compacted(first, second)
     await profiles.look()
     stage.crash(first)
-    await stage.wait_until(lambda: stage.leader_of(TOPIC) == second, "the second leads")
+    await stage.wait_until(lambda: stage.leader_of(TOPIC) == second, "the second replica is the leader")
     await profiles.update(60)
     await profiles.compacted(second)
     await profiles.look()
     await stage.running(first)
-    await stage.wait_until(lambda: len(stage.in_sync(TOPIC)) == 2, "both are in sync again")
+    await stage.wait_until(lambda: len(stage.in_sync(TOPIC)) == 2, "both replicas are in sync again")
     stage.power_off(second)
-    await stage.wait_until(lambda: stage.leader_of(TOPIC) == first, "the first leads again")
+    await stage.wait_until(lambda: stage.leader_of(TOPIC) == first, "the first replica is the leader again")
     await profiles.look()
     await stage.running(second)
     for node in (first, second):
@@ -119,11 +123,11 @@ async def _merge_interrupted(stage: Stage) -> None:
     await profiles.compacted(first, second)
     stage.crash_at(second, "storage.segment.mark_deleted.after_rename", power_loss=True)
     await profiles.update(60)
-    await stage.wait_until(lambda: stage.machine(second).node is None, "the power fails while segments are joined")
+    await stage.wait_until(lambda: stage.machine(second).node is None, "the power fails while segments are merged")
     await stage.running(second)
-    await stage.wait_until(lambda: len(stage.in_sync(TOPIC)) == 2, "both are in sync again")
+    await stage.wait_until(lambda: len(stage.in_sync(TOPIC)) == 2, "both replicas are in sync again")
     stage.crash(first)
-    await stage.wait_until(lambda: stage.leader_of(TOPIC) == second, "the second leads")
+    await stage.wait_until(lambda: stage.leader_of(TOPIC) == second, "the second replica is the leader")
     await profiles.look()
     await stage.running(first)
 
@@ -135,7 +139,7 @@ async def _deletion_missed(stage: Stage) -> None:
     await profiles.write(b"gone", b"x" * 40)
     await profiles.update(20)
     stage.crash(first)
-    await stage.wait_until(lambda: stage.leader_of(TOPIC) == second, "the second leads")
+    await stage.wait_until(lambda: stage.leader_of(TOPIC) == second, "the second replica is the leader")
     await profiles.write(b"gone", None)
     for _ in range(3):
         await profiles.update(60)
@@ -143,9 +147,9 @@ async def _deletion_missed(stage: Stage) -> None:
         await stage.sleep(2 * GRACE_MS)
     await profiles.look()
     await stage.running(first)
-    await stage.wait_until(lambda: len(stage.in_sync(TOPIC)) == 2, "both are in sync again")
+    await stage.wait_until(lambda: len(stage.in_sync(TOPIC)) == 2, "both replicas are in sync again")
     stage.crash(second)
-    await stage.wait_until(lambda: stage.leader_of(TOPIC) == first, "the first leads again")
+    await stage.wait_until(lambda: stage.leader_of(TOPIC) == first, "the first replica is the leader again")
     await profiles.look()
     await stage.running(second)
 
@@ -161,9 +165,9 @@ OPTIONS: Final = StageOptions(
 SCENARIOS: Final = (
     Scenario(
         name="end-compacted-away",
-        title="Compaction removes the last batch of a segment, and nobody knows any more where it ended",
+        title="Compaction removes the last batch of a segment, and the segment's end offset is lost",
         source="KAFKA-17076",
-        safeguard="of the last batch of a segment the header stays, also when its records go",
+        safeguard="compaction keeps the header of a segment's last batch even if it removes all its records",
         ablation="compaction-keeps-ends",
         expected=frozenset({"core-check", "restart-lost-records"}),
         play=_end_compacted_away,
@@ -172,9 +176,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="merge-interrupted",
-        title="The power fails while compaction joins segments, and their records stand in the log twice",
+        title="The power fails while compaction merges segments, and their records appear in the log twice",
         source="etcd #14685 and #17780; Kafka's LogLoader on unfinished swaps",
-        safeguard="a note says which segments another one replaces, and the next start removes those that are left",
+        safeguard="a marker file lists the segments that a merged segment replaces, and the next startup removes them",
         ablation="merges-are-finished",
         expected=frozenset({"restart-lost-records"}),
         play=_merge_interrupted,
@@ -183,9 +187,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="deletion-missed",
-        title="A key is deleted while a replica is away, which comes back when its tombstone has had its grace",
+        title=("A key is deleted while a replica is offline, and the replica returns after the tombstone has expired"),
         source="Cassandra's gc_grace_seconds",
-        safeguard="tombstones stay while a replica is out of sync",
+        safeguard="tombstones are kept while a replica is out of sync",
         ablation="tombstones-wait-for-replicas",
         expected=frozenset({"script-value-lost"}),
         play=_deletion_missed,

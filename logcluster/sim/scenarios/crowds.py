@@ -27,15 +27,17 @@ async def _crowded_out(stage: Stage) -> None:
             await process.clock.sleep_ms(INTERVAL_MS)
 
     process.spawn(press_in(), name="crowd")
-    await stage.wait_until(lambda: is_full, "every place is taken")
+    await stage.wait_until(lambda: is_full, "all connection slots are in use")
     stage.crash(last)
     await stage.sleep(500)
     stage.start(last)
     deadline_ms = stage.world.now_ms + REJOIN_MS
     while not stage.machine(last).is_active and stage.world.now_ms < deadline_ms:
         await stage.sleep(10)
-    stage.expect(stage.machine(last).is_active, "broker-locked-out", f"node-{last} is not back after {REJOIN_MS} ms")
-    await stage.wait_until(lambda: len(stage.in_sync("orders")) == 3, "all are in sync")
+    stage.expect(
+        stage.machine(last).is_active, "broker-locked-out", f"node-{last} has not rejoined after {REJOIN_MS} ms"
+    )
+    await stage.wait_until(lambda: len(stage.in_sync("orders")) == 3, "all replicas are in sync")
     await stage.send(writer, "orders", 3)
     process.kill()
 
@@ -43,9 +45,9 @@ async def _crowded_out(stage: Stage) -> None:
 SCENARIOS: Final = (
     Scenario(
         name="crowded-out",
-        title="Clients hold every connection that brokers take, and a broker that restarts cannot come back",
+        title="Clients use all connection slots of the brokers, and a restarted broker cannot rejoin",
         source="KIP-402",
-        safeguard="nodes have places of their own at one another's ports",
+        safeguard="connection slots are reserved for other nodes",
         ablation="places-of-nodes",
         expected=frozenset({"broker-locked-out"}),
         play=_crowded_out,

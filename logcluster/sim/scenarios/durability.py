@@ -31,14 +31,14 @@ async def _one_power_failure(stage: Stage) -> None:
     writer = await stage.writer()
     await stage.send(writer, "orders")
     stage.isolate(away)
-    await stage.wait_until(lambda: away not in stage.in_sync("orders"), "two are in sync")
+    await stage.wait_until(lambda: away not in stage.in_sync("orders"), "two replicas are in sync")
     stage.slow_disk(failing, 100)
     await stage.acked(writer.send_many("orders", 20))
     stage.power_off(failing)
     stage.isolate(last)
     stage.join(failing, away)
     await stage.running(failing)
-    await stage.wait_until(lambda: stage.leader_of("orders") == failing, "who lost its power leads")
+    await stage.wait_until(lambda: stage.leader_of("orders") == failing, "the replica that lost power is the leader")
     await stage.send(writer, "orders")
 
 
@@ -48,11 +48,11 @@ async def _sync_fails(stage: Stage) -> None:
     writer = await stage.writer(delivery_timeout_ms=1_000)
     await stage.send(writer, "orders")
     stage.crash(absent)
-    await stage.wait_until(lambda: absent not in stage.in_sync("orders"), "two are in sync")
+    await stage.wait_until(lambda: absent not in stage.in_sync("orders"), "two replicas are in sync")
     for node in (leader, follower):
         stage.machine(node).disk.fail_next("sync", errno.EIO, path_contains="orders")
     doubtful = writer.send_many("orders", 5)
-    await stage.wait_until(lambda: all(record.is_done for record in doubtful), "their outcome")
+    await stage.wait_until(lambda: all(record.is_done for record in doubtful), "the outcomes are known")
     stage.power_off(leader, follower)
     await stage.sleep(200)
 
@@ -66,7 +66,7 @@ async def _power_lost_while_eligible(stage: Stage) -> None:
     await stage.acked(writer.send_many("orders", 20))
     stage.cut(leader, follower)
     stage.power_off(follower)
-    await stage.wait_until(lambda: stage.in_sync("orders") == (leader,), "the leader is alone")
+    await stage.wait_until(lambda: stage.in_sync("orders") == (leader,), "the leader is the only in-sync replica")
     await stage.running(follower)
     stage.crash(leader)
     await stage.sleep(1_000)
@@ -75,36 +75,41 @@ async def _power_lost_while_eligible(stage: Stage) -> None:
 SCENARIOS: Final = (
     Scenario(
         name="all-lose-power",
-        title="A data centre loses its power right after acknowledgements; JetStream synced every two minutes",
+        title="A data center loses power right after acknowledgements (JetStream synced every two minutes)",
         source="NATS #7564; Jepsen on NATS 2.12.1",
-        safeguard="a replica reports what is on its disk, so that an acknowledgement waits for fdatasync in sync",
+        safeguard=(
+            "a replica reports its flushed offset, so with flush.mode=sync an acknowledgement waits for fdatasync"
+        ),
         ablation="fsync-before-ack",
         expected=frozenset({"lost-write"}),
         play=_all_lose_power,
     ),
     Scenario(
         name="one-power-failure",
-        title="A minority is away, one of the others loses its power, and both outvote the one that has everything",
+        title=("A minority is offline, another node loses power, and together they outvote the node with all records"),
         source="Jepsen on NATS 2.12.1 (#7567): one power failure and a partition lose acknowledged records",
-        safeguard="what a replica reported is on its disk, so that every member of the in-sync set may lead",
+        safeguard="reported records are on the replica's disk, so any ISR member can become the leader",
         ablation="fsync-before-ack",
         expected=frozenset({"lost-write"}),
         play=_one_power_failure,
     ),
     Scenario(
         name="failed-fsync",
-        title="fsync fails once, is tried again, succeeds and has written nothing",
+        title="fsync fails once, and the retry succeeds without writing the data",
         source="Rebello et al., ATC 2020; PostgreSQL's fsync errors of 2018",
-        safeguard="after a failed fsync the data counts as lost, and the log directory stops",
+        safeguard="after a failed fsync, the data is treated as lost and the log directory goes offline",
         ablation="failed-fsync-stops",
         expected=frozenset({"lost-write"}),
         play=_sync_fails,
     ),
     Scenario(
         name="unclean-restart",
-        title="A follower loses its page cache with its power, comes back as if nothing were, and is elected",
+        title="A follower loses its page cache in a power failure, rejoins without noticing, and is elected",
         source="KIP-966 and KAFKA-18635 (unclean shutdown detection); Redpanda on fsync in Kafka",
-        safeguard="a process that did not stop cleanly leads only behind everybody who did, if it synced at all",
+        safeguard=(
+            "a broker that shut down uncleanly is elected only after those that shut down cleanly, and only "
+            "if it synced its writes"
+        ),
         ablation="unclean-restart-detection",
         expected=frozenset({"lost-write"}),
         play=_power_lost_while_eligible,

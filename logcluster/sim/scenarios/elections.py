@@ -21,9 +21,9 @@ async def _last_replica_standing(stage: Stage) -> None:
     await stage.send(writer, "orders")
     stage.slow_disk(leader, 200)
     await stage.acked(writer.send_many("orders", 20))
-    await stage.wait_until(lambda: stage.log_end(follower, "orders") == 21, "the follower holds everything")
+    await stage.wait_until(lambda: stage.log_end(follower, "orders") == 21, "the follower has all records")
     await stage.machine(follower).stop()
-    await stage.wait_until(lambda: stage.in_sync("orders") == (leader,), "the leader is alone")
+    await stage.wait_until(lambda: stage.in_sync("orders") == (leader,), "the leader is the only in-sync replica")
     stage.power_off(leader)
     await stage.running(leader)
     await stage.sleep(500)
@@ -37,11 +37,13 @@ async def _leader_acks_alone(stage: Stage) -> None:
     await stage.send(writer, "orders")
     stage.cut(leader, follower)
     doubtful = writer.send_many("orders", 5)
-    await stage.wait_until(lambda: stage.in_sync("orders") == (leader,), "the leader has dropped its follower")
+    await stage.wait_until(
+        lambda: stage.in_sync("orders") == (leader,), "the leader has removed its follower from the ISR"
+    )
     late = writer.send_many("orders", 5)
-    await stage.wait_until(lambda: all(record.is_done for record in (*doubtful, *late)), "an outcome")
+    await stage.wait_until(lambda: all(record.is_done for record in (*doubtful, *late)), "an outcome is known")
     stage.crash(leader)
-    await stage.wait_until(lambda: stage.leader_of("orders") == follower, "the follower leads")
+    await stage.wait_until(lambda: stage.leader_of("orders") == follower, "the follower is the leader")
     stage.join(leader, follower)
     await stage.running(leader)
 
@@ -57,7 +59,7 @@ async def _quick_reboot(stage: Stage) -> None:
     await stage.send(writer, "orders", 5)
     stage.hold(leader, controller)
     await stage.running(follower)
-    await stage.wait_until(lambda: _proposes(stage, leader), "the leader wants it back")
+    await stage.wait_until(lambda: _proposes(stage, leader), "the leader proposes adding the follower to the ISR")
     stage.crash(follower)
     stage.machine(follower).wipe()
     stage.cut(leader, follower)
@@ -76,7 +78,7 @@ async def _in_sync_while_leaving(stage: Stage) -> None:
     await stage.send(writer, "orders", 3)
     stage.slow_link(controller, slow, 300)  # everybody must know of the shutdown before it goes on
     stage.world.driver.spawn(stage.machine(leaving).stop(), name="stop")
-    await stage.wait_until(lambda: stage.in_sync("orders") == (leader,), "it has left the in-sync set")
+    await stage.wait_until(lambda: stage.in_sync("orders") == (leader,), "the broker has left the ISR")
     is_back = False
     while stage.machine(leaving).state == "stopping":
         is_back = is_back or leaving in stage.in_sync("orders")
@@ -95,7 +97,7 @@ async def _disk_replaced(stage: Stage) -> None:
     writer = await stage.writer()
     await stage.send(writer, "orders", 5)
     stage.crash(follower)
-    await stage.wait_until(lambda: stage.in_sync("orders") == (leader,), "the leader is alone")
+    await stage.wait_until(lambda: stage.in_sync("orders") == (leader,), "the leader is the only in-sync replica")
     stage.cut(leader, follower)
     stage.machine(follower).wipe()
     await stage.running(follower)
@@ -106,18 +108,21 @@ async def _disk_replaced(stage: Stage) -> None:
 SCENARIOS: Final = (
     Scenario(
         name="last-replica-standing",
-        title="The in-sync set is one replica, which loses its page cache with its power and is elected again",
+        title="The only in-sync replica loses its page cache in a power failure and is elected again",
         source="KIP-966",
-        safeguard="who leaves below min.insync.replicas stays eligible, and leads before a last replica in doubt",
+        safeguard=(
+            "a replica that leaves an ISR below min.insync.replicas stays eligible, and is preferred to a "
+            "last replica that shut down uncleanly"
+        ),
         ablation="eligible-leader-replicas",
         expected=frozenset({"lost-write", "unsafe-election"}),
         play=_last_replica_standing,
     ),
     Scenario(
         name="leader-acks-alone",
-        title="A leader drops everybody from its in-sync set, acknowledges alone, and dies",
+        title="A leader removes all followers from the ISR, acknowledges writes alone, and crashes",
         source="Jepsen on Kafka 0.8, 2013",
-        safeguard="fewer than min.insync.replicas in sync take no write with acks=all and commit nothing",
+        safeguard="with fewer than min.insync.replicas in sync, acks=all writes are rejected and nothing is committed",
         ablation="min-insync-replicas",
         expected=frozenset({"lost-write"}),
         play=_leader_acks_alone,
@@ -125,9 +130,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="kip-903",
-        title="A broker reboots with an empty disk while its leader's wish to have it in sync is on the way",
+        title="A broker reboots with an empty disk while the leader's request to add it to the ISR is in flight",
         source="KIP-903; KAFKA-14139",
-        safeguard="a process joins the in-sync set only under the registration for which its leader speaks",
+        safeguard="a broker joins the ISR only with the broker epoch that the leader's request names",
         ablation="progress-per-process",
         expected=frozenset({"lost-write"}),
         play=_quick_reboot,
@@ -135,9 +140,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="in-sync-while-leaving",
-        title="A broker that shuts down fetches on, is taken back into the in-sync set, and is gone",
+        title="A broker keeps fetching during its shutdown, is added back to the ISR, and exits",
         source="KAFKA-15021; KIP-841",
-        safeguard="a broker that is fenced or shuts down does not join an in-sync set, by its leader or the controller",
+        safeguard="neither the leader nor the controller adds a broker to the ISR while it is fenced or shutting down",
         ablation="shutting-down-stays-out",
         expected=frozenset({"core-check", "script-in-sync-while-leaving"}),
         play=_in_sync_while_leaving,
@@ -150,9 +155,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="replaced-disk",
-        title="A replica comes back with an empty disk in place of the old one, and is elected",
+        title="A replica restarts with an empty replacement disk and is elected",
         source="KIP-858; Jepsen on TigerBeetle 0.16.11 (a replica whose data is lost)",
-        safeguard="a replica on another disk than before counts as empty, whatever its broker held",
+        safeguard="a replica whose disk was replaced is treated as empty, regardless of what its broker had before",
         ablation="lost-disk-detection",
         expected=frozenset({"lost-write"}),
         play=_disk_replaced,

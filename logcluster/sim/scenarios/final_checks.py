@@ -67,14 +67,16 @@ class FinalChecks:
         for topic in images[0].topics.values():
             for number, partition in topic.partitions.items():
                 if sorted(partition.in_sync_replicas) != sorted(partition.replicas):
-                    return f"{topic.name}-{number}: in sync are {partition.in_sync_replicas} of {partition.replicas}"
+                    return (
+                        f"{topic.name}-{number}: in-sync replicas {partition.in_sync_replicas} of {partition.replicas}"
+                    )
         return None
 
     async def _probe(self) -> None:
         actor = ProbingActor(self._world, self._ledger, self._world.stream("probe"), "probe")
         actor.start()
         await self._wait_for(lambda: actor.is_finished, PROBE_TIMEOUT_MS)
-        actor.kill("the probe was over")
+        actor.kill("the liveness probe ended")
         for key, reason in actor.missing.items():
             self._find("partition-not-writable", f"{key}: {reason}")
 
@@ -82,7 +84,7 @@ class FinalChecks:
         actor = DrainingActor(self._world, self._ledger, self._world.stream("drain"), "drain")
         actor.start()
         await self._wait_for(lambda: actor.is_finished, DRAIN_TIMEOUT_MS)
-        actor.kill("the drain was over")
+        actor.kill("the final drain ended")
         if not actor.is_complete:
             for key, reason in actor.missing.items():
                 self._find("partition-not-readable", f"{key}: {reason}")

@@ -45,7 +45,7 @@ class Tool(Actor):
         return await self.process.spawn(self._commit(topic, offset, leader_epoch, timeout_ms), name="commit")
 
     async def _commit(self, topic: str, offset: int, leader_epoch: int | None, timeout_ms: int) -> bool:
-        assert self._calls is not None, "open it first"
+        assert self._calls is not None, "open() must be called first"
         request = pb.CommitOffsetsRequest(group=GROUP, member_epoch=-1)
         request.offsets.add(topic=topic, partition=0, offset=offset, leader_epoch=leader_epoch)
         operation = self.voice.invoke("commit", {f"{topic}-0": offset}, group=GROUP)
@@ -66,7 +66,7 @@ class Tool(Actor):
         return await self.process.spawn(self._fetch(topic), name="fetch")
 
     async def _fetch(self, topic: str) -> int | None:
-        assert self._calls is not None, "open it first"
+        assert self._calls is not None, "open() must be called first"
         request = pb.FetchOffsetsRequest(group=GROUP, topics=[pb.TopicPartitions(topic=topic, partitions=[0])])
         operation = self.voice.invoke("fetch_offsets", [f"{topic}-0"], group=GROUP)
         try:
@@ -102,7 +102,7 @@ class Member(Actor):
         await self.process.spawn(self._read(timeout_ms), name="read")
 
     async def _read(self, timeout_ms: int) -> None:
-        assert self._client is not None, "open it first"
+        assert self._client is not None, "open() must be called first"
         meta = {"group": GROUP, "member": self.name}
         resume = self.voice.invoke("resume", [f"{self._topic}-0"], **meta)
 
@@ -131,7 +131,7 @@ async def _prepared(stage: Stage) -> tuple[Tool, int, list[int]]:
     coordinator = stage.leader_of(GROUP_TOPIC)
     assert coordinator is not None
     await stage.wait_until(
-        lambda: stage.in_sync(GROUP_TOPIC) == tuple(sorted(stage.world.nodes)), "all have the offsets"
+        lambda: stage.in_sync(GROUP_TOPIC) == tuple(sorted(stage.world.nodes)), "all replicas have the offsets"
     )
     return tool, coordinator, stage.others(coordinator)
 
@@ -165,7 +165,7 @@ async def _answered_early(stage: Stage) -> None:
     for other in others:
         stage.release(coordinator, other)
     await commit
-    await stage.wait_until(lambda: stage.leader_of(GROUP_TOPIC) in others, "another one coordinates")
+    await stage.wait_until(lambda: stage.leader_of(GROUP_TOPIC) in others, "another node is the coordinator")
     await tool.fetch("orders")
     await stage.running(coordinator)
 
@@ -176,7 +176,7 @@ async def _asked_the_old_one(stage: Stage) -> None:
     await other.open()
     stage.isolate(coordinator)
     stage.cut(coordinator, other.host)
-    await stage.wait_until(lambda: stage.leader_of(GROUP_TOPIC) in others, "another one coordinates")
+    await stage.wait_until(lambda: stage.leader_of(GROUP_TOPIC) in others, "another node is the coordinator")
     assert await other.commit("orders", 9)
     asked = stage.world.driver.spawn(tool.fetch("orders"), name="fetch")  # it knows the old one only
     await stage.sleep(300)
@@ -193,7 +193,7 @@ async def _read_from_a_deposed_leader(stage: Stage) -> None:
     member = Member(stage.world, stage.ledger, "member", "flights")
     await member.open()
     stage.isolate(leader)
-    await stage.wait_until(lambda: stage.leader_of("flights") not in (leader, None), "another one leads")
+    await stage.wait_until(lambda: stage.leader_of("flights") not in (leader, None), "another node is the leader")
     later = await stage.writer("later")
     await stage.acked(later.send_many("flights", 10))
     leader_epoch = stage.partition("flights").leader_epoch
@@ -247,15 +247,15 @@ async def _blocked_the_loop(stage: Stage) -> None:
     await worker.finished()
     stage.expect(not worker.reasons, "evicted-within-limits", "; ".join(worker.reasons))
     again = len(worker.offsets) - len(set(worker.offsets))
-    stage.expect(not again, "handled-again", f"{again} records were handled twice")
+    stage.expect(not again, "handled-again", f"{again} records were processed twice")
 
 
 SCENARIOS: Final = (
     Scenario(
         name="application-blocks-the-loop",
-        title="Ordinary blocking work keeps a member from its heartbeats, and what it has done is done again",
+        title="Blocking application code delays a member's heartbeats, and its records are processed again",
         source="kafka-python issue 2070, aiokafka issue 700",
-        safeguard="a second loop says a member's heartbeats while the first one stands still",
+        safeguard="a background loop sends a member's heartbeats while the main event loop is blocked",
         ablation="heartbeats-beside-the-loop",
         expected=frozenset({"evicted-within-limits", "handled-again"}),
         play=_blocked_the_loop,
@@ -263,9 +263,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="judged-by-a-deposed-leader",
-        title="A member goes on from a committed offset, and a replaced leader sends it back to its own log's end",
+        title="A member resumes from a committed offset, and a deposed leader resets it to the end of its own log",
         source="KIP-320; found by the chaos suite",
-        safeguard="a leader says where logs differ only for readers that come from no later epoch than its own",
+        safeguard="a leader reports log divergence only to consumers whose epoch is not later than its own",
         ablation="deposed-leader-judges-nobody",
         expected=frozenset({"resumed-elsewhere"}),
         play=_read_from_a_deposed_leader,
@@ -273,9 +273,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="offsets-half-loaded",
-        title="A coordinator takes over and serves before it has read what its predecessor committed last",
+        title="A new coordinator serves requests before it has loaded its predecessor's last commits",
         source="Kafka pull request 2436, KAFKA-4362",
-        safeguard="a coordinator serves when it has taken over everything from before its leadership",
+        safeguard="a coordinator serves requests only after it has loaded all records from earlier leaders",
         ablation="load-to-the-epoch-start",
         expected=frozenset({"commit-lost"}),
         play=_half_loaded,
@@ -283,9 +283,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="commit-answered-early",
-        title="A commit is acknowledged although it was not stored, and the group begins again far back",
-        source="SeaweedFS's Kafka gateway (28 % of a group's records again or never)",
-        safeguard="a coordinator answers when the records behind the answer are committed",
+        title="A commit is acknowledged before it is stored, and the group resumes from a much earlier offset",
+        source="SeaweedFS's Kafka gateway (28 % of a group's records duplicated or lost)",
+        safeguard="a coordinator responds only after the records that the response depends on are committed",
         ablation="answer-after-commit",
         expected=frozenset({"commit-lost"}),
         play=_answered_early,
@@ -293,9 +293,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="offsets-of-a-deposed-coordinator",
-        title="A coordinator that was replaced answers from memory what is committed",
+        title="A replaced coordinator returns committed offsets from its stale in-memory state",
         source="KAFKA-7447; Raft paper §8",
-        safeguard="a coordinator that is asked for committed offsets proves first that it still leads",
+        safeguard="a coordinator confirms that it is still the leader before it returns committed offsets",
         ablation="fetch-is-not-stale",
         expected=frozenset({"commit-lost"}),
         play=_asked_the_old_one,

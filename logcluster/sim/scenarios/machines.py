@@ -33,9 +33,9 @@ def _machines(stage: Stage, number: int) -> int:
 SCENARIOS: Final = (
     Scenario(
         name="machine-loses-power",
-        title="Replicas are on different brokers, the brokers on one machine, and the machine loses its power",
+        title="Replicas are on different brokers of the same machine, and the machine loses power",
         source="HDFS and Kafka place by rack; KAFKA-1215",
-        safeguard="replicas of a partition are on different machines as far as there are any",
+        safeguard="the replicas of a partition are placed on different machines where possible",
         ablation="replicas-on-different-machines",
         expected=frozenset({"lost-write"}),
         play=_machine_loses_power,

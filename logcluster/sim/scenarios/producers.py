@@ -22,9 +22,9 @@ async def _retry_after_failover(stage: Stage) -> None:
     await stage.send(writer, "orders")
     stage.hold(leader, writer.host)
     sent = writer.send_many("orders", 3)
-    await stage.wait_until(lambda: stage.replica(leader, "orders").high_watermark == 4, "they are committed")
+    await stage.wait_until(lambda: stage.replica(leader, "orders").high_watermark == 4, "the records are committed")
     stage.crash(leader)
-    await stage.wait_until(lambda: stage.leader_of("orders") == follower, "the follower leads")
+    await stage.wait_until(lambda: stage.leader_of("orders") == follower, "the follower is the leader")
     await stage.acked(sent)
 
 
@@ -36,7 +36,9 @@ async def _retry_after_restart(stage: Stage) -> None:
     for node in replicas:
         stage.hold(node, writer.host)
     sent = writer.send_many("orders", 3)
-    await stage.wait_until(lambda: stage.replica(replicas[0], "orders").high_watermark == 4, "they are committed")
+    await stage.wait_until(
+        lambda: stage.replica(replicas[0], "orders").high_watermark == 4, "the records are committed"
+    )
     stage.crash(*replicas)
     for node in replicas:
         stage.release(node, writer.host)
@@ -53,13 +55,13 @@ async def _reset_while_in_doubt(stage: Stage) -> None:
     first = writer.send("orders")
     await stage.sleep(300)
     second = writer.send("orders")
-    await stage.wait_until(lambda: stage.replica(leader, "orders").high_watermark == 3, "both are committed")
+    await stage.wait_until(lambda: stage.replica(leader, "orders").high_watermark == 3, "both records are committed")
     stage.cut(follower, writer.host)
     stage.crash(leader)
-    await stage.wait_until(lambda: first.is_done, "the first record's time is up")
+    await stage.wait_until(lambda: first.is_done, "the first record has timed out")
     stage.join(follower, writer.host)
     stage.release(leader, writer.host)
-    await stage.wait_until(lambda: second.is_done, "the second record's outcome")
+    await stage.wait_until(lambda: second.is_done, "the second record's outcome is known")
 
 
 async def _behind_a_failed_one(stage: Stage) -> None:
@@ -68,12 +70,12 @@ async def _behind_a_failed_one(stage: Stage) -> None:
     writer = await stage.writer()
     await stage.send(writer, "orders")
     stage.crash(follower)
-    await stage.wait_until(lambda: stage.in_sync("orders") == (leader,), "too few are in sync")
+    await stage.wait_until(lambda: stage.in_sync("orders") == (leader,), "too few replicas are in sync")
     stage.hold(leader, writer.host)
     first = writer.send("orders")
     await stage.sleep(20)  # by now it was refused, which the client does not know
     await stage.running(follower)
-    await stage.wait_until(lambda: len(stage.in_sync("orders")) == 2, "enough are in sync")
+    await stage.wait_until(lambda: len(stage.in_sync("orders")) == 2, "enough replicas are in sync")
     second = writer.send("orders")
     await stage.sleep(20)
     stage.release(leader, writer.host)
@@ -87,11 +89,13 @@ async def _producer_forgotten(stage: Stage) -> None:
     leader = stage.leader_of("orders")
     assert leader is not None
     await stage.wait_until(
-        lambda: len(stage.replica(leader, "orders").producers) == 0, "the producer is forgotten", timeout_ms=30_000
+        lambda: len(stage.replica(leader, "orders").producers) == 0,
+        "the producer's state has expired",
+        timeout_ms=30_000,
     )
     late = writer.send("orders")
-    await stage.wait_until(lambda: late.is_done, "its outcome")
-    stage.expect(late.is_acked, "script-refused", f"a record was refused for no reason: {late.error!r}")
+    await stage.wait_until(lambda: late.is_done, "the record's outcome is known")
+    stage.expect(late.is_acked, "script-refused", f"a valid record was rejected: {late.error!r}")
 
 
 async def _doubt_forgotten(stage: Stage) -> None:
@@ -101,54 +105,58 @@ async def _doubt_forgotten(stage: Stage) -> None:
     await stage.send(writer, "orders")
     stage.hold(leader, writer.host)
     sent = writer.send("orders")
-    await stage.wait_until(lambda: stage.replica(leader, "orders").high_watermark == 2, "it is committed")
+    await stage.wait_until(lambda: stage.replica(leader, "orders").high_watermark == 2, "the record is committed")
     stage.crash(leader)
-    await stage.wait_until(lambda: stage.leader_of("orders") == follower, "the follower leads, alone")
-    await stage.wait_until(lambda: sent.is_done, "its outcome")
+    await stage.wait_until(
+        lambda: stage.leader_of("orders") == follower, "the follower is the leader and the only in-sync replica"
+    )
+    await stage.wait_until(lambda: sent.is_done, "the record's outcome is known")
 
 
 SCENARIOS: Final = (
     Scenario(
         name="retry-after-failover",
-        title="An acknowledgement is lost with its leader, the new one does not know the producer: written twice",
+        title=("A leader fails before it acknowledges, and the new leader has no producer state and appends the retry"),
         source="Redpanda #3039; KIP-98",
-        safeguard="every replica remembers the producers of what it appends, so that a new leader knows a retry",
+        safeguard="every replica tracks producer state, so that a new leader recognizes a retry",
         ablation="producer-state-on-followers",
         expected=frozenset({"duplicate"}),
         play=_retry_after_failover,
     ),
     Scenario(
         name="retry-after-restart",
-        title="All brokers restart between a write and its retry, and have forgotten who wrote",
+        title="All brokers restart between a write and its retry, and lose their producer state",
         source="Redpanda #3039; KIP-98",
-        safeguard="after a start the producers are read back from snapshot and log",
+        safeguard="producer state is restored from the snapshot and the log at startup",
         ablation="producer-state-at-recovery",
         expected=frozenset({"duplicate"}),
         play=_retry_after_restart,
     ),
     Scenario(
         name="reset-while-in-doubt",
-        title="A producer gives one batch up, starts over under another identity, and sends what is in doubt again",
+        title="A producer abandons a batch, takes a new identity, and resends batches whose outcome is unknown",
         source="KAFKA-14034; Redpanda #5355",
-        safeguard="a producer begins a new epoch only when every batch it sent is known to be written or not",
+        safeguard="a producer starts a new epoch only when the outcome of every sent batch is known",
         ablation="no-new-epoch-while-in-doubt",
         expected=frozenset({"duplicate"}),
         play=_reset_while_in_doubt,
     ),
     Scenario(
         name="behind-a-failed-batch",
-        title="A batch is refused, the next one arrives: it must be refused as well, and both be sent again in order",
+        title=(
+            "A batch is rejected and the next one arrives; it must be rejected too, and both must be resent in order"
+        ),
         source="librdkafka #4953; KIP-98",
-        safeguard="a batch is refused while one before it is missing, and waits for its turn in the client",
+        safeguard="a batch is rejected while an earlier one is missing, and the client resends them in order",
         ablation="sequence-check",
         expected=frozenset({"int-nonmonotonic-send", "nonmonotonic-send"}),
         play=_behind_a_failed_one,
     ),
     Scenario(
         name="producer-forgotten",
-        title="A broker forgets an idle producer, and refuses its next record as out of order",
+        title="A broker expires an idle producer and rejects its next record as out of order",
         source="Redpanda #22670; KIP-360",
-        safeguard="who is not known may go on, and after a refusal a client starts over where nothing is in doubt",
+        safeguard="an unknown producer may continue, and a client resets after a rejection if no outcome is unknown",
         ablation="unknown-producer-goes-on",
         expected=frozenset({"script-refused"}),
         play=_producer_forgotten,
@@ -167,9 +175,11 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="doubt-forgotten",
-        title="A write was applied, its answer lost, its retry refused: the client reports that it was not applied",
+        title=(
+            "A write is applied, its response is lost and its retry is rejected; the client reports it as not applied"
+        ),
         source="Jepsen on Redpanda 21.10.1; Redpanda #5355",
-        safeguard="a refusal after an attempt that may have been applied is reported as an unknown outcome",
+        safeguard="a rejection after an attempt that may have been applied is reported as an unknown outcome",
         ablation="doubt-is-remembered",
         expected=frozenset({"G1a"}),
         play=_doubt_forgotten,

@@ -51,10 +51,10 @@ class QueueWorker(Actor):
         return await self.process.spawn(self._take(), name="take")
 
     async def _take(self) -> Delivery:
-        assert self._queue is not None, "open it first"
+        assert self._queue is not None, "open() must be called first"
         deliveries = await self._queue.read(1, timeout_ms=TAKE_TIMEOUT_MS)
         if not deliveries:
-            raise OffScript(f"{self.name} was given nothing")
+            raise OffScript(f"{self.name} received no record")
         self._teller.delivered(self._queue.session_id, deliveries)
         return deliveries[0]
 
@@ -69,14 +69,14 @@ class QueueWorker(Actor):
         return await self.process.spawn(self._settle(delivery, outcome, delay_ms, blocked_ms), name="settle")
 
     async def _settle(self, delivery: Delivery, outcome: str, delay_ms: int | None, blocked_ms: int) -> bool:
-        assert self._queue is not None, "open it first"
+        assert self._queue is not None, "open() must be called first"
         if blocked_ms:
             await self.process.block(blocked_ms)
         return await self._teller.settle(self._queue.session_id, delivery, outcome, delay_ms=delay_ms)
 
     async def accept_directly(self, delivery: Delivery, *, leader_id: int) -> None:
         """See `JobTeller.accept_directly`."""
-        assert self._queue is not None and self._queue_client is not None, "open it first"
+        assert self._queue is not None and self._queue_client is not None, "open() must be called first"
         accept = self._teller.accept_directly(self._queue_client, self._queue.session_id, delivery, leader_id=leader_id)
         await self.process.spawn(accept, name="accept")
 
@@ -110,7 +110,7 @@ async def _released_by_a_former_holder(stage: Stage) -> None:
     sleeper = QueueWorker(stage, "sleeper", "orders")
     await sleeper.open()
     delivery = await sleeper.take()
-    await stage.wait_until(lambda: sleeper.has_next, "the sleeper asks for nothing")
+    await stage.wait_until(lambda: sleeper.has_next, "the stalled worker has no pending request")
     late = stage.world.driver.spawn(sleeper.settle(delivery, "release", blocked_ms=5 * LOCK_MS), name="late")
     worker = QueueWorker(stage, "worker", "orders")
     await worker.open()
@@ -139,7 +139,9 @@ async def _accepted_after_its_release(stage: Stage) -> None:
 async def _written_by_a_former_leader(stage: Stage) -> None:
     await stage.create_topic("errands", stage.others())
     await QueueWorker(stage, "first", "errands").open()
-    await stage.wait_until(lambda: stage.image.topic_by_name(QUEUE_TOPIC) is not None, "queues have a keeper")
+    await stage.wait_until(
+        lambda: stage.image.topic_by_name(QUEUE_TOPIC) is not None, "the queue state has a coordinator"
+    )
     keeper = stage.leader_of(QUEUE_TOPIC)
     assert keeper is not None
     leader = stage.others(keeper, stage.controller())[0]  # What a controller says must reach the keeper.
@@ -152,7 +154,7 @@ async def _written_by_a_former_leader(stage: Stage) -> None:
     delivery = await worker.take()
     stage.hold(leader, keeper)
     accepted = stage.world.driver.spawn(worker.settle(delivery, "accept"), name="accept")
-    await stage.wait_until(lambda: _is_writing_end(stage, leader, delivery.offset), "the write is on its way")
+    await stage.wait_until(lambda: _is_writing_end(stage, leader, delivery.offset), "the write is in flight")
     await _lead(stage, successor, instead_of=leader)
     await accepted
     await worker.settle(await worker.take(), "accept")
@@ -180,15 +182,15 @@ async def _lead(stage: Stage, leader: int, *, instead_of: int) -> None:
         await client.admin.drain_broker(instead_of)
 
     await stage.ask(move)
-    await stage.wait_until(lambda: stage.leader_of("orders") == leader, "another one leads")
+    await stage.wait_until(lambda: stage.leader_of("orders") == leader, "another node is the leader")
 
 
 SCENARIOS: Final = (
     Scenario(
         name="overtaken-by-its-keys-next-record",
-        title="A record failed and waits, and the next one with its key is handed out",
+        title="A failed record awaits redelivery, and the next record with the same key is delivered",
         source="Pulsar's Key_Shared subscriptions: redelivered messages out of order",
-        safeguard="a record that failed and waits for its next delivery keeps back those behind it with its key",
+        safeguard="a failed record that awaits redelivery blocks later records with the same key",
         ablation="queue-key-held-by-failed",
         expected=frozenset({"key-order"}),
         play=_overtaken_while_it_waits,
@@ -196,9 +198,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="released-by-a-former-holder",
-        title="A worker that stood still releases a record that another one has by now",
-        source="KIP-932: acknowledgements of a member that does not hold the record are refused",
-        safeguard="only the worker that has a record can release or reject it",
+        title="A stalled worker releases a record that another worker now holds",
+        source="KIP-932: acknowledgements from a member that does not hold the record are rejected",
+        safeguard="only the worker that holds a record can release or reject it",
         ablation="queue-lock-of-session",
         expected=frozenset({"non-holder-settled"}),
         play=_released_by_a_former_holder,
@@ -208,7 +210,7 @@ SCENARIOS: Final = (
         name="accepted-after-its-release",
         title="A worker releases a record, and its automatic accept reaches the next leader",
         source="clients of release 0.2.0: an accept follows every handler that returns",
-        safeguard="the first outcome of a delivery is stored, and a later accept is refused",
+        safeguard="the first outcome of a delivery is stored, and a later accept is rejected",
         ablation="queue-first-outcome",
         expected=frozenset({"ended-twice"}),
         play=_accepted_after_its_release,
@@ -216,9 +218,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="queue-written-by-a-former-leader",
-        title="What a former leader wrote of a queue comes late, and takes back what its successor has written",
+        title="A former leader's write of queue state arrives late and overwrites its successor's state",
         source="KIP-932: the state epoch of a share-partition",
-        safeguard="when a leader has read a queue's state, earlier ones cannot write it any more",
+        safeguard="after a leader has loaded a queue's state, earlier leaders can no longer write it",
         ablation="queue-fencing",
         expected=frozenset({"acked-redelivered", "queue-went-back"}),
         play=_written_by_a_former_leader,

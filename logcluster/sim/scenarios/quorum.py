@@ -17,7 +17,7 @@ def _raft_end(stage: Stage, node: int) -> int:
     running = stage.machine(node).node
     state = None if running is None else raft_state(running)
     if state is None:
-        raise OffScript(f"node-{node} takes no part in the quorum")
+        raise OffScript(f"node-{node} is not a member of the quorum")
     return state.log.last_index
 
 
@@ -34,7 +34,9 @@ async def _metadata_loses_power(stage: Stage) -> None:
     stage.cut(away, ADMIN)
     # A voter that has lost everything takes no part, so what is there by now reaches the disk.
     stage.write_back(*stage.others())
-    await stage.wait_until(lambda: away not in stage.in_sync("orders"), "a majority without the one that is away")
+    await stage.wait_until(
+        lambda: away not in stage.in_sync("orders"), "a majority is reached without the offline node"
+    )
     await stage.create_topic("invoices", [last, failing])
     writer = await stage.writer()
     await stage.send(writer, "invoices", 5)
@@ -66,7 +68,7 @@ async def _leader_goes_on_in_its_term(stage: Stage) -> None:
     leader = stage.controller()
     follower, away = stage.others(leader)
     stage.isolate(away)
-    await stage.wait_until(lambda: _knows_no_leader(stage, away), "the one that is away misses the leader")
+    await stage.wait_until(lambda: _knows_no_leader(stage, away), "the offline node has lost contact with the leader")
     stage.hold(follower, leader)
     stage.slow_disk(leader, 5_000)
     end = _raft_end(stage, follower)
@@ -93,7 +95,7 @@ async def _elected_but_not_caught_up(stage: Stage) -> None:
     first.kill()
     stage.slow_link(one, other, 150)
     stage.slow_link(other, one, 150)
-    await stage.wait_until(lambda: _has_controller(stage), "another controller")
+    await stage.wait_until(lambda: _has_controller(stage), "another controller is active")
 
     async def create_again(client: Client) -> None:
         await client.admin.create_topic("orders", assignments=[[one, other]])
@@ -103,7 +105,7 @@ async def _elected_but_not_caught_up(stage: Stage) -> None:
     except TopicAlreadyExists as error:
         stage.world.timeline.note("refused", error=str(error))
     else:
-        stage.expect(False, "script-created-twice", "a topic was created under a name that was taken")
+        stage.expect(False, "script-created-twice", "a topic was created with a name that was already in use")
     await stage.sleep(500)
 
 
@@ -143,52 +145,52 @@ async def _answered_before_committed(stage: Stage) -> None:
     for node in (follower, third):
         stage.cut(node, writer.host)
     doubtful = writer.send_many("orders", 5)
-    await stage.wait_until(lambda: stage.leader_of("orders") == follower, "another leader")
-    await stage.wait_until(lambda: all(record.is_done for record in doubtful), "their outcome")
+    await stage.wait_until(lambda: stage.leader_of("orders") == follower, "another node is the leader")
+    await stage.wait_until(lambda: all(record.is_done for record in doubtful), "the outcomes are known")
 
 
 SCENARIOS: Final = (
     Scenario(
         name="metadata-loses-power",
-        title="One power failure and a partition, against the metadata: the topic that was just created is gone",
+        title="A power failure during a network partition loses a topic that was just created",
         source="Jepsen on NATS 2.12.1 (#7567): entries of Raft in the page cache",
-        safeguard="entries of the quorum are synced before they are acknowledged",
+        safeguard="quorum entries are synced before they are acknowledged",
         ablation="quorum-store-sync",
         expected=frozenset({"metadata-divergence"}),
         play=_metadata_loses_power,
     ),
     Scenario(
         name="forgotten-vote",
-        title="A voter loses its power, forgets for whom it voted, and votes in the same term again",
+        title="A voter loses power, forgets its vote, and votes again in the same term",
         source="Raft paper §5.1, figure 2; NATS #7567",
-        safeguard="term and vote are synced before the vote leaves",
+        safeguard="the term and vote are synced before the vote is sent",
         ablation="quorum-store-sync",
         expected=frozenset({"split-brain"}),
         play=_vote_forgotten,
     ),
     Scenario(
         name="same-term-again",
-        title="A leader of the quorum restarts, has forgotten what it sent, and goes on in its old term",
+        title="The quorum leader restarts, loses entries that it had sent, and continues in its old term",
         source="Raft paper §5.2; KAFKA-15021 (the discussion of epochs)",
-        safeguard="a leader that restarted resigns: it leads again only in a new term",
+        safeguard="a restarted leader resigns and can lead again only in a new term",
         ablation="resigned-restart",
         expected=frozenset({"raft-log-matching", "metadata-divergence"}),
         play=_leader_goes_on_in_its_term,
     ),
     Scenario(
         name="elected-not-caught-up",
-        title="A leader serves as soon as it is elected, before it knows what its predecessor committed",
+        title="A new leader serves requests before it knows what its predecessor committed",
         source="Redpanda #5090; Raft paper §8",
-        safeguard="a controller serves when it has applied an entry of its own term",
+        safeguard="a controller serves requests only after it has applied an entry of its own term",
         ablation="own-entry-before-serving",
         expected=frozenset({"core-check"}),
         play=_elected_but_not_caught_up,
     ),
     Scenario(
         name="answered-before-committed",
-        title="A controller that is cut off answers what it will never commit, and a leader believes it",
+        title="An isolated controller confirms a change that it can never commit, and a leader acts on it",
         source="Raft paper §8; Kafka's QuorumController",
-        safeguard="the controller answers when what it decided is committed",
+        safeguard="the controller responds only after its decision is committed",
         ablation="commit-before-answer",
         expected=frozenset({"lost-write"}),
         play=_answered_before_committed,

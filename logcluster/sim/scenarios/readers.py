@@ -22,7 +22,7 @@ async def _seen_before_replicated(stage: Stage) -> None:
     await early.poll(timeout_ms=100)
     early.kill()
     stage.crash(leader)
-    await stage.wait_until(lambda: stage.leader_of("orders") == follower, "the follower leads")
+    await stage.wait_until(lambda: stage.leader_of("orders") == follower, "the follower is the leader")
     await stage.send(writer, "orders", 3)
     stage.join(leader, follower)
     await stage.running(leader)
@@ -39,7 +39,7 @@ async def _end_forgotten(stage: Stage) -> None:
     await stage.acked(writer.send_many("orders", 10))
     stage.cut(second, third)
     stage.crash(first)
-    await stage.wait_until(lambda: stage.leader_of("orders") == second, "the second leads")
+    await stage.wait_until(lambda: stage.leader_of("orders") == second, "the second replica is the leader")
     question = stage.world.driver.spawn(reader.latest(), name="question")
     await stage.sleep(200)
     stage.join(second, third)
@@ -58,30 +58,32 @@ async def _leader_wakes_up(stage: Stage) -> None:
     stage.machine(leader).pause()
     stage.hold(controller, leader)  # it finds the request in its socket before it finds the news
     doubtful = writer.send("orders")
-    await stage.wait_until(lambda: stage.leader_of("orders") == follower, "another one leads")
+    await stage.wait_until(lambda: stage.leader_of("orders") == follower, "another node is the leader")
     await stage.acked(other.send_many("orders", 3), timeout_ms=20_000)
     stage.machine(leader).resume()
-    await stage.wait_until(lambda: stage.log_end(leader, "orders") == 2, "it has found the request")
+    await stage.wait_until(lambda: stage.log_end(leader, "orders") == 2, "the leader has received the request")
     await stage.sleep(100)
     stage.release(controller, leader)
-    await stage.wait_until(lambda: doubtful.is_done, "the outcome", timeout_ms=20_000)
+    await stage.wait_until(lambda: doubtful.is_done, "the outcome is known", timeout_ms=20_000)
 
 
 SCENARIOS: Final = (
     Scenario(
         name="seen-before-replicated",
-        title="With acks=1 a reader is shown records that no follower has; their leader dies, and others stand there",
+        title=(
+            "With acks=1, a consumer reads unreplicated records; the leader fails, and other records take their offsets"
+        ),
         source="Redpanda #14794, #15330",
-        safeguard="readers are given what lies below the high watermark, whatever the producer asked for",
+        safeguard="consumers receive only records below the high watermark, regardless of the producer's acks",
         ablation="reads-below-high-watermark",
         expected=frozenset({"inconsistent-offsets"}),
         play=_seen_before_replicated,
     ),
     Scenario(
         name="end-forgotten",
-        title="A new leader names an end of its log that lies before records which were acknowledged, and read",
+        title="A new leader reports a latest offset below records that were already acknowledged and read",
         source="KIP-207; Redpanda #5090",
-        safeguard="a new leader names its end only once it knows all that was committed before its epoch",
+        safeguard="a new leader reports the latest offset only after its high watermark has reached its epoch's start",
         ablation="latest-offset-of-own-epoch",
         expected=frozenset({"stale-list-offsets"}),
         play=_end_forgotten,
@@ -89,9 +91,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="leader-wakes-up",
-        title="A leader is paused, another is elected, and the first wakes up with a request in its hands",
+        title="A leader is paused, another is elected, and the first resumes with a pending request",
         source="etcd #20418 (a pause outlives the assumption of leadership)",
-        safeguard="a leader acknowledges what its whole in-sync set has reported in its epoch, not what it believes",
+        safeguard="a leader acknowledges only records that the whole ISR has reported in its epoch",
         ablation="high-watermark-covers-isr",
         expected=frozenset({"lost-write"}),
         play=_leader_wakes_up,

@@ -43,9 +43,9 @@ def _term(stage: Stage) -> int:
 SCENARIOS: Final = (
     Scenario(
         name="large-topic",
-        title="A topic with very many partitions is created, and a node does nothing else until each has its role",
+        title="Creating a topic with very many partitions blocks a node until every replica has its role",
         source="8,000 partitions on three brokers",
-        safeguard="of a large change each turn of the event loop takes a part",
+        safeguard="a large metadata change is applied in parts, one per turn of the event loop",
         ablation="roles-in-turns",
         expected=frozenset({"script-controller-deposed"}),
         play=_large_topic,

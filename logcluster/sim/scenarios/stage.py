@@ -239,7 +239,7 @@ class Stage:
             lambda: (
                 self.in_sync(name) == tuple(sorted(present)) and all(self.log_is_there(node, name) for node in present)
             ),
-            f"{name} is there",
+            f"{name} exists",
         )
 
     async def create_placed_topic(self, name: str, partitions: int, replication_factor: int, **config: object) -> None:
@@ -252,7 +252,7 @@ class Stage:
                 for number in range(partitions)
                 for node in self.partition(name, number).replicas
             ),
-            f"{name} is there",
+            f"{name} exists",
         )
 
     async def _create(
@@ -297,7 +297,7 @@ class Stage:
         self._deletions.append((len(self._recorder.events), name))
         self.ledger.topics[name].is_deleted = True
         await self.wait_until(
-            lambda: all(node.loader.image.topic_by_name(name) is None for node in self._running()), f"{name} is gone"
+            lambda: all(node.loader.image.topic_by_name(name) is None for node in self._running()), f"{name} is deleted"
         )
 
     def log_is_there(self, node: int, topic: str, number: int = 0) -> bool:
@@ -359,7 +359,9 @@ class Stage:
         Raises:
             OffScript: that did not happen.
         """
-        await self.wait_until(lambda: all(record.is_done for record in sent), "an outcome", timeout_ms=timeout_ms)
+        await self.wait_until(
+            lambda: all(record.is_done for record in sent), "an outcome is known", timeout_ms=timeout_ms
+        )
         for record in sent:
             if record.error is not None:
                 raise OffScript(f"{record.value} was not acknowledged: {record.error!r}")
@@ -377,7 +379,7 @@ class Stage:
             OffScript: it does not in time.
         """
         if not await self._wait_for(condition, timeout_ms):
-            raise OffScript(f"waited {timeout_ms} ms in vain for: {what}")
+            raise OffScript(f"timed out after {timeout_ms} ms waiting until: {what}")
 
     # -- mishaps --------------------------------------------------------------------------------------------------
 

@@ -43,7 +43,7 @@ async def _rot_in_the_middle(stage: Stage) -> None:
     writer = await stage.writer(compression="none")
     await stage.send(writer, "orders", 10, size_bytes=RECORD_SIZE_BYTES)
     stage.crash(leader)
-    await stage.wait_until(lambda: stage.leader_of("orders") == follower, "the follower leads")
+    await stage.wait_until(lambda: stage.leader_of("orders") == follower, "the follower is the leader")
     stage.crash(follower)
     _flip_a_bit(stage, follower, "orders", record=3)
     await stage.running(follower)
@@ -61,9 +61,9 @@ async def _rot_spreads(stage: Stage) -> None:
     stage.machine(newcomer).wipe()
     damage = _flip_a_bit(stage, leader, "orders", record=3)
     await stage.running(newcomer)
-    await stage.wait_until(lambda: newcomer in stage.in_sync("orders"), "the newcomer is in sync")
+    await stage.wait_until(lambda: newcomer in stage.in_sync("orders"), "the new replica is in sync")
     copied = stage.machine(newcomer).disk.content(_segment(stage, newcomer, "orders"))
-    stage.expect(damage not in copied, "script-damage-copied", "the newcomer has stored the damaged record")
+    stage.expect(damage not in copied, "script-damage-copied", "the new replica has stored the corrupt record")
 
 
 async def _absence_is_no_deletion(stage: Stage) -> None:
@@ -87,9 +87,9 @@ async def _name_used_again(stage: Stage) -> None:
     again = await stage.writer("after")
     await stage.send(again, "orders", 2)
     await stage.running(absent)
-    await stage.wait_until(lambda: len(stage.in_sync("orders")) == 2, "the other one is in sync")
+    await stage.wait_until(lambda: len(stage.in_sync("orders")) == 2, "the other replica is in sync")
     stage.crash(leader)
-    await stage.wait_until(lambda: stage.leader_of("orders") == absent, "the other one leads")
+    await stage.wait_until(lambda: stage.leader_of("orders") == absent, "the other replica is the leader")
     await stage.send(again, "orders")
 
 
@@ -102,7 +102,7 @@ async def _tail_torn(stage: Stage) -> None:
     for node in (leader, follower):
         stage.slow_disk(node, 5_000)
     await stage.send(hasty, "orders", 2, size_bytes=RECORD_SIZE_BYTES)
-    await stage.wait_until(lambda: stage.log_end(follower, "orders") == 5, "both have written five records")
+    await stage.wait_until(lambda: stage.log_end(follower, "orders") == 5, "both replicas have written five records")
     for node in (leader, follower):
         stage.power_off(node, loses="first")
         stage.slow_disk(node, 0.2)
@@ -127,11 +127,11 @@ async def _epochs_lost(stage: Stage) -> None:
     await stage.create_topic("orders", [first, second])
     writer = await stage.writer(acks=1)
     await stage.send(writer, "orders", 3)
-    await stage.wait_until(lambda: stage.log_end(second, "orders") == 3, "both have three records")
+    await stage.wait_until(lambda: stage.log_end(second, "orders") == 3, "both replicas have three records")
     stage.cut(first, second)
     await stage.send(writer, "orders", 2)
     stage.crash(first)
-    await stage.wait_until(lambda: stage.leader_of("orders") == second, "the second leads")
+    await stage.wait_until(lambda: stage.leader_of("orders") == second, "the second replica is the leader")
     await stage.send(writer, "orders", 4)
     disk = stage.machine(first).disk
     directory = _segment(stage, first, "orders").rpartition("/")[0]
@@ -140,7 +140,7 @@ async def _epochs_lost(stage: Stage) -> None:
         disk.sync_dir(directory)
     stage.join(first, second)
     await stage.running(first)
-    await stage.wait_until(lambda: len(stage.in_sync("orders")) == 2, "both are in sync again")
+    await stage.wait_until(lambda: len(stage.in_sync("orders")) == 2, "both replicas are in sync again")
 
 
 async def _clock_ahead(stage: Stage) -> None:
@@ -158,18 +158,20 @@ async def _clock_ahead(stage: Stage) -> None:
 SCENARIOS: Final = (
     Scenario(
         name="rot-in-the-middle",
-        title="One flipped bit in the middle of a log: everything behind it is cut off as if it were a torn tail",
+        title=("One bit flips in the middle of a log, and the rest of the log is truncated as if it were a torn tail"),
         source="NATS #7549; Alagappan et al., FAST 2018 (protocol-aware recovery)",
-        safeguard="damage in the middle of a log sets the replica aside until it has fetched everything again",
+        safeguard=(
+            "corruption in the middle of a log takes the replica out of service until it has fetched the log again"
+        ),
         ablation="middle-corruption-quarantine",
         expected=frozenset({"lost-write"}),
         play=_rot_in_the_middle,
     ),
     Scenario(
         name="rot-spreads",
-        title="A leader's disk rots, and a follower that starts empty copies the damage",
+        title="A leader's disk is corrupted, and a new follower copies the corrupt data",
         source="Ganesan et al., FAST 2017 (eight systems, Kafka among them)",
-        safeguard="a replica checks every batch that it reads for others or takes from its leader",
+        safeguard="a replica verifies every batch that it serves or receives from the leader",
         ablation="replica-checksum",
         # The client checks every batch, too, so that it is never given what was copied.
         expected=frozenset({"script-damage-copied"}),
@@ -178,16 +180,20 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="absence-is-no-deletion",
-        title="A node reads metadata that does not name a stream yet, declares it orphaned and deletes its data",
+        title=(
+            "A node loads metadata that does not list a stream yet, treats the stream as orphaned and deletes its data"
+        ),
         source="NATS #7556",
-        safeguard="a log is deleted when a deletion is committed, never because the metadata does not name it",
+        safeguard="a log is deleted only for a committed deletion, never because it is absent from the metadata",
         ablation="deletion-by-tombstone",
         expected=frozenset({"lost-write"}),
         play=_absence_is_no_deletion,
     ),
     Scenario(
         name="name-used-again",
-        title="A topic is deleted and created again while a broker is away, which brings the old records back",
+        title=(
+            "A topic is deleted and recreated while a broker is offline, and the broker brings back the old records"
+        ),
         source="KIP-516",
         safeguard="a log belongs to a topic by id, not by name",
         ablation="topic-id-in-directories",
@@ -196,9 +202,12 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="torn-tail",
-        title="A power loss keeps the last write and not the one before; every replica takes that for rot and is stuck",
+        title=(
+            "A power loss keeps the last write but not the previous one; every replica treats that as "
+            "corruption and stalls"
+        ),
         source="Pillai et al., OSDI 2014; the other side of NATS #7549",
-        safeguard="above the recovery point, after a power loss, what does not fit is a torn tail and is cut",
+        safeguard="after a power loss, invalid data above the recovery point is truncated as a torn tail",
         ablation="torn-tail-is-cut",
         expected=frozenset({"partition-not-writable", "partition-not-readable"}),
         play=_tail_torn,
@@ -212,16 +221,18 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="torn-write",
-        title="A power loss tears a record in two, and its readable half is taken for the whole",
+        title="A power loss tears a record, and the readable part is accepted as the whole record",
         source="Pillai et al., OSDI 2014; Ganesan et al., FAST 2017",
-        safeguard="recovery checks every batch above the recovery point, and cuts the log before one that is not whole",
+        safeguard=(
+            "recovery verifies every batch above the recovery point and truncates the log at the first incomplete one"
+        ),
         ablation="recovery-checksum",
         expected=frozenset({"partition-not-readable"}),
         play=_write_torn,
     ),
     Scenario(
         name="epochs-lost",
-        title="The file of leader epochs is gone with a replaced directory, and the replica goes on without",
+        title="The leader epoch file is lost when a directory is replaced, and the replica continues without it",
         source="KAFKA-15608",
         safeguard="derived files are rebuilt from the batches of the log, and never trusted alone",
         ablation="epochs-are-rebuilt",
@@ -237,9 +248,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="clock-ahead",
-        title="One record from a clock that is ahead, and nothing is deleted any more until the disk is full",
+        title="One record with a future timestamp blocks retention until the disk is full",
         source="Redpanda #9820; KAFKA-6482 and KIP-937",
-        safeguard="a segment whose largest timestamp cannot be right ages by its last write",
+        safeguard="a segment with an implausible largest timestamp ages from its last write",
         ablation="retention-by-last-write",
         expected=frozenset({"retention-stopped"}),
         play=_clock_ahead,

@@ -82,7 +82,7 @@ class Teller(Actor):
 
     async def begin(self, *, prepare: bool = False) -> bool:
         """Begin a transaction."""
-        assert self._producer is not None, "open it first"
+        assert self._producer is not None, "open() must be called first"
         meta: dict[str, Any] = {"chain": CHAIN} if self._consumer is not None else {}
         self._note = TransactionNote(self.ledger, self.voice, transactional_id=self._id, instance=self.name, **meta)
         self._transaction = self._producer.transaction(self._consumer, prepare=prepare)
@@ -101,7 +101,7 @@ class Teller(Actor):
         return await self._do(self._send(topic, partition))
 
     async def _send(self, topic: str, partition: int) -> None:
-        assert self._transaction is not None and self._note is not None, "begin first"
+        assert self._transaction is not None and self._note is not None, "begin() must be called first"
         self._count += 1
         value = f"{self.name}-{self._count}"
         self.ledger.sent[value] = SentRecord(None, None, ())
@@ -115,7 +115,7 @@ class Teller(Actor):
 
         async def work() -> None:
             nonlocal count
-            assert self._consumer is not None and self._note is not None, "begin first"
+            assert self._consumer is not None and self._note is not None, "begin() must be called first"
             records = await self._consumer.read(100, timeout_ms=timeout_ms)
             count = len(records)
             if records:
@@ -128,7 +128,7 @@ class Teller(Actor):
 
     async def commit(self) -> bool:
         """Ask for the commit, and write down how it ended."""
-        assert self._transaction is not None and self._note is not None, "begin first"
+        assert self._transaction is not None and self._note is not None, "begin() must be called first"
         transaction, note = self._transaction, self._note
         note.asks_for_commit()
         if await self._do(transaction.commit()):
@@ -140,7 +140,9 @@ class Teller(Actor):
 
     async def prepare_and_decide(self, *, is_committed: bool) -> bool:
         """Prepare the transaction, then commit or abort its token."""
-        assert self._client is not None and self._transaction is not None and self._note is not None, "begin first"
+        assert self._client is not None and self._transaction is not None and self._note is not None, (
+            "begin() must be called first"
+        )
         client, transaction, note = self._client, self._transaction, self._note
 
         async def work() -> None:
@@ -157,7 +159,7 @@ class Teller(Actor):
 
     async def abort(self) -> bool:
         """Abort."""
-        assert self._transaction is not None and self._note is not None, "begin first"
+        assert self._transaction is not None and self._note is not None, "begin() must be called first"
         done = await self._do(self._transaction.abort())
         self._note.taken_back()
         return done

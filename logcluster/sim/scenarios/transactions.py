@@ -49,7 +49,7 @@ async def _transfer(teller: Teller) -> None:
 def _last(echoes: Echoes, method: str) -> HeardCall:
     calls = [call for call in echoes.calls if call.method == method]
     if not calls:
-        raise OffScript(f"nobody has called {method}")
+        raise OffScript(f"{method} was never called")
     return calls[-1]
 
 
@@ -183,7 +183,7 @@ async def _nobody_ends_it(stage: Stage) -> None:
     _must(await teller.send("debits"), teller)
     stage.crash(0)  # which leads "debits", and has told nobody yet that the transaction is open there
     teller.kill()
-    await stage.wait_until(lambda: stage.leader_of("debits") not in (0, None), "another node leads")
+    await stage.wait_until(lambda: stage.leader_of("debits") not in (0, None), "another node is the leader")
     await stage.sleep(8_000)
 
 
@@ -200,12 +200,12 @@ async def _offsets_pending(stage: Stage) -> None:
     first = await _teller(stage, "first", source="orders")
     _must(await first.begin(), first)
     if await first.process_some("bills") != 3:
-        raise OffScript("the first one read something else")
+        raise OffScript("the first member read unexpected records")
     coordinator, groups = stage.leader_of(TRANSACTION_TOPIC), stage.leader_of(GROUP_TOPIC)
     if coordinator is None or coordinator == groups or groups is None:
         raise OffScript("both coordinators are on one node")
     stage.world.driver.spawn(first.commit(), name="commit")
-    await stage.wait_until(lambda: _holds_offsets_back(stage), "the group holds its offsets back")
+    await stage.wait_until(lambda: _holds_offsets_back(stage), "the group's offsets are pending")
     stage.hold(first.host, coordinator)  # its commit is on the way
     await stage.sleep(100)
     first.process.pause()
@@ -256,7 +256,7 @@ async def _leader_dies(stage: Stage) -> None:
     _must(await teller.begin(), teller)
     _must(await teller.send("debits"), teller)
     stage.crash(0)
-    await stage.wait_until(lambda: stage.leader_of("debits") not in (0, None), "another node leads")
+    await stage.wait_until(lambda: stage.leader_of("debits") not in (0, None), "another node is the leader")
     await reader.poll(timeout_ms=2_000)
     await teller.abort()
 
@@ -266,9 +266,9 @@ HALF: Final = frozenset({"G1a", "G1c-realtime", "torn-transaction", "lost-write"
 SCENARIOS: Final = (
     Scenario(
         name="late-commit",
-        title="A commit arrives once more when the next transaction is open, and commits what is there of it",
+        title="A duplicate commit request arrives during the next transaction and commits part of it",
         source="KIP-890; Bufstream's report on Kafka's transactions",
-        safeguard="each transaction has an epoch of its own, and a commit names it",
+        safeguard="each transaction has its own epoch, and a commit request carries that epoch",
         ablation="epoch-per-transaction",
         expected=HALF,
         play=_late_commit,
@@ -276,9 +276,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="late-marker",
-        title="Markers of one transaction arrive once more, and end the next one in the middle",
+        title="Duplicate markers of a transaction arrive late and complete the next transaction halfway",
         source="KIP-890; Redpanda #3232",
-        safeguard="a marker ends transactions of lower epochs than its own only",
+        safeguard="a marker completes only transactions with a lower epoch than its own",
         ablation="marker-fence",
         expected=HALF,
         play=_late_marker,
@@ -286,9 +286,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="late-record",
-        title="A record arrives after its transaction was aborted, and opens one that nobody ends",
+        title="A record arrives after its transaction was aborted and opens a hanging transaction",
         source="KAFKA-14402; KIP-890",
-        safeguard="a partition asks the coordinator before it takes the first record of a transaction",
+        safeguard="a partition verifies a transaction with the coordinator before it accepts the first record",
         ablation="enrolment-check",
         expected=frozenset({"orphaned-transaction", "partition-not-readable"}),
         play=_late_record,
@@ -296,9 +296,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="read-too-early",
-        title="A reader of committed records is given one of an open transaction, which is aborted then",
+        title="A read_committed consumer receives a record of an open transaction that is later aborted",
         source="KoP #1283; KIP-98",
-        safeguard="such readers stop at the first record of an open transaction",
+        safeguard="read_committed consumers stop at the first record of an open transaction",
         ablation="last-stable-offset",
         expected=frozenset({"G1a"}),
         play=_read_too_early,
@@ -306,9 +306,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="answer-to-a-commit-lost",
-        title="A coordinator commits a transaction and dies before it answers, and the client is told that it failed",
+        title="A coordinator commits a transaction and crashes before it responds, and the client sees a failure",
         source="Redpanda #3501",
-        safeguard="every coordinator knows how the last transaction ended, and says the same again",
+        safeguard="every coordinator knows the outcome of the last transaction and returns it on a retry",
         ablation="idempotent-end",
         expected=frozenset({"G1a"}),
         play=_answer_lost,
@@ -316,9 +316,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="nobody-is-told",
-        title="A coordinator dies after it has answered, and before a partition heard how the transaction ended",
+        title="A coordinator crashes after it has responded but before a partition has received the marker",
         source="KIP-664, KAFKA-9144",
-        safeguard="the next coordinator goes on telling the participants",
+        safeguard="the next coordinator resumes sending the markers",
         ablation="ends-across-failovers",
         expected=frozenset({"partition-not-readable"}),
         play=_nobody_told,
@@ -326,9 +326,11 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="nobody-ends-a-continued-transaction",
-        title="A transaction begins without its coordinator, and both the client and the leader that know of it die",
+        title="A transaction starts without its coordinator, and both the client and the partition leader crash",
         source="KIP-664, KIP-890",
-        safeguard="what may have begun where the last transaction was is aborted after its time",
+        safeguard=(
+            "a transaction that may have started in the previous transaction's partitions is aborted after its timeout"
+        ),
         ablation="continued-transactions",
         expected=frozenset({"orphaned-transaction", "partition-not-readable"}),
         play=_nobody_ends_it,
@@ -336,9 +338,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="offsets-still-pending",
-        title="A member is given up with its commit under way, and the next one begins where the group was before it",
+        title=("A member is evicted while its commit is in flight, and the next owner resumes from the earlier offset"),
         source="KIP-447; Redpanda #9571, #10669",
-        safeguard="a new owner waits until the offsets of a transaction are decided",
+        safeguard="a new owner waits until pending transactional offsets are committed or aborted",
         ablation="stable-offsets",
         expected=frozenset({"chain-duplicate"}),
         play=_offsets_pending,
@@ -346,9 +348,12 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="prepared-records-written-early",
-        title="Records are written to their topics and aborted when they are prepared, and written again at the commit",
+        title=(
+            "Records are written to their topics, aborted when the transaction is prepared, and written again "
+            "at the commit"
+        ),
         source="release 0.2.0",
-        safeguard="the client holds the records of a transaction that is to be prepared",
+        safeguard="the client buffers the records of a transaction that will be prepared",
         ablation="prepared-records-held",
         expected=frozenset({"prepared-record-in-topic"}),
         play=_prepared,
@@ -357,9 +362,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="zombie-commits",
-        title="An instance stands still, is replaced, comes back and commits",
+        title="A producer instance stalls, is replaced, resumes and commits",
         source="KIP-98",
-        safeguard="the epoch of an instance that was replaced is good for nothing",
+        safeguard="the epoch of a replaced instance is fenced",
         ablation="epoch-per-transaction",
         expected=frozenset({"zombie-transaction", "lost-write"}),
         play=_zombie,
@@ -367,9 +372,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="timeout-during-a-commit",
-        title="A transaction takes too long and is aborted while its commit is on the way",
+        title="A transaction times out and is aborted while its commit is in flight",
         source="KAFKA-18464, KAFKA-20785",
-        safeguard="what was aborted stays so, and who asks for a commit is told",
+        safeguard="an aborted transaction stays aborted, and a later commit request returns an error",
         ablation="aborted-stays-aborted",
         expected=frozenset({"lost-write", "unseen"}),
         play=_timeout_during_commit,
@@ -378,9 +383,9 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="leader-of-an-open-transaction-dies",
-        title="A partition gets another leader, which does not know that a transaction is open",
+        title="A partition gets a new leader that does not know about an open transaction",
         source="Redpanda #6018; KIP-98",
-        safeguard="every replica knows which transactions are open in its log",
+        safeguard="every replica tracks the open transactions in its log",
         ablation="transactions-on-followers",
         expected=frozenset({"G1a", "undecided-records-served"}),
         play=_leader_dies,

@@ -25,11 +25,13 @@ async def _cut_at_high_watermark(stage: Stage) -> None:
     stage.cut(second, third)
     stage.cut(second, first)
     stage.crash(first)
-    await stage.wait_until(lambda: stage.leader_of("orders") == second, "the second leads")
-    await stage.wait_until(lambda: stage.replica(third, "orders").leader_id == second, "the third follows it")
+    await stage.wait_until(lambda: stage.leader_of("orders") == second, "the second replica is the leader")
+    await stage.wait_until(
+        lambda: stage.replica(third, "orders").leader_id == second, "the third replica follows the new leader"
+    )
     await stage.running(first)
     stage.crash(second)
-    await stage.wait_until(lambda: stage.leader_of("orders") not in (None, second), "another one leads")
+    await stage.wait_until(lambda: stage.leader_of("orders") not in (None, second), "another node is the leader")
     await stage.send(writer, "orders")
 
 
@@ -38,15 +40,15 @@ async def _epoch_unknown_to_the_leader(stage: Stage) -> None:
     await stage.create_topic("orders", [first, second])
     writer = await stage.writer(acks=1)
     await stage.send(writer, "orders", 3)
-    await stage.wait_until(lambda: stage.log_end(second, "orders") == 3, "both have three records")
+    await stage.wait_until(lambda: stage.log_end(second, "orders") == 3, "both replicas have three records")
     stage.cut(first, second)
     await stage.send(writer, "orders", 2)
     stage.crash(first)
-    await stage.wait_until(lambda: stage.leader_of("orders") == second, "the second leads")
+    await stage.wait_until(lambda: stage.leader_of("orders") == second, "the second replica is the leader")
     await stage.send(writer, "orders", 4)
     await stage.running(first)
     stage.crash(second)
-    await stage.wait_until(lambda: stage.leader_of("orders") == first, "the first leads again")
+    await stage.wait_until(lambda: stage.leader_of("orders") == first, "the first replica is the leader again")
     await stage.send(writer, "orders")
     stage.join(first, second)
     await stage.running(second)
@@ -65,8 +67,8 @@ async def _same_epoch_again(stage: Stage) -> None:
     stage.power_off(leader)
     stage.slow_disk(leader, 0.2)
     await stage.running(leader)
-    await stage.wait_until(lambda: stage.log_is_there(leader, "orders"), "it knows its role")
-    await stage.wait_until(lambda: stage.leader_of("orders") == leader, "it leads again")
+    await stage.wait_until(lambda: stage.log_is_there(leader, "orders"), "the replica knows its role")
+    await stage.wait_until(lambda: stage.leader_of("orders") == leader, "the replica is the leader again")
     await stage.send(hasty, "orders")
     await stage.running(follower)
     await stage.sleep(300)
@@ -79,20 +81,20 @@ async def _deposed_leader_changes_the_set(stage: Stage) -> None:
     writer = await stage.writer()
     await stage.send(writer, "orders")
     stage.crash(new)
-    await stage.wait_until(lambda: stage.leader_of("orders") == old, "the other leads")
+    await stage.wait_until(lambda: stage.leader_of("orders") == old, "the other replica is the leader")
     await stage.running(new)
-    await stage.wait_until(lambda: len(stage.in_sync("orders")) == 3, "all are in sync")
+    await stage.wait_until(lambda: len(stage.in_sync("orders")) == 3, "all replicas are in sync")
     stage.hold(old, controller)
     stage.cut(old, new)
     doubtful = writer.send("orders")
-    await stage.wait_until(lambda: _has_proposal(stage, old), "the old leader wants a smaller set")
+    await stage.wait_until(lambda: _has_proposal(stage, old), "the old leader proposes a smaller ISR")
 
     async def elect_preferred(client: Client) -> None:
         await client.admin.elect_leaders([("orders", 0)])
 
     stage.cut(old, ADMIN)
     await stage.ask(elect_preferred)
-    await stage.wait_until(lambda: stage.leader_of("orders") == new, "the preferred leader leads")
+    await stage.wait_until(lambda: stage.leader_of("orders") == new, "the preferred replica is the leader")
     await stage.acked([doubtful, *writer.send_many("orders", 5)])
     stage.release(old, controller)
     await stage.sleep(300)
@@ -106,9 +108,11 @@ def _has_proposal(stage: Stage, node: int) -> bool:
 SCENARIOS: Final = (
     Scenario(
         name="kip-101",
-        title="Two failovers in a row, and followers that cut at their high watermark, lose what was acknowledged",
+        title=(
+            "Two consecutive failovers lose acknowledged records because followers truncate at their high watermark"
+        ),
         source="KIP-101; KAFKA-1211",
-        safeguard="a follower cuts where its leader's history parts from its own, never at its high watermark",
+        safeguard="a follower truncates its log where it diverges from the leader's, never at its high watermark",
         ablation="truncation-by-epoch",
         expected=frozenset({"lost-write"}),
         play=_cut_at_high_watermark,
@@ -116,27 +120,31 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="kip-279",
-        title="Fast failovers: the leader never saw the follower's epoch, and names an offset of another one",
+        title=(
+            "After fast failovers, the leader does not know the follower's epoch and returns the end offset of another"
+        ),
         source="KIP-279; KAFKA-6361",
-        safeguard="the leader says of which epoch it names the end, and the follower cuts to the largest common one",
+        safeguard=(
+            "the leader returns the epoch with its end offset, and the follower truncates to the largest common epoch"
+        ),
         ablation="epoch-in-lookup-reply",
         expected=frozenset({"log-divergence"}),
         play=_epoch_unknown_to_the_leader,
     ),
     Scenario(
         name="same-epoch-again",
-        title="A leader restarts, has forgotten what it sent, and writes other records under the same epoch",
+        title="A leader restarts, loses records that it had sent, and writes different records in the same epoch",
         source="KAFKA-15021 (the discussion of epochs); Raft paper §5.2",
-        safeguard="after a restart a leader leads only in a new epoch",
+        safeguard="a restarted leader resumes only in a new epoch",
         ablation="new-epoch-after-restart",
         expected=frozenset({"log-divergence"}),
         play=_same_epoch_again,
     ),
     Scenario(
         name="deposed-leader-changes-the-set",
-        title="A leader is deposed while its change of the in-sync set is still on the way",
+        title="A leader is deposed while its ISR change is still in flight",
         source="KIP-497; Kafka's AlterPartition",
-        safeguard="the controller takes changes only from the leader of the present epoch, on the present version",
+        safeguard="the controller accepts ISR changes only with the current leader epoch and partition epoch",
         ablation="stale-leader-fencing",
         expected=frozenset({"lost-write"}),
         play=_deposed_leader_changes_the_set,

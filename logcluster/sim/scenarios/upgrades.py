@@ -25,23 +25,23 @@ async def _upgraded_too_soon(stage: Stage) -> None:
     # Once there and back: while one node is old, every node may be.
     for node, version in ((first, NEW), (second, NEW), (first, OLD), (first, NEW)):
         await _replace(stage, node, version)
-        await stage.wait_until(lambda: len(stage.in_sync("orders")) == 3, "all are in sync")
+        await stage.wait_until(lambda: len(stage.in_sync("orders")) == 3, "all replicas are in sync")
         await stage.send(writer, "orders", 3)
     if stage.controller() == last:
         await _replace(stage, last, OLD)  # the new version is to have the say, and to wait all the same
     await stage.sleep(500)
-    stage.expect(stage.image.feature_level == OLD, "script-raised-too-soon", f"node-{last} knows level {OLD} only")
+    stage.expect(stage.image.feature_level == OLD, "script-raised-too-soon", f"node-{last} supports only level {OLD}")
     await _replace(stage, last, NEW)
-    await stage.wait_until(lambda: stage.image.feature_level == NEW, "the level rises by itself")
-    await stage.wait_until(lambda: len(stage.in_sync("orders")) == 3, "all are in sync")
+    await stage.wait_until(lambda: stage.image.feature_level == NEW, "the feature level rises automatically")
+    await stage.wait_until(lambda: len(stage.in_sync("orders")) == 3, "all replicas are in sync")
     # Too late: the old version is refused, and the others go on.
     stage.crash(first)
     stage.machine(first).feature_level_max = OLD
     stage.start(first)
-    await stage.wait_until(lambda: stage.machine(first).last_failure is not None, "the old version gives up")
+    await stage.wait_until(lambda: stage.machine(first).last_failure is not None, "the node with the old version exits")
     await stage.send(writer, "orders", 3)
     stage.expect(not stage.machine(first).is_active, "script-old-version-is-back", f"node-{first} is a member")
-    await stage.wait_until(lambda: stage.machine(first).state == "down", "it is down")
+    await stage.wait_until(lambda: stage.machine(first).state == "down", "the node is down")
     stage.crash(first)
     stage.machine(first).feature_level_max = NEW
 
@@ -49,9 +49,9 @@ async def _upgraded_too_soon(stage: Stage) -> None:
 SCENARIOS: Final = (
     Scenario(
         name="upgraded-too-soon",
-        title="Node after node gets a new version, and the first new one writes what the old ones cannot read",
+        title="During a rolling upgrade, the first upgraded node writes records that the old nodes cannot read",
         source="KIP-584",
-        safeguard="what is new is written when every broker and every voter knows it",
+        safeguard="new record types are written only when every broker and voter supports them",
         ablation="feature-level-of-all",
         expected=frozenset({"feature-level-unknown"}),
         play=_upgraded_too_soon,

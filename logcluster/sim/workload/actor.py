@@ -139,7 +139,7 @@ class Actor:
         Raises:
             LogClusterError: go on with a new connection.
         """
-        raise AssertionError(f"{type(self).__name__} does nothing: {client} {process}")
+        raise AssertionError(f"{type(self).__name__} does not implement its work: {client} {process}")
 
     def note_fault(self, name: str, error: BaseException) -> None:
         """A task of the client failed with what is no answer of the cluster: a bug. A fault handler of scopes."""

@@ -43,11 +43,11 @@ def read_value(ledger: Ledger, record: ConsumerRecord) -> str:
     if sent is None:
         return value  # the checker says that nobody sent it
     if record.key != sent.key:
-        return corrupt_value(f"key of {value} is {record.key!r}, was {sent.key!r}")
+        return corrupt_value(f"the key of {value} is {record.key!r}, but {sent.key!r} was sent")
     if sent.timestamp_ms is not None and record.timestamp_ms != sent.timestamp_ms:
-        return corrupt_value(f"timestamp of {value} is {record.timestamp_ms}, was {sent.timestamp_ms}")
+        return corrupt_value(f"the timestamp of {value} is {record.timestamp_ms}, but {sent.timestamp_ms} was sent")
     if tuple(record.headers) != sent.headers:
-        return corrupt_value(f"headers of {value} are {record.headers!r}, were {sent.headers!r}")
+        return corrupt_value(f"the headers of {value} are {record.headers!r}, but {sent.headers!r} were sent")
     return value
 
 

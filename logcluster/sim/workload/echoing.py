@@ -62,4 +62,6 @@ class EchoingActor(Actor):
         error = await self._echoes.repeat(call, channels)
         self.ledger.count("echo", "ok" if error is None else type(error).__name__)
         if isinstance(error, UnknownServerError):
-            self.ledger.find("internal-error", f"{self.name}: {call.method} came late: {error.message}", "crash")
+            self.ledger.find(
+                "internal-error", f"{self.name}: a late duplicate of {call.method} failed: {error.message}", "crash"
+            )

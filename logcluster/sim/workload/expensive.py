@@ -172,7 +172,9 @@ class Burden:
             return
         self._ledger.count("expensive", "read")
         if offset < answer.high_watermark and answer.next_offset <= offset:
-            self._ledger.find("expensive-not-readable", f"{self.topic}: a typed fetch stays at {offset}", "history")
+            self._ledger.find(
+                "expensive-not-readable", f"{self.topic}: a typed fetch makes no progress at offset {offset}", "history"
+            )
 
     def _failed(self, name: str, error: LogClusterError) -> None:
         self._ledger.count("expensive", "fail" if error.definite else "info")

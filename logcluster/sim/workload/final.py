@@ -47,7 +47,7 @@ class DrainingActor(Actor):
 
     def begin(self) -> None:
         self._voice = self.speaker()
-        self.missing = {state.key: "not looked at" for state in _promised_keys(self.ledger)}
+        self.missing = {state.key: "not checked yet" for state in _promised_keys(self.ledger)}
 
     async def work(self, client: Client, process: Process) -> None:
         targets: dict[str, int] = {}

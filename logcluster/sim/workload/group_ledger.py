@@ -23,15 +23,19 @@ from logcluster.sim.workload.ledger import Ledger
 
 ANOMALIES: Final[Mapping[str, str]] = MappingProxyType(
     {
-        "skipped-records": "a committed offset passes a record that no member has come back from (at-least-once, P6)",
-        "commit-went-back": "a commit is accepted that lies below one that was acknowledged before (a zombie's)",
-        "commit-lost": "a fetch answers with less than was acknowledged before it began",
-        "commit-from-nowhere": "a fetch answers with more than anybody ever tried to commit",
-        "resumed-elsewhere": "a member that was told where the group is was handed earlier records first",
-        "double-ownership": "a member in good standing reads what its coordinator may give to another one",
-        "handled-again": "a record is handed out again although nobody was lost, killed, or kept from committing",
-        "evicted-within-limits": "a member is evicted although its process lives and its application is in time",
-        "group-behind": "the faults are over, and records that were acknowledged are not handed out",
+        "skipped-records": (
+            "a committed offset is past a record that no member has finished processing (at-least-once, P6)"
+        ),
+        "commit-went-back": "a commit below a previously acknowledged commit is accepted (zombie commit)",
+        "commit-lost": "an offset fetch returns less than was acknowledged before it started",
+        "commit-from-nowhere": "an offset fetch returns more than any member tried to commit",
+        "resumed-elsewhere": "a member receives records below the committed offset that it was given",
+        "double-ownership": "an active member reads a partition that the coordinator may assign to another member",
+        "handled-again": "a record is redelivered although no member was evicted, killed or prevented from committing",
+        "evicted-within-limits": (
+            "a member is evicted although its process is running and its application polls in time"
+        ),
+        "group-behind": "acknowledged records are not delivered after the faults have ended",
     }
 )
 
@@ -97,7 +101,10 @@ class GroupLedger:
             partition = AssignedPartition(record.topic, topic_ids.get(record.topic, b""), record.partition)
             progress = self._of(partition)
             if record.offset < progress.handed_out and self._is_gapless(partition):
-                detail = f"{member} was given {record.offset}, {progress.reader} had all below {progress.handed_out}"
+                detail = (
+                    f"{member} received offset {record.offset}, but {progress.reader} had received all offsets "
+                    f"below {progress.handed_out}"
+                )
                 self._suspicions.append(_Suspicion(partition, detail, {progress.reader, member}))
             progress.handed_out, progress.reader = record.offset + 1, member
 
@@ -127,12 +134,14 @@ class GroupLedger:
         for item in sorted(membership.owned):
             partition = TopicIdPartition(TopicId(item.topic_id), item.partition)
             if partition not in current.assigned and partition not in current.revoking:
-                self._find("double-ownership", item, f"{member} reads it, and it may be given to another member")
+                self._find(
+                    "double-ownership", item, f"{member} reads the partition while it may be assigned to another member"
+                )
 
     def note_begun(self, member: str, partition: AssignedPartition, *, told: int, first: int) -> None:
         """A member was told that the group is at `told`, and `first` is the first record that it was handed then."""
         if first < told:
-            self._find("resumed-elsewhere", partition, f"{member} began at {told} and was handed {first}")
+            self._find("resumed-elsewhere", partition, f"{member} started at offset {told} but received offset {first}")
 
     # -- commits -------------------------------------------------------------------------------------------------
 
@@ -157,7 +166,7 @@ class GroupLedger:
             self._find(
                 "skipped-records",
                 partition,
-                f"{member} committed {offset}, nobody has handled {progress.start_offset}",
+                f"{member} committed {offset}, but no member has processed offset {progress.start_offset}",
             )
             progress.start_offset = offset
 
@@ -177,9 +186,11 @@ class GroupLedger:
             place = found.get(partition)
             offset = 0 if place is None else place.offset
             if offset < acknowledged:
-                self._find("commit-lost", partition, f"{offset} was fetched, {acknowledged} had been acknowledged")
+                self._find("commit-lost", partition, f"{offset} was fetched, but {acknowledged} had been acknowledged")
             elif offset > self._of(partition).attempted:
-                self._find("commit-from-nowhere", partition, f"{offset} was fetched, nobody had committed that")
+                self._find(
+                    "commit-from-nowhere", partition, f"{offset} was fetched, but no member had committed that offset"
+                )
 
     def _find(self, name: str, partition: AssignedPartition, detail: str) -> None:
         label = f"{self.group}: {partition.topic}-{partition.partition}"
@@ -201,7 +212,7 @@ class GroupLedger:
                 ]
                 reached = max((_reach(found) for found in progress), default=0)
                 if reached < state.committed_next_offset:
-                    missing[state.key] = f"group {self.group} has handled {reached} of {state.committed_next_offset}"
+                    missing[state.key] = f"group {self.group} has processed {reached} of {state.committed_next_offset}"
         return missing
 
 

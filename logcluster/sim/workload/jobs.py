@@ -75,7 +75,7 @@ class Jobs:
     def judge(self, now_ms: int) -> Iterator[Finding]:
         """What was wrong in the end."""
         for job in self.missing():
-            yield Finding("job-without-result", f"{job} was never done", now_ms, "history")
+            yield Finding("job-without-result", f"{job} was never processed", now_ms, "history")
         for job, count in self.results.items():
             if count > 1:
                 yield Finding("job-done-twice", f"{job} has {count} results", now_ms, "history")

@@ -239,7 +239,7 @@ class QueueEnd:
         for state in self._ledger.topics[self._options.topic].keys:
             queue = self._leader_of(state.partition)
             if queue is None:
-                found[state.key] = "nobody has its queue"
+                found[state.key] = "no broker hosts its queue"
                 continue
             core, end_offset = queue.core, queue.leadership.replica.last_stable_offset
             if core is None:

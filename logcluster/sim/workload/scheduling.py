@@ -61,11 +61,11 @@ class Schedules:
         for value, times in self.came.items():
             fate = self.fates.get(value)
             if fate is None or fate in ("refused", "cancelled"):
-                yield "schedule-unwanted", f"{value} came, and was {fate}"
+                yield "schedule-unwanted", f"{value} was delivered although it was {fate}"
             if len(times) > 1:
-                yield "schedule-twice", f"{value} came {len(times)} times"
+                yield "schedule-twice", f"{value} was delivered {len(times)} times"
             if times[0] < self.due_ms.get(value, 0):
-                yield "schedule-early", f"{value} came at {times[0]}, and was due at {self.due_ms[value]}"
+                yield "schedule-early", f"{value} was delivered at {times[0]} but was due at {self.due_ms[value]}"
 
 
 class SchedulingActor(Actor):
@@ -153,5 +153,5 @@ class ScheduleReadingActor(Actor):
 
 def judge(schedules: Schedules, *, now_ms: int) -> list[Finding]:
     """What was wrong in the end."""
-    lost = [Finding("schedule-lost", f"{value} has not come", now_ms, "history") for value in schedules.missing()]
+    lost = [Finding("schedule-lost", f"{value} was not delivered", now_ms, "history") for value in schedules.missing()]
     return lost + [Finding(name, detail, now_ms, "history") for name, detail in schedules.wrong()]

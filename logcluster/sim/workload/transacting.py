@@ -137,7 +137,7 @@ class TransactingActor(Actor):
         raise AssertionError(type(self).__name__)
 
     async def _use(self, client: Client, producer: Producer, process: Process, about: dict[str, Any]) -> None:
-        raise AssertionError(f"{type(self).__name__} does nothing")
+        raise AssertionError(f"{type(self).__name__} does not implement its work")
 
     def _send(self, transaction: Transaction, note: TransactionNote, topic: str, partition: int) -> str:
         """Send a record that nobody has sent before; returns its value.

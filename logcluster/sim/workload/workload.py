@@ -367,7 +367,7 @@ class Workload:
         for actor in self._actors.values():
             if not actor.is_finished:
                 self.ledger.count("client", "stuck")
-            actor.kill("the run was over before the outcome was known")
+            actor.kill("the run ended before the outcome was known")
 
     # -- the end --------------------------------------------------------------------------------------------------
 
@@ -376,7 +376,7 @@ class Workload:
         actor = ProbingActor(self.world, self.ledger, self._stream("workload/probe"), "probe")
         actor.start()
         await self._wait(actor, timeout_ms)
-        actor.kill("the probe was over")
+        actor.kill("the liveness probe ended")
         return self._unfinished("partition-not-writable", actor.missing)
 
     async def outlast_crowd(self, timeout_ms: int = 20_000) -> list[Finding]:
@@ -394,7 +394,7 @@ class Workload:
             await self.world.sleep_ms(WAIT_INTERVAL_MS)
         crowd.is_stopping = True
         await self._wait(crowd, timeout_ms)
-        crowd.kill("the crowd was sent away")
+        crowd.kill("the surplus connections were closed")
         return self._unfinished("broker-locked-out", away)
 
     async def lift_quotas(self, timeout_ms: int = 20_000) -> None:
@@ -411,7 +411,7 @@ class Workload:
         lifter = QuotaLiftingActor(self.world, self.ledger, self._stream("workload/quotas"), admin.quota_keys)
         lifter.start()
         await self._wait(lifter, timeout_ms)
-        lifter.kill("the time for removing quotas is over")
+        lifter.kill("the time limit for removing quotas expired")
 
     async def catch_up_groups(self, timeout_ms: int = 30_000) -> list[Finding]:
         """Let the group go on until it has handled everything; a finding for each partition that is behind.
@@ -471,7 +471,7 @@ class Workload:
             reader = LetterActor(self.world, self.ledger, self._stream("workload/letters"), "letters")
             reader.start()
             await self._wait(reader, timeout_ms)
-            reader.kill("the time for dead letters is over")
+            reader.kill("the time limit for reading dead letters expired")
             if not end.left() or self.world.now_ms >= deadline_ms:
                 break  # otherwise a producer that took long has written something meanwhile
         end.note(Speaker(self.ledger, "queue-end"), reader.letters)
@@ -489,7 +489,7 @@ class Workload:
             )
             actor.start()
             await self._wait(actor, min(DRAIN_CLIENT_AGE_MS_MAX, deadline_ms - self.world.now_ms))
-            actor.kill("the drain goes on with another client")
+            actor.kill("the drain continues with another client")
             if actor.is_complete:
                 return []
             if self.world.now_ms >= deadline_ms:
@@ -508,7 +508,7 @@ class Workload:
         )
         actor.start()
         await self._wait(actor, timeout_ms)
-        actor.kill("the time for what was scheduled is over")
+        actor.kill("the time limit for checking scheduled records expired")
         return judge(self._schedules, now_ms=self.world.now_ms)
 
     async def check_jobs(self, timeout_ms: int = 30_000) -> list[Finding]:
@@ -526,7 +526,7 @@ class Workload:
         reader.start()
         await self._wait(reader, timeout_ms)
         for actor in (reader, worker):
-            actor.kill("the time for jobs is over")
+            actor.kill("the time limit for checking jobs expired")
         return list(self._jobs.judge(self.world.now_ms))
 
     def _unfinished(self, name: str, missing: dict[str, str]) -> list[Finding]:

@@ -142,7 +142,7 @@ async def test_who_is_down_after_every_fault_was_undone_has_ended_by_itself(tmp_
     assert not target.down
     report = check_history(merge(run.files.histories.glob("*.jsonl")), is_promised=False)
     assert [anomaly.name for anomaly in report.anomalies] == ["node-ended"]
-    assert "node 1 ended by itself" in report.anomalies[0].detail and "worn out" in report.anomalies[0].detail
+    assert "node 1 exited unexpectedly" in report.anomalies[0].detail and "worn out" in report.anomalies[0].detail
 
 
 @pytest.mark.parametrize(

@@ -12,13 +12,13 @@ def begun(*, records: int = 10) -> HandMadeGroup:
 def test_group_gap_below_a_commit() -> None:
     report = begun().handed("a", 0, 1).commit("a", 4).report()
     assert report.names == ["group-gap"]
-    assert "group g: committed up to 4, but no member was handed 2, 3" in report.render()
+    assert "group g: committed up to 4, but no member received 2, 3" in report.render()
 
 
 def test_group_gap_between_what_was_handed_out() -> None:
     report = begun().handed("a", 0, 1).handed("a", 4, 5).report()
     assert report.names == ["group-gap"]
-    assert "handed out up to 6, but no member was handed 2, 3" in report.render()
+    assert "delivered up to 6, but no member received 2, 3" in report.render()
 
 
 def test_group_gap_before_the_first_record() -> None:
@@ -56,7 +56,7 @@ def test_what_a_former_owner_had_in_hand_is_not_left_out() -> None:
 
     report = handed_over().handed("b", 5, 6).commit("b", 7).report()
     assert report.names == ["group-gap"]
-    assert "a member went from 3 to 5, past 3, 4" in report.render()
+    assert "a member went from 3 to 5 and skipped 3, 4" in report.render()
     assert handed_over().of_member("b", "seek", {KEY: 5}).handed("b", 5, 6).commit("b", 7).names() == []
     assert handed_over().revoked("b").assigned("b", 3).handed("b", 5, 6).names() == []
 

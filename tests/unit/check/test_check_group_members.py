@@ -93,7 +93,7 @@ def test_double_ownership(mark: str) -> None:
     made = owned().revoked("a", f=mark).assigned("b", 2).resume("b", 2).handed("b", 2, 3)
     report = made.handed("a", 3, 4).report()
     assert report.names == ["double-ownership"]
-    assert "a had given the partition up, asked again and was handed 3; b owned it" in report.render()
+    assert "a gave up the partition, polled again and received 3 while b owned it" in report.render()
 
 
 def test_an_owner_that_was_thought_dead_may_read_on() -> None:

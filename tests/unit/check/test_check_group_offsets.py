@@ -37,7 +37,7 @@ def test_commit_lost_shows_in_a_start() -> None:
     made = begun().handed("a", 0, 1, 2, 3).commit("a", 2).commit("a", 4).assigned("b", 2).resume("b", 2)
     report = made.report()
     assert report.names == ["commit-lost"]
-    assert "group g: 2 was said to be committed, but a had 4 acknowledged since" in report.render()
+    assert "group g: committed offset 2 was returned, but a commit of 4 by a was acknowledged later" in report.render()
 
 
 @pytest.mark.parametrize("told", [2, 4])
@@ -243,7 +243,7 @@ def test_the_first_record_lies_elsewhere() -> None:
     assert handed_over().handed("b", 2, 3).names() == ["resumed-elsewhere"]
     report = handed_over().handed("b", 5, 6).report()
     assert report.names == ["resumed-elsewhere"]
-    assert "a member began at 3, was handed 5 and never 3, 4" in report.render()
+    assert "a member started at 3 and received 5, but never 3, 4" in report.render()
 
 
 def test_a_start_may_pass_over_holes_and_what_was_deleted() -> None:

@@ -74,7 +74,7 @@ def test_the_recorder_refuses_to_break_the_rules() -> None:
     process = recorder.new_process("p")
     first = recorder.invoke(process, "p", "send", None)
     pipelined = recorder.invoke(process, "p", "send", None)
-    with pytest.raises(ValueError, match="completes nothing"):
+    with pytest.raises(ValueError, match="not a completion type"):
         recorder.complete(first, "invoke", None)
     recorder.complete(first, "info", None)
     with pytest.raises(ValueError, match="complete"):

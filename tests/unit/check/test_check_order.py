@@ -16,7 +16,7 @@ def test_int_poll_skip() -> None:
     assert read_log().poll((0, "v0"), (1, "v1"), (2, "v2")).names() == []
     report = read_log().poll((0, "v0"), (3, "v3"), (4, "v4")).report()
     assert report.counts == {"int-poll-skip": 1}
-    assert "passed over 2 records, among them 'v1' at offset 1" in report.anomalies[0].detail
+    assert "skipped 2 records, including 'v1' at offset 1" in report.anomalies[0].detail
 
 
 def test_a_skipped_copy_counts_if_the_copy_is_legal() -> None:

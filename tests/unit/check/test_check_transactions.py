@@ -21,7 +21,7 @@ def test_half_of_a_transaction() -> None:
     made = transfer("info").drain((0, "a")).drain(key=OTHER)
     report = made.report()
     assert report.names == ["torn-transaction"]
-    assert "'a' in t-0 of one transaction can be read, 'b' in u-0 cannot" in report.anomalies[0].detail
+    assert "in one transaction, 'a' in t-0 can be read but 'b' in u-0 cannot" in report.anomalies[0].detail
     # Of a committed one each record is owed by itself.
     assert transfer().drain((0, "a")).drain(key=OTHER).names() == ["torn-transaction", "unseen"]
 

@@ -79,7 +79,7 @@ def test_worker_that_dies_is_a_crash_of_its_seed_and_the_others_go_on(worker: li
     assert [seed for seed, report in reports.items() if not report.passed] == [4]
     (problem,) = reports[4].findings
     assert (problem.name, problem.source) == ("crash", "crash")
-    assert "exit code 7" in problem.detail
+    assert "exited with code 7" in problem.detail
     assert "last words of 4" in problem.detail
 
 

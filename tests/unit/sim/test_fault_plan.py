@@ -39,7 +39,7 @@ def test_every_kind_reads_in_one_line_that_names_its_targets() -> None:
 def test_a_plan_describes_itself_and_its_faults() -> None:
     head, *lines = PLAN.describe()
     assert head == "2 faults in 1000 ms on 3 brokers, promised, 2 windows, 1 of them quiet"
-    assert "set the clock of random:2 -70 ms off for 200 ms" in lines[0]
+    assert "skew the clock of random:2 by -70 ms for 200 ms" in lines[0]
     assert "crash leader:orders-0" in lines[1]
 
 
@@ -52,24 +52,24 @@ def test_arguments_that_are_left_out_have_defaults() -> None:
 @pytest.mark.parametrize(
     ("change", "why"),
     [
-        ({"kind": "meteor"}, "no kind of fault 'meteor'"),
-        ({"duration_ms": 0}, "needs a duration"),
-        ({"kind": "clock-jump"}, "takes no duration"),
+        ({"kind": "meteor"}, "unknown fault kind 'meteor'"),
+        ({"duration_ms": 0}, "requires a duration"),
+        ({"kind": "clock-jump"}, "does not take a duration"),
         ({"targets": []}, r"takes 1 target\(s\), not 0"),
-        ({"targets": "all"}, "list of texts"),
-        ({"targets": ["leader:orders"]}, "'leader:orders' is no target"),
-        ({"arguments": {"torn": True}}, "no argument 'torn'"),
+        ({"targets": "all"}, "list of strings"),
+        ({"targets": ["leader:orders"]}, "'leader:orders' is not a valid target"),
+        ({"arguments": {"torn": True}}, "does not take the argument 'torn'"),
         ({"kind": "slow-node", "arguments": {"factor": 1_000}}, "must be from 1 to 100"),
         ({"kind": "slow-node", "arguments": {"factor": "2"}}, "must be a number"),
         ({"kind": "power-loss", "arguments": {"torn": 1}}, "must be true or false"),
         ({"kind": "isolate-one-way", "arguments": {"direction": "up"}}, "must be one of in, out"),
-        ({"kind": "clock-skew", "arguments": {"skew_ms": 1.5}}, "must be a whole number"),
+        ({"kind": "clock-skew", "arguments": {"skew_ms": 1.5}}, "must be an integer"),
         ({"arguments": []}, "must be a JSON object"),
-        ({"at_ms": -1}, "not negative"),
-        ({"at_ms": True}, "at_ms must be a whole number"),
-        ({"at_ms": 5_000}, "beyond the end"),
+        ({"at_ms": -1}, "must not be negative"),
+        ({"at_ms": True}, "at_ms must be an integer"),
+        ({"at_ms": 5_000}, "after the end"),
         ({"colour": "red"}, "unknown keys: colour"),
-        ({"number": 1}, "share the number 1"),
+        ({"number": 1}, "have the same fault number 1"),
     ],
 )
 def test_a_bad_fault_is_refused_with_the_reason(change: dict[str, Any], why: str) -> None:
@@ -82,13 +82,13 @@ def test_a_bad_fault_is_refused_with_the_reason(change: dict[str, Any], why: str
 @pytest.mark.parametrize(
     ("change", "why"),
     [
-        ({"format": "cake"}, "not a plan of faults"),
-        ({"version": 2}, "version 2 of the plan; this is for version 1"),
-        ({"mode": "reckless"}, "none of promised, beyond"),
+        ({"format": "cake"}, "not a fault plan"),
+        ({"version": 2}, "unsupported plan version 2; expected version 1"),
+        ({"mode": "reckless"}, "must be one of promised, beyond"),
         ({"duration_ms": 0}, "above 0"),
-        ({"brokers": "3"}, "brokers must be a whole number"),
+        ({"brokers": "3"}, "brokers must be an integer"),
         ({"faults": {}}, "must be lists"),
-        ({"windows": [[5, 5, False]]}, "a window is"),
+        ({"windows": [[5, 5, False]]}, "a window must be"),
     ],
 )
 def test_a_bad_plan_is_refused_with_the_reason(change: dict[str, Any], why: str) -> None:
@@ -112,4 +112,4 @@ def test_every_kind_has_a_spec_whose_defaults_it_accepts() -> None:
 def test_an_argument_knows_its_bounds() -> None:
     assert ArgumentSpec(5, 1, 10).problem(10) is None
     assert ArgumentSpec(5, 1, 10).problem(11) == "must be from 1 to 10"
-    assert ArgumentSpec(5, 1, 10).problem(True) == "must be a whole number"
+    assert ArgumentSpec(5, 1, 10).problem(True) == "must be an integer"

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 ANOMALIES: Final[Mapping[str, str]] = MappingProxyType(
-    {"kafka-protocol": "a broker answers in another order than it was asked, unreadably, or with an unknown error"}
+    {"kafka-protocol": "a broker sends a response out of order, in an unreadable form, or with an unknown error code"}
 )
 
 
@@ -48,4 +48,4 @@ class KafkaActor(Actor):
         Raises:
             LogClusterError: go on with new ones.
         """
-        raise AssertionError(f"{type(self).__name__} does nothing: {cluster} {process}")
+        raise AssertionError(f"{type(self).__name__} does not implement its work: {cluster} {process}")

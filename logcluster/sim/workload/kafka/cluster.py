@@ -122,7 +122,7 @@ class Cluster:
         """
         endpoint = self._brokers.get(broker_id)
         if endpoint is None:
-            raise ConnectionEnded(f"nobody has said where broker {broker_id} is")
+            raise ConnectionEnded(f"the address of broker {broker_id} is unknown")
         return await self.connection(endpoint, purpose)
 
     async def any_broker(self) -> KafkaConnection:

@@ -33,7 +33,7 @@ class Refused(LogClusterError):
 
     def __init__(self, error_code: int, about: str) -> None:
         kind = _KIND_OF(error_code)
-        super().__init__(f"{kind.__name__} ({error_code}) about {about}")
+        super().__init__(f"{kind.__name__} ({error_code}) for {about}")
         self.error_code = error_code
         self.retriable = bool(kind.retriable)  # type: ignore[misc]  # a fact of the answer, not of the class
 
@@ -118,7 +118,7 @@ class KafkaConnection(LaneProtocol):
         while len(received) >= _SIZE.size and not self.is_over:
             size_bytes = _SIZE.unpack_from(received)[0]
             if size_bytes < _SIZE.size:
-                self._fault(f"an answer of {size_bytes} bytes")
+                self._fault(f"a response has the invalid size of {size_bytes} bytes")
                 return
             if len(received) < _SIZE.size + size_bytes:
                 return
@@ -130,7 +130,7 @@ class KafkaConnection(LaneProtocol):
         correlation_id = _SIZE.unpack_from(frame)[0]
         if not self._open or self._open[0].correlation_id != correlation_id:
             waiting = [one.correlation_id for one in self._open]
-            self._fault(f"answer {correlation_id} came while {waiting} were open")
+            self._fault(f"response {correlation_id} arrived while requests {waiting} were pending")
             return
         first = self._open.popleft()
         first.timer.cancel()

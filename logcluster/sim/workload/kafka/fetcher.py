@@ -142,7 +142,7 @@ class Fetcher:
                 return []
             raise error
         if part.diverging_epoch is not None and part.diverging_epoch.end_offset >= 0:
-            raise Refused(OFFSET_OUT_OF_RANGE, f"{topic}-{part.partition_index}, whose log was cut")
+            raise Refused(OFFSET_OUT_OF_RANGE, f"{topic}-{part.partition_index}, whose log was truncated")
         aborted = part.aborted_transactions or [] if self._isolation else []
         batches = _batches(bytes(part.records or b""), [(one.first_offset, one.producer_id) for one in aborted])
         records: list[ConsumerRecord] = []

@@ -55,5 +55,5 @@ class Generations:
             known = self._readers.setdefault((generation, partition), reader)
             if known != reader:
                 where = f"{self._group}: {partition[0]}-{partition[1]}"
-                detail = f"{where}: {known} and {reader} read it in generation {generation}"
+                detail = f"{where}: {known} and {reader} both read the partition in generation {generation}"
                 self._ledger.find("double-ownership", detail, "history")

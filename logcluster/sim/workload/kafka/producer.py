@@ -215,9 +215,9 @@ class _Line:
         now_ms = self._producer.cluster.process.clock.monotonic_ms()
         while self.batches and now_ms >= self.batches[0].deadline_ms and self._producer.failure is None:
             if self.batches[0].sequence >= 0:
-                self._producer.end(InDoubt("the delivery timeout is over"))
+                self._producer.end(InDoubt("the delivery timeout expired"))
             else:
-                self.batches.popleft().failed(NotWritten("the delivery timeout is over"))
+                self.batches.popleft().failed(NotWritten("the delivery timeout expired"))
 
     async def _stream(self, connection: KafkaConnection, place: Place) -> None:
         """Keep requests on their way until one fails, or nothing is left; then all have come back."""

@@ -73,7 +73,7 @@ def test_a_failure_in_the_block_brings_the_code_back() -> None:
 
 @pytest.mark.parametrize("fragment", ["value - value", "value"], ids=["absent", "twice"])
 def test_a_fragment_must_stand_there_once(fragment: str) -> None:
-    with pytest.raises(AblationDoesNotFit, match="times instead of once"), Patch(Edit(double, fragment, "0"))():
+    with pytest.raises(AblationDoesNotFit, match="the fragment once"), Patch(Edit(double, fragment, "0"))():
         pass
     assert double(2) == 4
 
@@ -92,7 +92,7 @@ def test_what_does_not_compile_is_refused() -> None:
 
 def test_a_function_is_not_edited_twice_at_a_time() -> None:
     with Patch(Edit(double, "value + value", "1"))():
-        with pytest.raises(AblationDoesNotFit, match="edited already"), Patch(Edit(double, "value", "2"))():
+        with pytest.raises(AblationDoesNotFit, match="already edited"), Patch(Edit(double, "value", "2"))():
             pass
         assert double(5) == 1
     assert double(5) == 10
@@ -111,7 +111,7 @@ def test_what_is_no_function_or_has_no_source_is_refused() -> None:
 
 
 def test_enclosed_names_cannot_be_lost() -> None:
-    with pytest.raises(AblationDoesNotFit, match="encloses"), Patch(Edit(Counter.outer, "super()", "self"))():
+    with pytest.raises(AblationDoesNotFit, match="closure"), Patch(Edit(Counter.outer, "super()", "self"))():
         pass
     with Patch(Edit(Counter.outer, "* 0 + 1", "* 0 + 2"))():
         assert Counter().outer() == 2
