@@ -1,16 +1,15 @@
-"""The deterministic simulator: whole nodes and real clients on virtual time, all from one seed
-(docs/development/testing.md).
+"""The deterministic simulator: runs whole nodes and real clients in virtual time from one seed.
 
-Begin with `run`, one run from its seed to its verdict.
+See docs/development/testing.md. Start reading at `run`, which takes one run from its seed to its verdict.
 
     event_loop, process, clock    virtual time; processes that are killed without running any cleanup
-    disk, stores, loopback        disks that forget what was not synced; links that are slow, cut and reset
-    simulated_node, world         machines with nodes of the product on them, and all of these together
-    workload                      what clients do, and what they write into the history
-    faults                        what goes wrong, within the promises
-    invariants                    what must hold in the nodes after every event
-    scenarios, regressions        scripted bugs of other systems; seeds that failed once
-    ablations                     safeguards that can be taken away, to see that their loss is noticed
-    campaign, worker, report      many seeds on many processors; `shrink` makes the plan of a failure small
-    cores                         the decisions of Raft and replication alone
+    disk, stores, loopback        disks that lose unsynced data; links that are slow, cut or reset
+    simulated_node, world         machines that run production nodes, and the whole cluster
+    workload                      the clients, and the history that they record
+    faults                        injected failures, within the limits of the guarantees
+    invariants                    conditions that must hold in the nodes after every event
+    scenarios, regressions        scripted bugs of other systems; seeds that once failed
+    ablations                     safeguards that can be disabled, to prove that their absence is detected
+    campaign, worker, report      many seeds on many CPUs; `shrink` minimizes the fault plan of a failure
+    cores                         simulators of only Raft and only replication
 """

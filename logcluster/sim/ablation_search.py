@@ -1,9 +1,9 @@
-"""The search that proves a safeguard needed: take it away, and run seeds until the expected finding turns up.
+"""Proves that a safeguard is needed: disables it and runs seeds until an expected finding appears.
 
-An ablation is caught by the first seed, counted from the first one tried, with a finding that its catalogue expects;
-anything else it provokes is counted apart. Workers finish in any order, so a catch counts only when all smaller seeds
-have ended: the number of seeds needed is the same for any number of workers. Source: the ablation tests of simloop,
-and etcd's scripts that find its old bugs again.
+An ablation is caught by the lowest seed that produces one of its expected findings. Other findings are counted
+separately. Workers finish in any order, so a catch counts only when all lower seeds have finished. The number of seeds
+needed is therefore independent of the number of workers. Sources: simloop's ablation tests, and etcd's scripts that
+reproduce its old bugs.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from logcluster.sim.report import CLUSTER_KIND
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """An ablation to be caught: its name, the safeguard it takes away, and findings any of which proves it missing."""
+    """An ablation to catch: its name, the safeguard that it disables, and the findings that count as a catch."""
 
     name: str
     safeguard: str
@@ -30,7 +30,7 @@ class Target:
 
 @dataclass(slots=True)
 class Search:
-    """How far the search for one ablation is."""
+    """The progress of the search for one ablation."""
 
     target: Target
     next_seed: int
@@ -94,7 +94,7 @@ class Search:
 
 
 class AblationSearch:
-    """The searches for several ablations as one source of jobs, first things first."""
+    """A job source that runs the searches for several ablations in order."""
 
     def __init__(self, targets: Sequence[Target], *, seeds_first: int, seeds_max: int) -> None:
         self.searches = [Search(target, seeds_first, seeds_first + seeds_max, seeds_first) for target in targets]

@@ -1,9 +1,9 @@
-"""Many runs on several processors: worker processes, jobs, and what becomes of a worker that dies or hangs.
+"""Runs many jobs in worker processes, and handles workers that crash or hang.
 
-Invariants: every job that was handed out comes back as exactly one `Outcome`, also when its worker crashed or stood
-still (`trouble` says so), unless the campaign is interrupted; no worker outlives the pool; a worker is replaced after
-`jobs_per_worker` jobs, so that what a run leaks stays bounded. Which worker runs a job, and after which other jobs,
-must not change its result: a run depends on its seed alone. Nothing in here is simulated; it runs on the machine.
+Invariants: unless the campaign is interrupted, every dispatched job produces exactly one `Outcome`, even if its worker
+crashed or hung (see `trouble`). No worker outlives the pool. A worker is replaced after `jobs_per_worker` jobs, which
+bounds what runs can leak. A result depends only on the seed, not on the worker or on the jobs that ran before. Nothing
+in this module is simulated.
 """
 
 from __future__ import annotations
@@ -40,23 +40,23 @@ STDERR_TAIL_LINES: Final = 40
 
 
 class CampaignFailed(LogClusterError):
-    """The workers cannot start: nothing was learned about any seed."""
+    """The workers could not start, so no seed was tested."""
 
     definite = True
 
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """One run to do.
+    """A run for a worker to execute.
 
     Args:
-        kind: "cluster", "raft", "replication" or "scenario"; says which function of the worker runs it.
-        seed: 0 for a scenario.
-        name: of the scenario.
-        options: keyword arguments of `run.RunOptions` besides seed and plan.
-        plan: JSON of the plan; None derives it from the seed.
-        with_timeline: also when the run passes.
-        history_directory: where the history of a failure is written; None: nowhere.
+        kind: "cluster", "raft", "replication" or "scenario". It selects the worker's function.
+        seed: the seed; 0 for a scenario.
+        name: the name of the scenario.
+        options: keyword arguments of `run.RunOptions` other than seed and plan.
+        plan: the plan as JSON, or None to derive it from the seed.
+        with_timeline: keep the timeline even if the run passes.
+        history_directory: where to write the history of a failure, or None to discard it.
     """
 
     kind: str = CLUSTER_KIND
@@ -70,7 +70,7 @@ class Job:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """A job's end: `value` is the worker's answer; without one, `trouble` says what happened."""
+    """The result of a job. `value` is the worker's response; if there is none, `trouble` explains why."""
 
     job: Job
     value: Mapping[str, Any] | None
@@ -87,7 +87,7 @@ class Outcome:
 
 
 class JobSource(Protocol):
-    """Gives jobs as long as more are wanted, which may depend on outcomes."""
+    """Supplies jobs for as long as more are needed, which may depend on earlier outcomes."""
 
     def next_job(self) -> Job | None:
         """The next one; None when there is none now. Asked again after each outcome."""
@@ -99,10 +99,10 @@ class JobSource(Protocol):
 
 
 class JobList:
-    """A source of given jobs; stops handing out after the first bad outcome unless it is to keep going.
+    """A job source for a fixed list. It stops after the first bad outcome unless configured to keep going.
 
     Args:
-        is_bad: whether an outcome is a reason to stop.
+        is_bad: returns whether an outcome is a reason to stop.
         on_each: called with every outcome.
     """
 
@@ -139,13 +139,13 @@ def worker_command() -> list[str]:
 
 
 class WorkerPool:
-    """Runs jobs in up to `workers` processes; a context manager, which ends them all.
+    """Runs jobs in up to `workers` processes. Leaving the context manager stops all of them.
 
     Args:
-        wall_ms_max: bound of a job's wall time; longer is a hang.
-        jobs_per_worker: after how many a worker is replaced.
-        from_sources: whether workers run the sources even of a compiled build. Ablations change functions while they
-            run, and compiled ones cannot be changed.
+        wall_ms_max: the wall time limit of a job. A job that exceeds it counts as hung.
+        jobs_per_worker: the number of jobs after which a worker is replaced.
+        from_sources: whether workers run the Python sources even in a compiled build. Ablations need this, because
+            compiled functions cannot be edited.
     """
 
     def __init__(
@@ -265,7 +265,7 @@ class WorkerPool:
 
 
 class _Worker:
-    """One process. `answers` becomes readable when it says something or ends."""
+    """A worker process. `answers` becomes readable when it writes a response or exits."""
 
     _ids: Iterator[int] = itertools.count(1)
 

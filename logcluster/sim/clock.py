@@ -1,4 +1,4 @@
-"""The clocks of simulated processes: a wall clock that may be wrong in any way, and the loop's own for waiting."""
+"""The clocks of simulated processes: a wall clock that may be arbitrarily wrong, and the loop's clock for waits."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ EPOCH_MS: Final = 1_800_000_000_000
 
 
 class SimulatedClock:
-    """One process's clock: implements `runtime.clock.Clock`.
+    """The clock of one process. Implements `runtime.clock.Clock`.
 
-    Changing `skew_ms` is a jump; `drift` is how much too fast the wall clock runs, 0.1 for ten percent. Both change
-    what is read, never how long a wait takes, as with a real machine's two clocks.
+    Changing `skew_ms` makes the wall clock jump. `drift` is how much too fast it runs: 0.1 means ten percent. As on a
+    real machine, both affect only the wall time, never the duration of a wait.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:

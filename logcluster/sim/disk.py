@@ -1,11 +1,11 @@
-"""A simulated disk behind the `Filesystem` port: forgets what was not synced, tears, fails, fills up, rots.
+"""A simulated disk behind the `Filesystem` port, with lost and torn writes, errors, limited space and corruption.
 
-Every file has durable bytes and volatile bytes, and the list of operations between the two; every directory has
-durable names and volatile names. `crash(power_loss=True)` keeps a seeded subset of a file's unsynced operations,
-some of them torn (of a write any sectors may be missing, which read as zeros where the file grew), and a seeded prefix
-of a directory's unsynced renames, so that a caller
-survives only if it relies on nothing but what `storage.filesystem` promises. A failed sync drops what it should have
-made durable, as Linux does, so that a caller who retries is caught.
+Every file has durable bytes, volatile bytes, and the list of operations between the two. Every directory has durable
+and volatile names. `crash(power_loss=True)` keeps a seeded subset of a file's unsynced operations and a seeded prefix
+of a directory's unsynced renames. Some kept writes are torn: any of their sectors may be missing, and read as zeros
+where the file grew. A caller therefore survives only if it relies on nothing beyond what `storage.filesystem`
+guarantees. As on Linux, a failed sync drops the data that it should have made durable, which exposes callers that
+retry.
 """
 
 from __future__ import annotations
@@ -155,7 +155,7 @@ class _Fault:
 
 
 class SimulatedFile:
-    """A handle on a simulated file; dead after a crash of its disk."""
+    """A handle to a simulated file. A crash of the disk invalidates it."""
 
     __slots__ = ("_disk", "_incarnation", "_node", "_open", "path")
 
@@ -217,7 +217,7 @@ class SimulatedFile:
 
 
 class SimulatedLock:
-    """A lock that a crash of the disk's node releases."""
+    """A file lock that is released when the disk's node crashes."""
 
     __slots__ = ("_disk", "_path")
 
@@ -232,7 +232,7 @@ class SimulatedLock:
 
 @dataclass(slots=True)
 class DiskCounters:
-    """How often each operation was asked for."""
+    """The number of calls of each disk operation."""
 
     counts: dict[str, int] = field(default_factory=dict)
 
@@ -241,14 +241,14 @@ class DiskCounters:
 
 
 class SimulatedDisk:
-    """The disk of one simulated node; outlives the node's crashes.
+    """The disk of one simulated node. It survives the node's crashes.
 
     Args:
-        capacity_bytes: beyond this, writes fail with ENOSPC; None for no bound.
+        capacity_bytes: the size beyond which writes fail with ENOSPC, or None for no limit.
 
     Attributes:
         now_ms: the wall clock of the machine.
-        tear_probability: of each unsynced write that a power loss keeps, that only a part of it is kept.
+        tear_probability: the probability that an unsynced write which survives a power loss is only partly kept.
     """
 
     def __init__(self, *, capacity_bytes: int | None = None) -> None:

@@ -1,8 +1,8 @@
-"""Calls about transactions and schedules that arrive once more, later, when the world has gone on.
+"""Late duplicates (echoes) of transaction and schedule requests.
 
-A network may hold a request back, a broker may stand still with it in its hands, and the client has long asked again.
-What comes then must meet its own transaction, or nothing (KIP-890). Here every call can be kept as it was sent, and be
-sent again from a place of its own.
+A network or a stalled broker may delay a request until long after the client has retried. The late request must affect
+its own transaction or nothing (KIP-890). This module records calls as they were sent, and can resend them from a
+separate process.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ ABOUT_SCHEDULES: Final = frozenset({"ScheduleRecords", "CancelSchedules"})
 
 @dataclass(frozen=True, slots=True)
 class HeardCall:
-    """A unary call on its way."""
+    """A recorded unary call."""
 
     endpoint: Endpoint
     path: str
@@ -59,10 +59,10 @@ class HeardCall:
 
 
 class Echoes:
-    """What was heard, and the way to say it again.
+    """Records calls and resends them.
 
     Args:
-        on_call: told of every call about a transaction or a schedule.
+        on_call: called with every transaction or schedule call.
     """
 
     def __init__(self, on_call: Callable[[HeardCall], None] | None = None) -> None:

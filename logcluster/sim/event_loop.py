@@ -1,13 +1,13 @@
-"""An asyncio event loop on virtual time whose schedule is drawn from one seed.
+"""An asyncio event loop on virtual time whose scheduling is drawn from one seed.
 
-Every callback belongs to a simulated process, recognised by a context variable that tasks and callbacks inherit. The
-callbacks of one process run first in, first out, a turn at a time, as asyncio promises; which process has the next
-turn is drawn. Time stands still while anybody is ready and then jumps to the next timer; nothing ready and no timer
-is a deadlock, and an error. Code runs in no time, unless somebody says with `work` how long it takes. A killed process
-is one whose callbacks are thrown away: no cleanup code of it ever runs.
+Every callback belongs to a simulated process, identified by a context variable that tasks and callbacks inherit. The
+callbacks of one process run in FIFO order, one turn at a time, as asyncio guarantees. The process that runs the next
+turn is chosen at random. Time stands still while any process is ready, and then jumps to the next timer. If nothing is
+ready and no timer is set, the loop raises a deadlock error. Code takes no time unless it declares a duration with
+`work`. Killing a process discards its callbacks, so none of its cleanup code runs.
 
-What would leave the simulated world (threads, sockets, signals, subprocesses) raises. The running hash of all turns
-and of what `note` is told is the identity of a run: the same seed gives the same hash, whatever PYTHONHASHSEED says.
+Operations that would leave the simulation (threads, sockets, signals, subprocesses) raise an error. A running hash of
+all turns and of the data passed to `note` identifies the run. The same seed gives the same hash for any PYTHONHASHSEED.
 """
 
 from __future__ import annotations
@@ -34,27 +34,27 @@ _TURN: Final = struct.Struct("<dII")
 
 
 class SimulationError(Exception):
-    """The simulation itself cannot go on; never an error of the code under test that it could handle."""
+    """The simulation cannot continue. The code under test is never expected to handle this error."""
 
 
 class SimulationDeadlock(SimulationError):
-    """Nothing is ready and no timer is set: everybody waits for everybody."""
+    """No callback is ready and no timer is set."""
 
 
 class SimulationTimeUp(SimulationError):
-    """The virtual time of a run is used up."""
+    """The run has reached its virtual time limit."""
 
 
 class SimulationFence(SimulationError):
-    """Code tried to leave the simulated world."""
+    """Code tried to use a facility outside the simulation."""
 
 
 class Schedulable:
-    """What the loop knows of a process: its ready callbacks, and whether they may run.
+    """The loop's view of a process: its ready callbacks, and whether they may run.
 
     Args:
-        number: position in the world's list of processes; part of the trace.
-        slowness: from 1; each turn of a slow process comes `(slowness - 1)` milliseconds late.
+        number: the index in the world's list of processes. It is part of the trace.
+        slowness: at least 1. Each turn of the process is delayed by `(slowness - 1)` milliseconds.
     """
 
     def __init__(self, name: str, number: int) -> None:
@@ -79,11 +79,11 @@ CURRENT_PROCESS: ContextVar[Schedulable] = ContextVar("CURRENT_PROCESS")
 
 
 class SimulatedEventLoop(base_events.BaseEventLoop):
-    """The loop of one simulated world.
+    """The event loop of one simulated world.
 
     Args:
-        rng: decides whose turn it is.
-        on_event: called with the process after each of its callbacks; may raise to end the run.
+        rng: chooses the process that runs next.
+        on_event: called with the process after each of its callbacks. It may raise to stop the run.
     """
 
     def __init__(self, rng: random.Random) -> None:

@@ -1,4 +1,4 @@
-"""What a simulated run found wrong: one value for invariants, history checks, liveness bounds and crashes."""
+"""The findings of a simulated run: one type for invariants, history checks, liveness limits and crashes."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ Source = Literal["invariant", "history", "liveness", "crash"]
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One thing that must never happen, and did.
+    """A violation detected in a run.
 
     Args:
-        name: which rule, with dashes; of an invariant, a key of `sim.invariants.INVARIANTS`.
-        detail: who, where, which offsets; one line.
-        at_ms: virtual milliseconds since the run began.
-        source: which kind of check noticed.
+        name: the rule, in kebab case. For an invariant, a key of `sim.invariants.INVARIANTS`.
+        detail: one line with the node, partition and offsets involved.
+        at_ms: virtual milliseconds since the start of the run.
+        source: the kind of check that detected it.
     """
 
     name: str

@@ -1,6 +1,6 @@
-"""Keeps what simulated nodes log, with virtual times, instead of writing it anywhere.
+"""Keeps the log output of simulated nodes in memory, with virtual timestamps.
 
-Events and plain messages lead here alike. Only while `captured` is entered.
+Both events and plain messages are captured, but only inside the `captured` context manager.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ LINES_MAX: Final = 2_000
 
 
 class LogCapture:
-    """The last lines of all nodes and clients of a world."""
+    """The most recent log lines of all nodes and clients of a world."""
 
     def __init__(self, world: World) -> None:
         self._world = world

@@ -1,16 +1,16 @@
-"""The loopback transport: the lane's own frames and state machines over links in memory.
+"""The loopback transport: the lane's real frames and state machines over in-memory links.
 
-A `LoopbackNetwork` holds the links of one simulated world. Each node takes a view of it, `network.node(name)`, and
-hands that to its `LaneServer`, `LaneChannel` and `ChannelPool` as their network. Bytes are really encoded, cut into
-segments, delayed and decoded; the order within a connection is kept, as TCP keeps it. Links are directed:
-what `a` sends to `b` may be delayed, held back (`cut`) or reset independently of the other way. Everything
-runs on the running loop's clock, so a virtual loop replays a world exactly.
+A `LoopbackNetwork` holds the links of one simulated world. Each node passes its view, `network.node(name)`, to its
+`LaneServer`, `LaneChannel` and `ChannelPool`. Bytes are encoded, split into segments, delayed and decoded. As in TCP,
+order is preserved within a connection. Links are directed: traffic from `a` to `b` can be delayed, blocked (`cut`) or
+reset independently of the other direction. Everything uses the running loop's clock, so a virtual loop replays a world
+exactly.
 
-A cut holds bytes back rather than dropping them: TCP sends again until it gives up, and here the lane's keepalive
-is what gives up. Connecting over a cut hangs until the caller's timeout.
+A cut holds bytes back instead of dropping them, because TCP retransmits until it times out. Here the lane's keepalive
+provides that timeout. A connection attempt across a cut hangs until the caller's timeout.
 
-What travels belongs to nobody, as in a kernel: segments of a paused sender still arrive. What a protocol is told runs
-in the context that its node listened or connected in, so that a simulated loop knows whose work it is.
+As in a kernel, data in flight belongs to no process, so segments from a paused sender still arrive. Protocol callbacks
+run in the context in which their node listened or connected, so a simulated loop can attribute them to a process.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ HIGH_WATER_SIZE_BYTES_DEFAULT: Final = 64 * 1024
 
 @dataclass(slots=True)
 class Link:
-    """One direction between two nodes. Change the fields while the world runs."""
+    """One direction between two nodes. Its fields may be changed while the world runs."""
 
     delay_ms_min: float = 0
     delay_ms_max: float = 0
@@ -177,7 +177,7 @@ class LoopbackNetwork:
 
 
 class LoopbackNode:
-    """One node's network: implements `LaneNetwork`. TLS contexts are accepted and play no part."""
+    """One node's view of the network. Implements `LaneNetwork`; TLS contexts are accepted and ignored."""
 
     def __init__(self, network: LoopbackNetwork, name: str) -> None:
         self.network = network
@@ -213,10 +213,10 @@ class _LoopbackListener:
 
 
 class LoopbackTransport(asyncio.Transport):
-    """One end of a connection in memory.
+    """One end of an in-memory connection.
 
-    `_unsent` is what the writer has written and the link has not taken, the counterpart of a socket buffer;
-    its size drives `pause_writing`. A segment leaves when the reader has taken the one before.
+    `_unsent` corresponds to a socket buffer: it holds written data that the link has not taken yet, and its size drives
+    `pause_writing`. A segment is sent when the reader has consumed the previous one.
     """
 
     def __init__(

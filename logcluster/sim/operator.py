@@ -1,8 +1,8 @@
-"""The person who looks after a simulated cluster: replaces voters that came back with an empty disk, by the command.
+"""The simulated operator, which uses the admin API to replace voters that restarted with an empty disk.
 
-As long as a majority of voters has its disks, one that lost its own is let in again, whatever else goes wrong
-meanwhile; so runs of whole clusters also change voters while leaders fall. It takes a process of its own, made
-only when a disk is lost, so that all other runs are as they were.
+While a majority of the voters have their disks, a voter that lost its disk is added again regardless of other faults.
+Whole-cluster runs therefore also change voters during leader failures. The operator's process is created only when a
+disk is lost, so it does not affect other runs.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ LOOK_AGAIN_MS: Final = 300
 
 
 class Operator:
-    """See the top of the file; `disk_lost` is called for every disk that was replaced by an empty one."""
+    """Replaces voters that lost their disk. `disk_lost` is called for every disk replaced by an empty one."""
 
     def __init__(self, world: World) -> None:
         self._world = world

@@ -1,7 +1,7 @@
-"""Counts what brokers and controllers do for partitions, where it is done: see `record_work`.
+"""Counts the per-partition work of brokers and controllers where it happens; see `record_work`.
 
-While the block runs, the places are wrapped through which every partition goes when metadata change: its record is
-written, read and applied, and a broker takes its role.
+Within the block, the functions that handle each partition during a metadata change are wrapped: writing, reading and
+applying its record, and assuming its role on a broker.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""A simulated operating-system process: a node's incarnation or a client, killed and paused from outside.
+"""A simulated operating system process (a node's incarnation or a client) that can be killed and paused.
 
-Owns the context that marks its callbacks, its view of the network and its clock.
+It owns the context that identifies its callbacks, its view of the network, and its clock.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ Result = TypeVar("Result")
 
 
 class Process(Schedulable):
-    """One process; made by `World`.
+    """A simulated process, created by `World`.
 
     Args:
-        host: its name on the network; a restarted node has the same one.
-        clock: the machine's; by default one of its own.
+        host: its name on the network. A restarted node keeps the name.
+        clock: the machine's clock. By default the process has its own.
     """
 
     def __init__(

@@ -1,9 +1,8 @@
-"""Counts the record work of brokers where it is done, because simulated time does not pass while code runs.
+"""Counts the record work of brokers where it happens, because simulated time does not advance while code runs.
 
-Not what is reported to `runtime.loop_budget`: work that nobody reports is what starves an event loop. While the block
-runs, the places through which every record of a client goes, in or out, are wrapped: reading, decompressing, packing
-and unpacking. Left out are the parsing of requests, headers of batches, checksums, and what coordinators read of their
-own logs.
+It does not rely on what is reported to `runtime.loop_budget`, because unreported work is what starves an event loop.
+Within the block, the functions that handle each incoming or outgoing client record are wrapped: reading, decompressing,
+packing and unpacking. Request parsing, batch headers, checksums, and coordinators' reads of their logs are not counted.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Results as data: one seed's run as JSON and back, and the summary of many.
+"""Converts the result of a run to and from JSON, and summarizes many results.
 
-A run happens in a worker process, its result is wanted in another; so a result becomes plain JSON in the worker and a
-`SeedReport` here. This file reads results by attribute only and imports neither the world nor the node, so that the
-command line can count failures without loading a broker. Times are milliseconds, virtual ones since the world began.
+A run executes in a worker process, so its result is serialized there and becomes a `SeedReport` in the parent. This
+module accesses results only by attribute and imports neither the world nor the node, so the command line can count
+failures without loading a broker. Times are in milliseconds; virtual times count from the start of the world.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ REPLAY_FORMAT: Final = "logcluster-sim-replay-1"
 
 @dataclass(frozen=True, slots=True)
 class FoundProblem:
-    """One finding; `at_ms` is None when it belongs to no moment."""
+    """A finding in a report. `at_ms` is None if it has no specific time."""
 
     name: str
     detail: str
@@ -37,7 +37,7 @@ class FoundProblem:
 
 @dataclass(frozen=True, slots=True)
 class TimelineLine:
-    """One entry of the timeline, its facts as JSON values."""
+    """A timeline entry with its facts as JSON values."""
 
     at_ms: int
     kind: str
@@ -46,17 +46,17 @@ class TimelineLine:
 
 @dataclass(frozen=True, slots=True)
 class SeedReport:
-    """What one seed gave. Empty findings: it passed.
+    """The result of one seed. The run passed if `findings` is empty.
 
     Args:
-        options: keyword arguments of the run besides seed and plan.
-        derived: what was drawn from the seed, a line each, for people.
-        trace_hash: None when the run did not get far enough to have one.
-        plan: JSON of the plan of faults; None when the run has none or broke.
-        plan_lines: the plan for people, a fault a line.
-        timeline: empty unless the run failed or a timeline was asked for.
-        log: last lines that nodes and clients logged; empty when the timeline is.
-        history_file: where the history of the clients was written; None when it was not.
+        options: keyword arguments of the run other than seed and plan.
+        derived: readable lines that describe what was drawn from the seed.
+        trace_hash: None if the run did not get far enough to have one.
+        plan: the fault plan as JSON, or None if the run has none or crashed.
+        plan_lines: the plan as text, one fault per line.
+        timeline: empty unless the run failed or a timeline was requested.
+        log: the last lines that nodes and clients logged. Empty if the timeline is empty.
+        history_file: where the client history was written, or None.
     """
 
     kind: str
@@ -198,12 +198,12 @@ def jsonable(value: Any) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """Many seeds in figures.
+    """Aggregate figures for many seeds.
 
     Args:
-        elapsed_ms: wall time of the whole campaign; `wall_ms` is the sum over its seeds, so of all workers.
-        findings: seeds by name of the finding.
-        statistics: numbers summed over the seeds, also within maps (`faults`, `failpoints`).
+        elapsed_ms: the wall time of the whole campaign. `wall_ms` is the sum over all seeds and workers.
+        findings: the seeds that produced each finding, by name.
+        statistics: numbers summed over the seeds, including those in nested maps (`faults`, `failpoints`).
     """
 
     seeds_asked: int
@@ -312,7 +312,7 @@ def replay_document(report: SeedReport) -> dict[str, Any]:
 
 @dataclass(frozen=True, slots=True)
 class Replay:
-    """A run to repeat, and what it gave when it was written."""
+    """A run to repeat, and its result at the time the replay file was written."""
 
     kind: str
     seed: int

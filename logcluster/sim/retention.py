@@ -1,7 +1,7 @@
-"""What retention owes at the end of a run: nobody writes any more, so topics with a short `retention.ms` become empty.
+"""Checks retention at the end of a run: with no more writes, topics with a short `retention.ms` must become empty.
 
-It is asked of the logs as they are, not of the rules by which segments age. A record that some client stamped wrongly
-must not keep them; a file that was written while its node's clock was ahead may.
+The check inspects the logs themselves and does not reuse the rules by which segments age. A record with a wrong client
+timestamp must not prevent deletion. A file that was written while its node's clock was ahead may.
 """
 
 from __future__ import annotations

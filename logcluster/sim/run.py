@@ -1,11 +1,11 @@
-"""One run: everything of it drawn from a seed, from the cluster's settings to the verdict.
+"""Executes one run, in which everything from the cluster's settings to the faults is drawn from a seed.
 
-    start        brokers and topics
-    safety       clients at work while the plan's faults strike; invariants after every event
-    liveness     everything healed: every partition takes writes, all replicas come into sync, within a bound
-    rest         replicas are compared byte for byte, fresh clients read everything, the history is judged
+    start        start the brokers and create the topics
+    safety       clients work while the plan's faults are injected; invariants are checked after every event
+    liveness     all faults are undone; within a time limit, every partition accepts writes and all replicas are in sync
+    rest         replicas are compared byte for byte, new clients read everything, and the history is checked
 
-The shape is TigerBeetle's. A run ends at the first broken invariant; an empty list of findings is a pass.
+The phases follow TigerBeetle's simulator. A run stops at the first violated invariant. It passes if it has no findings.
 """
 
 from __future__ import annotations
@@ -84,17 +84,16 @@ PARTS: Final[tuple[Part, ...]] = get_args(Part)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunOptions:
-    """What a run is asked for.
+    """The options of a run.
 
     Args:
-        plan: of faults; None draws one from the seed.
-        ablation: name of a safeguard that is off, a key of `ablations.ABLATIONS`.
-        mode: "promised" injects what the design survives; "beyond" more, and then demands only that nothing wrong
-            is served.
-        duration_ms: of the safety phase, in virtual time.
-        brokers: nodes of the cluster.
-        transactions, schedules, queues, kafka: part of the workload in any case, and not only where the seed draws
-            them.
+        plan: the fault plan, or None to draw one from the seed.
+        ablation: the safeguard to disable, as a key of `ablations.ABLATIONS`.
+        mode: "promised" injects only faults that the design must survive. "beyond" injects more, and then requires
+            only that no wrong data is served.
+        duration_ms: the length of the safety phase, in virtual time.
+        brokers: the number of nodes in the cluster.
+        transactions, schedules, queues, kafka: include this part of the workload even if the seed does not draw it.
     """
 
     seed: int
@@ -111,15 +110,15 @@ class RunOptions:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunResult:
-    """What a run gave; the same for the same options, except `wall_ms`.
+    """The result of a run. Except for `wall_ms`, the same options always give the same result.
 
     Args:
-        findings: what was wrong, in the order it was noticed; empty is a pass.
+        findings: the violations in the order detected. Empty if the run passed.
         trace_hash: SHA-256 of every turn, delivery and fault.
-        plan: what was injected, drawn or given.
-        derived: what was drawn from the seed besides the plan, a line each.
-        history: of the clients.
-        log: last lines that nodes and clients logged.
+        plan: the injected faults, whether drawn or given.
+        derived: lines that describe what else was drawn from the seed.
+        history: the client history.
+        log: the last lines that nodes and clients logged.
     """
 
     seed: int
@@ -142,12 +141,12 @@ class RunResult:
 
 
 class _Broken(SimulationError):
-    """An invariant is broken, so there is no point in going on."""
+    """Stops a run because an invariant was violated."""
 
 
 @dataclass(slots=True)
 class _Parts:
-    """What stands for the time of a run."""
+    """The components that exist for the duration of a run."""
 
     world: World
     plan: Plan

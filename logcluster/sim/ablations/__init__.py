@@ -1,14 +1,15 @@
-"""Ablations: every safeguard can be switched off, by the simulator only, to prove that its loss is found.
+"""Ablations: the simulator disables one safeguard at a time to prove that its absence is detected.
 
-A simulator that finds nothing may be blind. So for each safeguard there is an ablation here, and running seeds with it
-must find the anomaly that the safeguard prevents; another one does not count. `ABLATIONS` is the catalogue, one file
-per area; `editing` does the switching, `profiles` draws faults for the hunt; nothing in the product knows of it. Where
-the loss cannot be seen, because another safeguard covers for it or no client provokes it, `DORMANT` says so.
+A simulator that finds nothing may be unable to detect anything. Each safeguard therefore has an ablation, and runs with
+that ablation must find the anomaly that the safeguard prevents. Other anomalies do not count. `ABLATIONS` is the
+catalogue, with one file per area. `editing` changes the code and `profiles` draws suitable faults. Production code
+contains no switches for this. `DORMANT` lists the ablations that cannot be detected, because another safeguard covers
+the case or no simulated client triggers it.
 
     with ablations.apply("fsync-before-ack"):
         run_seed(...)
 
-Source: simloop's ablation tests; etcd's scripts that re-find old bugs.
+Sources: simloop's ablation tests; etcd's scripts that reproduce old bugs.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What an ablation is: one safeguard, how it is switched off, and what must then be found."""
+"""The definition of an ablation: a safeguard, how to disable it, and the findings that must result."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ablation:
-    """One safeguard that can be switched off for a run in this interpreter.
+    """A safeguard that can be disabled for a run in this interpreter.
 
     Args:
-        name: in kebab case.
-        safeguard: what the product does otherwise, in one sentence.
-        promise: which one it serves, by its number in docs/promises.md.
-        source: the proposal, paper or bug it comes from.
-        expected: names of anomalies and invariants; at least one must be found. Finding only others is no catch.
-        profile: name of a preset of faults and workload under which the safeguard matters; None where any does.
-        patch: gives the block in which the safeguard is off.
-        dormant: why the simulator cannot see its loss at present; None for the others, which must be caught.
+        name: the name, in kebab case.
+        safeguard: what the product normally does, in one sentence.
+        promise: the number of the guarantee in docs/promises.md that the safeguard serves.
+        source: the proposal, paper or bug report that motivates it.
+        expected: names of anomalies and invariants. At least one must be found; other findings do not count.
+        profile: the preset of faults and workload under which the safeguard matters, or None if any will do.
+        patch: returns a context manager within which the safeguard is disabled.
+        dormant: why the simulator cannot detect this ablation, or None if it must be caught.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""Safeguards of commitment: what counts as held, what may be acknowledged, who may be in sync (P1, P2)."""
+"""Commit safeguards: what counts as stored, when a write is acknowledged, and ISR membership (P1, P2)."""
 
 from __future__ import annotations
 

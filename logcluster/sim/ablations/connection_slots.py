@@ -1,4 +1,4 @@
-"""Safeguards of a broker's places: clients cannot keep other nodes out."""
+"""The safeguard of a broker's connection slots: clients cannot lock out other nodes."""
 
 from __future__ import annotations
 

@@ -1,14 +1,15 @@
-"""Switching a safeguard off without a switch in the product: one fragment of a function is replaced for a while.
+"""Disables a safeguard by temporarily replacing a fragment of a function's source.
 
-An `Edit` names a function of the product, a fragment of its source and what shall stand there instead. Applying it
-compiles the changed source and gives the function object the new code; leaving the block gives it the old code back.
-Function objects keep their identity, so it does not matter who imported, bound or stored them before.
+An `Edit` names a production function, a fragment of its source, and the replacement. Applying it compiles the edited
+source and assigns the new code to the function object. Leaving the block restores the old code. Function objects keep
+their identity, so existing imports, bound methods and stored references all see the change.
 
-Invariants: an edit applies only to the source that is running: the fragment stands in the function exactly once, and
-the unchanged source compiles to the code the function has. Anything else raises `AblationDoesNotFit`, because an
-ablation that silently removes nothing would say that a safeguard is not needed. No function is edited twice at a time.
+Invariants: an edit applies only to the source that is running. The fragment must occur in the function exactly once,
+and the unedited source must compile to the function's current code. Otherwise `AblationDoesNotFit` is raised, because
+an ablation that silently removes nothing would suggest that the safeguard is unnecessary. A function has at most one
+edit at a time.
 
-The mutation testing literature calls this a mutant; here each one is chosen by hand and has a name.
+Mutation testing calls such a change a mutant. Here each one is chosen deliberately and has a name.
 """
 
 from __future__ import annotations
@@ -29,17 +30,17 @@ _edited: Final[dict[FunctionType, CodeType]] = {}
 
 
 class AblationDoesNotFit(Exception):
-    """The product is not as the ablation expects it; the change of the safeguard must adapt the ablation."""
+    """The production code does not match the ablation. A change to a safeguard must also update its ablation."""
 
 
 @dataclass(frozen=True, slots=True)
 class Edit:
-    """One change of one function.
+    """A change to one function.
 
     Args:
-        target: a function, or a method or property as its class holds it.
-        old: a fragment of its source, as it stands there once the function is not indented.
-        new: what replaces it.
+        target: a function, or a method or property as stored in its class.
+        old: a fragment of the function's dedented source.
+        new: the replacement.
     """
 
     target: Any
@@ -48,10 +49,10 @@ class Edit:
 
 
 class Patch:
-    """Several edits together; calling it gives the block in which they hold.
+    """A set of edits. Calling it returns a context manager within which they apply.
 
     Args:
-        names: further global names that the new fragments use; they must not exist in the modules edited.
+        names: additional global names that the new fragments use. They must not exist in the edited modules.
     """
 
     __slots__ = ("edits", "names")
@@ -124,7 +125,7 @@ def _label(function: FunctionType) -> str:
 
 
 class _Source:
-    """The file of a function, and the lines in it that are the function's."""
+    """The source file of a function, and the function's lines in it."""
 
     def __init__(self, function: FunctionType) -> None:
         self._code = function.__code__

@@ -1,4 +1,4 @@
-"""Safeguards of elections and of the controller: who may lead, what a restart proves, when an answer is given."""
+"""Election and controller safeguards: which replica may lead, how restarts count, and when to respond."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Safeguards of consumer groups: who may commit, who may read, what a coordinator must know before it answers (P6)."""
+"""Consumer group safeguards: fencing of commits, partition ownership, and coordinator loading (P6)."""
 
 from __future__ import annotations
 

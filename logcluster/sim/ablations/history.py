@@ -1,4 +1,4 @@
-"""Safeguards of one history: leader epochs, truncation, and who may still speak after a leader changed (P2)."""
+"""Safeguards against log divergence: leader epochs, truncation, and fencing of former leaders (P2)."""
 
 from __future__ import annotations
 

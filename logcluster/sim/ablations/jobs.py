@@ -1,4 +1,4 @@
-"""The safeguard of jobs whose results are written in transactions: each has one that counts."""
+"""The safeguard of queue jobs that write their results in transactions: each has one committed result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Safeguards that clients of Apache Kafka rely on: the order of answers, groups, and old transactions."""
+"""Safeguards that Apache Kafka clients rely on: response order, classic groups, and pre-KIP-890 transactions."""
 
 from __future__ import annotations
 

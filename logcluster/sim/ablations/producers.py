@@ -1,4 +1,4 @@
-"""Safeguards against duplicates and disorder: what brokers know of producers, and what producers keep to (P4, P9)."""
+"""Safeguards against duplicates and reordering, in the brokers' producer state and in the producer (P4, P9)."""
 
 from __future__ import annotations
 

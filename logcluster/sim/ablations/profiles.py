@@ -1,8 +1,8 @@
-"""Profiles: plans of faults in which a safeguard matters, so that its loss is found within few seeds.
+"""Profiles: fault plans in which a given safeguard matters, so that its ablation is caught within few seeds.
 
-The swarm draws from everything; most of it has nothing to do with one given safeguard. A profile names the few kinds of
-faults, and the sequences, that matter to it, with their own weights, aims and lengths. It only saves time: the swarm
-draws everything in it too, more rarely, and it keeps within the promises.
+The swarm draws from all faults, most of which are irrelevant to any one safeguard. A profile names the few fault kinds
+and sequences that are relevant, with their own weights, targets and durations. It only saves time: the swarm draws the
+same faults less often. Like the swarm, a profile stays within the guarantees.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ class Ingredient:
     """A kind of fault in a profile.
 
     Args:
-        weight: against the other ingredients.
-        aims: selectors to choose from, evenly; None as the swarm does.
-        duration_ms: bounds; None as the swarm does.
-        arguments: fixed ones; the others are drawn.
+        weight: the weight relative to the other ingredients.
+        aims: selectors to choose from uniformly, or None for the swarm's choice.
+        duration_ms: bounds of the duration, or None for the swarm's.
+        arguments: fixed arguments. The others are drawn.
     """
 
     kind: FaultKind
@@ -43,12 +43,12 @@ class Ingredient:
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """A way to draw plans.
+    """A method of drawing fault plans.
 
     Args:
-        faults_per_s: bounds of the rate; each plan has one of its own.
-        in_order: one of these sequences is in most of the plans.
-        transactions, schedules, queues, kafka: part of the workload in any case.
+        faults_per_s: bounds of the fault rate. Each plan draws its own rate.
+        in_order: fault sequences. Most plans contain one of them.
+        transactions, schedules, queues, kafka: always include this part of the workload.
     """
 
     ingredients: Sequence[Ingredient]

@@ -1,4 +1,4 @@
-"""Safeguards of queues: what was said of a record stays true, whoever leads its partition."""
+"""Queue safeguards: the outcome of a delivery survives changes of the partition leader."""
 
 from __future__ import annotations
 

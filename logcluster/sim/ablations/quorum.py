@@ -1,4 +1,4 @@
-"""Safeguards of the metadata quorum. Five are settings of the Raft core for tests; here a node is built with them."""
+"""Safeguards of the metadata quorum. Five are test settings of the Raft core, with which nodes are built here."""
 
 from __future__ import annotations
 

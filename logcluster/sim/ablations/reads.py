@@ -1,4 +1,4 @@
-"""Safeguards of readers: only what is committed, and never less than was seen before (P3)."""
+"""Read safeguards: consumers see only committed records, and the visible log never shrinks (P3)."""
 
 from __future__ import annotations
 

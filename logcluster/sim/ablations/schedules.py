@@ -1,4 +1,4 @@
-"""Safeguards of records that come at a time: each comes once, and never when it was cancelled."""
+"""Safeguards of scheduled records: each is delivered once, and never after it was cancelled."""
 
 from __future__ import annotations
 

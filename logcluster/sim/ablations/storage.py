@@ -1,4 +1,4 @@
-"""Safeguards against damage, and against deleting what nobody asked to delete (P8)."""
+"""Safeguards against corruption and unrequested deletion (P8)."""
 
 from __future__ import annotations
 

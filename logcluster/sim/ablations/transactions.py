@@ -1,4 +1,4 @@
-"""Safeguards of transactions: what comes late meets its own transaction or none, and nobody sees half of one (P5)."""
+"""Transaction safeguards: a late request never affects another transaction, and transactions are atomic (P5)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Safeguards of a broker's event loop: nobody's records keep it from its heartbeats."""
+"""Safeguards of a broker's event loop: processing records does not delay heartbeats."""
 
 from __future__ import annotations
 

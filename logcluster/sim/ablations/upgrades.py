@@ -1,4 +1,4 @@
-"""Safeguards of a cluster whose nodes run two versions."""
+"""Safeguards of a cluster whose nodes run two different versions."""
 
 from __future__ import annotations
 

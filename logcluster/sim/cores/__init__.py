@@ -1,9 +1,9 @@
-"""Simulators of single parts of a cluster, many times faster than one of whole nodes.
+"""Simulators of single parts of a cluster, many times faster than the simulator of whole nodes.
 
-`run_raft_seed` drives the quorum's nodes, which are pure, without an event loop. `run_replication_seed` drives one
-partition: the brokers' own `ReplicaManager` on simulated disks, under the real controller, without quorum, RPC layer,
-coordinators and clients. What one run is: draw options from the seed, a storm of faults, a check after every step, then
-calm weather in which everything must agree within a bound. Start reading at `result`, then `raft_seeds`.
+`run_raft_seed` drives the pure Raft nodes without an event loop. `run_replication_seed` drives one partition: the
+production `ReplicaManager` on simulated disks under the real controller, without quorum, RPC layer, coordinators or
+clients. A run draws options from the seed, injects faults, and checks after every step. It ends with a fault-free
+phase in which everything must converge within a time limit. Start reading at `result`, then `raft_seeds`.
 """
 
 from logcluster.sim.cores.raft_seeds import run_raft_seed

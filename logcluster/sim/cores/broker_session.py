@@ -1,4 +1,4 @@
-"""A simulated broker's dealings with the controller: registration and heartbeats, as `broker.lifecycle` has them."""
+"""A simulated broker's session with the controller: registration and heartbeats, as in a production broker."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ REGISTER_RETRY_MS: Final = 50
 
 
 class BrokerSession:
-    """The session of one broker process; `previous_broker_epoch` is what its clean-shutdown marker said."""
+    """The session of one broker process. `previous_broker_epoch` comes from its clean-shutdown marker."""
 
     def __init__(self, broker: SimBroker, *, previous_broker_epoch: int | None) -> None:
         self._broker = broker

@@ -1,9 +1,9 @@
-"""The real controller as one reign after another over a committed log; the quorum below it is a delay and a failover.
+"""Runs the real controller over a committed log, term after term. The quorum is modelled as delays and failovers.
 
-A request is handled at once, its records are replayed into the working state, and its answer leaves when the entry is
-committed, in order. A failover drops a suffix of what was not committed, and a new reign begins over committed state:
-callers of what was dropped hear `Disconnected`, which says nothing about the outcome. Committed images are what brokers
-learn; how they travel is the world's business.
+A request is handled immediately and its records are replayed into the working state. Responses are sent in order, each
+when its entry is committed. A failover drops a suffix of the uncommitted entries, and the new term starts from the
+committed state. Callers whose entries were dropped receive `Disconnected`, which leaves the outcome unknown. Brokers
+learn committed images; the world transports them.
 """
 
 from __future__ import annotations
@@ -35,14 +35,14 @@ Answer = Callable[[Response | LogClusterError], None]
 
 @dataclass(slots=True)
 class _Entry:
-    """A proposed entry: the state once it is replayed, and who waits for its commit."""
+    """A proposed entry: the state after replaying it, and the callback that waits for its commit."""
 
     image: MetadataImage
     waiters: list[tuple[Answer, Response]] = field(default_factory=list)
 
 
 class ControllerHost:
-    """Runs `Controller`; `on_commit` is told of every committed image."""
+    """Runs a `Controller`, and calls `on_commit` with every committed image."""
 
     def __init__(
         self,

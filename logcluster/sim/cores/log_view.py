@@ -1,6 +1,6 @@
-"""A replica's log as the checks see it: the headers of its batches, read from the log as they come and go.
+"""A replica's log as the checks see it: the batch headers, read as batches are appended and removed.
 
-It outlives the process, as the disk does: what it holds then is what the disk holds at least.
+Like the disk, the view outlives the process. The disk then contains at least what the view contains.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ class LogView:
     """The batch headers of one replica's log.
 
     Args:
-        log: one that was just opened; None while there is none.
+        log: a log that was just opened, or None if there is none.
     """
 
     def __init__(self, log: PartitionLog | None = None) -> None:
@@ -29,7 +29,7 @@ class LogView:
         self.log_end_offset = self.flushed_offset = 0 if log is None else log.log_end_offset
 
     def look(self, log: PartitionLog) -> list[BatchHeader]:
-        """See what has changed since the last look; returns what was cut."""
+        """Catch up with changes to the log since the last call, and return the truncated batches."""
         cut: list[BatchHeader] = []
         end = log.log_end_offset
         if end != self.log_end_offset:

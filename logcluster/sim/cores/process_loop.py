@@ -1,8 +1,8 @@
-"""The event loop of one simulated broker process, on the time of the simulator's schedule.
+"""The event loop of one simulated broker process, driven by the simulator's schedule.
 
-A broker is asyncio code; this is just as much of a loop as it needs: callbacks in the order they were asked for,
-timers, futures, tasks. A killed process is a loop that runs nothing more. `sim.event_loop`, which whole nodes run on,
-also draws whose turn it is, and costs more for each turn.
+A broker is asyncio code, and this is the minimal loop that it needs: callbacks in FIFO order, timers, futures and
+tasks. Killing a process stops its loop. `sim.event_loop`, on which whole nodes run, also draws which process runs next,
+and costs more per turn.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
 
     Args:
         after_callback: called after each callback of the process.
-        on_error: told what a callback raised.
+        on_error: called with any exception that a callback raises.
     """
 
     def __init__(
@@ -179,7 +179,7 @@ def contained() -> Iterator[None]:
 
 
 class ProcessClock:
-    """Implements `runtime.clock.Clock` for one process; its wall clock is right."""
+    """Implements `runtime.clock.Clock` for one process, with an accurate wall clock."""
 
     def __init__(self, schedule: Schedule, loop: ProcessLoop) -> None:
         self._schedule = schedule
@@ -196,10 +196,10 @@ class ProcessClock:
 
 
 class ProcessDisk:
-    """Implements `runtime.disk.DiskExecutor`: the work is done after a drawn delay, also for a caller that has gone.
+    """Implements `runtime.disk.DiskExecutor`. Work runs after a random delay, even if its caller was cancelled.
 
     Args:
-        delay_ms: draws it.
+        delay_ms: draws the delay.
     """
 
     def __init__(self, loop: ProcessLoop, delay_ms: Callable[[], int]) -> None:

@@ -1,21 +1,21 @@
-"""What every run of the quorum must keep (Raft paper, figure 3, and what the driver promises on top of it).
+"""Checks of every Raft run: the properties of figure 3 of the Raft paper, and the driver's additional guarantees.
 
-| finding | what was broken |
+| finding | violation |
 |---|---|
 | election-safety | two leaders in one term |
-| vote-changed | one disk told two candidates of one term that it votes for them |
+| vote-changed | one disk granted its vote to two candidates of one term |
 | voted-twice | a node's votes on two disks counted for two candidates of one term |
-| promise-before-disk | a vote, an acknowledgement or a leader's request left before the disk had what it promises |
-| log-matching | an (index, term) stands for two entries, or for one on two predecessors |
-| leader-completeness | a new leader lacks an entry that was committed |
+| promise-before-disk | a vote, an acknowledgement or a leader's request was sent before its data was on disk |
+| log-matching | an (index, term) identifies two entries, or one entry with two predecessors |
+| leader-completeness | a new leader lacks a committed entry |
 | committed-changed | nodes disagree on the term of a committed entry |
-| commit-not-durable | a leader committed what a majority of its voters does not have on disk |
-| state-machine-safety | two nodes applied different things up to one index; a snapshot counts as what it replaces |
-| apply-order, apply-not-durable | entries were skipped, repeated, or applied before the own disk had them |
-| term-regressed, commit-regressed | within an incarnation, or (term) below what the disk held |
-| acked-lost | a proposal was reported as committed and is not what was applied there |
-| core-invariant | an invariant inside the core itself |
-| no-progress | in calm weather the quorum did not commit, or did not agree, in time |
+| commit-not-durable | a leader committed an entry that a majority of its voters does not have on disk |
+| state-machine-safety | two nodes applied different entries up to one index; a snapshot counts as its entries |
+| apply-order, apply-not-durable | entries were skipped, repeated, or applied before they were on the node's disk |
+| term-regressed, commit-regressed | the value decreased within an incarnation, or the term is below the stored one |
+| acked-lost | a proposal was reported as committed, but another entry was applied at its index |
+| core-invariant | an internal invariant of the core failed |
+| no-progress | without faults, the quorum did not commit or converge in time |
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ def encode_state(index: int, digest: int) -> bytes:
 
 
 class RaftChecks:
-    """Global knowledge of one run, and the checks against it."""
+    """The global state of one Raft run, and the checks against it."""
 
     def __init__(self, book: Notebook, disks: dict[tuple[int, bytes], RaftDisk]) -> None:
         self._book = book

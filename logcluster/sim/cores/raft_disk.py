@@ -1,7 +1,7 @@
-"""A voter's log as its writes build it: once in memory, as issued, and once on the disk, as far as synced.
+"""A voter's log, built from its writes: once in memory as issued, and once on disk as far as synced.
 
-Does what the store does with `Persist`, in the same order. The copy of a wiped disk is kept by the world, so that the
-checks can say what it had held when it was counted.
+It applies `Persist` as the real store does, in the same order. The world keeps a copy of a wiped disk, so that the
+checks know what the disk contained when it was counted.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from logcluster.core.raft.messages import Entry, HardState, PersistedState, Snap
 
 
 class RaftDisk:
-    """Hard state, snapshot and entries after a base; mutable."""
+    """A voter's mutable storage: hard state, snapshot, and the entries after a base index."""
 
     __slots__ = ("base_index", "base_term", "entries", "hard_state", "snapshot")
 

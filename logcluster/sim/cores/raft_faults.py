@@ -1,8 +1,8 @@
-"""What happens to the quorum from outside: faults, commands, and the calm at the end.
+"""External events of a Raft run: faults, commands, and the final fault-free phase.
 
-What the quorum promises to survive: any loss, delay, duplication and reordering of messages; cuts
-in one direction; any number of crashes and power losses; pauses; clocks that run unevenly or jump ahead; one lost disk
-at a time, replaced by an operator, once voters' disks are known by id. A lost disk may turn up again at any time.
+The quorum must survive any loss, delay, duplication and reordering of messages; one-way partitions; any number of
+crashes and power losses; pauses; and clocks that drift or jump ahead. Once the voters' disks are known by id, it must
+also survive one lost disk at a time, which an operator replaces. A lost disk may reappear at any time.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _TURN_MS = 40
 
 
 class RaftStorm:
-    """Drives one world through its storm and into the calm."""
+    """Drives one Raft world through its fault phase and its fault-free phase."""
 
     def __init__(self, world: RaftWorld) -> None:
         self._world = world

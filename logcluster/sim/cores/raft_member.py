@@ -1,4 +1,4 @@
-"""One simulated voter: what dies with its process, and the disk that does not."""
+"""A simulated voter: the state that is lost with its process, and the disk that survives."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from logcluster.sim.cores.raft_disk import RaftDisk
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Call:
-    """One request of one incarnation; it gets one answer or one failure."""
+    """A request of one incarnation. It receives exactly one response or failure."""
 
     asker_id: int
     asker_incarnation: int
@@ -25,14 +25,14 @@ class Call:
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class RaftMember:
-    """A node, its process and its disk.
+    """A Raft node with its process and its disk.
 
     Attributes:
-        memory: the log as the running node sees it: the disk plus all writes under way.
-        skew_ms, clock_rate: its clock reads `rate * now + skew`; the skew only grows.
-        pending: proposals of this process that were accepted and are not committed yet, by index.
-        inbound: requests taken in and not answered yet, by causality id.
-        is_wiped: its disk was lost and it is no voter with the new one yet.
+        memory: the log as the running node sees it: the disk plus all pending writes.
+        skew_ms, clock_rate: the clock reads `rate * now + skew`. The skew only increases.
+        pending: this process's accepted but uncommitted proposals, by index.
+        inbound: received requests that have no response yet, by causality id.
+        is_wiped: the disk was lost, and the new disk is not a voter yet.
     """
 
     config: RaftConfig

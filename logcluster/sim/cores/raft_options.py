@@ -1,8 +1,8 @@
-"""What one seed of the Raft simulator draws: how many voters, which faults, how bad.
+"""The options that one seed of the Raft simulator draws: the number of voters, and the faults and their rates.
 
-Every kind of fault is on or off per seed (swarm testing, Groce et al.): runs without a fault reach states that it
-would hide. Some seeds take a whole mood instead, in which one known class of bugs shows up soonest: crashes around
-votes, the dance of figure 8 of the Raft paper, slow disks, lost disks that are replaced and may turn up again.
+Each kind of fault is enabled or disabled per seed (swarm testing, Groce et al.), because runs without a fault reach
+states that the fault would hide. Some seeds use a preset (`mood`) that exposes one known class of bugs quickly: crashes
+around votes, the sequence in figure 8 of the Raft paper, slow disks, or lost disks that are replaced and may reappear.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ from random import Random
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaftOptions:
-    """Probabilities per message or per action, times in milliseconds.
+    """The options of a Raft run. Probabilities are per message or action; times are in milliseconds.
 
     Attributes:
-        late: a message arrives after its sender gave up on the answer.
-        crash_on_commit, crash_on_election, crash_on_vote: an unlucky crash right after such a step.
-        crash_loses_messages: what a crashed node had sent and was still under way is gone.
-        power_loss: share of crashes in which nothing unsynced survives, instead of some prefix.
-        clock_rate_spread: clocks run this much faster or slower.
-        knows_directories: voters are configured with their disks' ids; otherwise the first leader learns them.
+        late: a message arrives after its sender has timed out.
+        crash_on_commit, crash_on_election, crash_on_vote: the node crashes right after such a step.
+        crash_loses_messages: a crashed node's messages in flight are lost.
+        power_loss: the share of crashes that lose all unsynced writes, instead of keeping a prefix.
+        clock_rate_spread: how much faster or slower clocks may run.
+        knows_directories: voters are configured with their disk ids. Otherwise the first leader learns them.
     """
 
     mood: str = "swarm"

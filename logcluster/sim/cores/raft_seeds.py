@@ -1,4 +1,4 @@
-"""One seed of the Raft simulator: draw, storm, calm, result."""
+"""Runs one seed of the Raft simulator: options, fault phase, fault-free phase, result."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""A quorum of pure voters on simulated time, network and disks; one heap of events, no event loop.
+"""A quorum of pure voters on simulated time, network and disks, driven by an event heap without an event loop.
 
-What the driver owes a node (`core.raft.node`) holds here too: effects in order, writes in order, a held message leaves
-after its write, one answer or failure per request, a clock that never goes back. Everything else may go wrong: see
-`raft_faults`. `raft_checks` looks after every step.
+The world meets the driver's obligations to a node (`core.raft.node`): effects and writes happen in order, a held
+message is sent after its write, each request has one response or failure, and the clock never goes back. Everything
+else may fail; see `raft_faults`. `raft_checks` runs after every step.
 """
 
 from __future__ import annotations
@@ -62,9 +62,10 @@ def directory_of(node_id: int, generation: int) -> bytes:
 
 
 class RaftWorld(Schedule):
-    """One run. `options` say what goes wrong, `rng` when.
+    """One Raft run. `options` select the faults, and `rng` decides when they happen.
 
-    The ablation "disk-identity" is of the world: a wiped disk keeps its name, as if voters were nodes only.
+    The ablation "disk-identity" is implemented here: a wiped disk keeps its id, as if voters were identified by node
+    only.
     """
 
     def __init__(self, rng: Random, options: RaftOptions, ablations: frozenset[str], book: Notebook) -> None:

@@ -1,7 +1,8 @@
-"""One replica stream between a follower and a leader: ordered both ways, and it can break at any moment.
+"""A replica stream between a follower and a leader. It is ordered in both directions and can break at any time.
 
-Both ends are the product's: `ReplicaStream` calls, `ReplicationServicer` serves. This is what lies between them. What
-is on its way when the stream breaks is lost; each end hears of the break by itself, the leader perhaps much later.
+Both ends are production code: `ReplicaStream` is the caller and `ReplicationServicer` the server. This module is the
+transport between them. Messages in flight are lost when the stream breaks. Each end notices the break independently,
+the leader possibly much later.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ Message = TypeVar("Message")
 
 
 class StreamEnd(Generic[Message]):
-    """One end of a stream: what `ReplicaFeed` and `ReplicaStream` use of `rpc.lane.streams.MessageStream`."""
+    """One end of a stream: the part of `rpc.lane.streams.MessageStream` that `ReplicaFeed` and `ReplicaStream` use."""
 
     def __init__(self, loop: ProcessLoop, send: Callable[[bytes], None], read: Callable[[bytes], Message]) -> None:
         self._loop = loop
@@ -110,7 +111,7 @@ class StreamEnd(Generic[Message]):
 
 
 class FollowerEnd(StreamEnd[pb.ReplicateResponse | list[PartitionNews]]):
-    """The stream as the follower calls it."""
+    """The follower's end of the stream."""
 
     def __init__(self, link: ReplicaLink, loop: ProcessLoop) -> None:
         super().__init__(loop, link.send_up, read_response)
@@ -145,7 +146,7 @@ class FollowerEnd(StreamEnd[pb.ReplicateResponse | list[PartitionNews]]):
 
 
 class ReplicaLink:
-    """A stream from one process of the follower to one of the leader."""
+    """A stream from a follower process to a leader process."""
 
     def __init__(self, follower: SimBroker, leader: SimBroker) -> None:
         self._world = follower.world
@@ -225,7 +226,7 @@ class ReplicaLink:
 
 
 class ReplicaChannels:
-    """Implements `broker.replication.streams.Channels` for one broker process: the host's name is the broker's id."""
+    """Implements `broker.replication.streams.Channels` for one broker process. Host names are broker ids."""
 
     def __init__(self, broker: SimBroker) -> None:
         self._broker = broker

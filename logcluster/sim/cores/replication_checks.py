@@ -1,28 +1,28 @@
-"""What every run of the replication cores must keep.
+"""Checks of every run of the replication simulator.
 
-Exposed means: below the high watermark of a leader; a reader may have seen it, a producer may have been told.
+A record is exposed when it is below a leader's high watermark, so that it may have been read or acknowledged.
 
-| finding | what was broken |
+| finding | violation |
 |---|---|
-| acked-lost | a record that a producer was told of is missing from the log of a later leader |
-| exposed-lost | the same for a record that only readers may have seen |
+| acked-lost | an acknowledged record is missing from the log of a later leader |
+| exposed-lost | an exposed but unacknowledged record is missing from the log of a later leader |
 | exposed-changed | two replicas expose different records at one offset |
-| acked-not-exposed | a producer was told of a record that is not below any high watermark |
-| high-watermark-above-in-sync | a leader exposed what a member of the committed in-sync set does not hold durably |
-| in-sync-outside-maximal | the committed in-sync set has a member that the leader does not wait for |
-| in-sync-lacks-exposed | a replica joined the committed in-sync set without all that was exposed |
+| acked-not-exposed | an acknowledged record is not below any high watermark |
+| high-watermark-above-in-sync | a leader exposed a record that a member of the committed ISR does not store durably |
+| in-sync-outside-maximal | the committed ISR has a member that the leader does not wait for |
+| in-sync-lacks-exposed | a replica joined the committed ISR without all exposed records |
 | two-leaders | two brokers led in one leader epoch |
-| high-watermark-regressed | within a leader epoch |
-| latest-regressed | a leader answers "latest" below what an earlier leader had exposed |
-| truncated-exposed | a replica cut records that were exposed, and that it held rightly |
+| high-watermark-regressed | the high watermark decreased within a leader epoch |
+| latest-regressed | a leader reported a latest offset below what an earlier leader had exposed |
+| truncated-exposed | a replica truncated exposed records of which it had correct copies |
 | report-ahead | a follower reported more than it was sent |
-| sequence-refused | the oldest batch of an idempotent producer is refused as out of order |
-| duplicate, reordered | a batch of an idempotent producer is twice in the log, or batches are out of sequence |
-| producer-state | a replica's producer state is not what replaying its log gives |
-| core-invariant | an invariant inside a broker or the controller, or an error there that nobody handled |
-| no-progress | in calm weather writes were not acknowledged, or replicas did not become equal, in time |
+| sequence-refused | the oldest batch of an idempotent producer was rejected as out of order |
+| duplicate, reordered | a batch of an idempotent producer is in the log twice, or batches are out of sequence |
+| producer-state | a replica's producer state differs from a replay of its log |
+| core-invariant | an internal invariant of a broker or the controller failed, or an error was not handled |
+| no-progress | without faults, writes were not acknowledged or replicas did not converge in time |
 
-With `flush.mode=async` an unclean election may lose records, and says so: what its leader lacks is forgotten here.
+With `flush.mode=async`, an unclean election may lose records. The checks then forget the records that its leader lacks.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ REPLICATION_FINDINGS: Final = (
 
 
 class ReplicationChecks:
-    """Global knowledge of one run: what was exposed, what was acknowledged, who led."""
+    """The global state of one run (exposed records, acknowledged records, leaders), and the checks against it."""
 
     def __init__(self, world: ReplicationWorld) -> None:
         self._world = world

@@ -1,9 +1,9 @@
-"""What happens to the brokers from outside: faults, operators, and the calm at the end.
+"""External events of a replication run: faults, operator actions, and the final fault-free phase.
 
-What replication promises to survive: messages lost, late and cut in one direction; in-sync changes
-that arrive twice, late, or whose answer is lost; any number of process crashes; with `flush.mode=sync` power losses of
-any number of brokers at once; one lost copy at a time (an empty disk; with `async` also a power loss) while every
-record is promised on two; failovers of the controller that drop what was not committed.
+Replication must survive lost and late messages; one-way partitions; ISR changes that arrive twice or late, or whose
+response is lost; any number of process crashes; and controller failovers that drop uncommitted entries. With
+`flush.mode=sync` it must survive a simultaneous power loss of any number of brokers. While every record is guaranteed
+on two replicas, it must survive the loss of one copy at a time (an empty disk or, with `async`, a power loss).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _START_MS_MAX = 3_000
 
 
 class ReplicationStorm:
-    """Drives one world: start, storm, calm."""
+    """Drives one replication world through startup, the fault phase and the fault-free phase."""
 
     def __init__(self, world: ReplicationWorld) -> None:
         self._world = world

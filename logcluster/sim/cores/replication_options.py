@@ -1,4 +1,4 @@
-"""What one seed of the replication simulator draws: the topic's settings, and which faults, how often."""
+"""The options that one seed of the replication simulator draws: topic settings, faults and fault rates."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from random import Random
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplicationOptions:
-    """Probabilities per message or per action; times in milliseconds.
+    """The options of a replication run. Probabilities are per message or action; times are in milliseconds.
 
     Attributes:
-        is_synced: `flush.mode=sync`; with async nobody loses power but one broker at a time.
-        late: an in-sync change arrives after its sender gave up on the answer.
-        power_loss: share of crashes that take the unflushed part of the log along.
-        crash_on_expand: a newcomer dies, and perhaps loses its copy, just when its leader proposes it for the set.
-        fence_on_expand: the controller loses sight of a newcomer for a moment, just when its leader proposes it.
-        disk_lost: a broker comes back with an empty disk; one at a time.
-        uncommitted_lost: share of controller failovers that drop what was not committed.
+        is_synced: `flush.mode=sync`. With `async`, only one broker at a time loses power.
+        late: an ISR change arrives after its sender has timed out.
+        power_loss: the share of crashes that lose the unflushed part of the log.
+        crash_on_expand: a replica crashes, and may lose its copy, just as the leader proposes it for the ISR.
+        fence_on_expand: the controller briefly fences a replica just as the leader proposes it for the ISR.
+        disk_lost: a broker restarts with an empty disk; one broker at a time.
+        uncommitted_lost: the share of controller failovers that drop uncommitted entries.
     """
 
     mood: str = "swarm"

@@ -1,4 +1,4 @@
-"""One seed of the replication simulator: draw, storm, calm, result."""
+"""Runs one seed of the replication simulator: options, fault phase, fault-free phase, result."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Brokers, a controller and producers around one partition, on simulated time; no event loop.
+"""The brokers, controller and producers of one partition, on simulated time.
 
-The world carries messages: it delays, loses and cuts. What goes wrong when is decided in `replication_faults`; what
-must hold is in `replication_checks`.
+The world transports messages, and delays, drops or blocks them. `replication_faults` decides what fails and when.
+`replication_checks` defines what must hold.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ CONTROLLER_TIMEOUT_MS = 80
 
 
 class ReplicationWorld(Schedule):
-    """One run."""
+    """One run of the replication simulator."""
 
     def __init__(self, rng: Random, options: ReplicationOptions, book: Notebook) -> None:
         super().__init__(rng)

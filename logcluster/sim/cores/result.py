@@ -1,8 +1,8 @@
-"""What one run of a pure core gives, and the notebook it is written into while it runs.
+"""The result of a core simulator's run, and the recorder that collects it.
 
-A finding is a name out of a fixed vocabulary (a promise that was broken) and a readable detail. A run goes on after a
-finding where it can, so that both the first symptom and the damage in the end are seen; each name is kept once. The
-trace is every step as numbers; its SHA-256 is the identity of the run: equal for equal seeds, in any interpreter.
+A finding has a name from a fixed vocabulary (the violated guarantee) and a readable detail. Where possible, a run
+continues after a finding, so that both the first symptom and the final damage are visible. Each name is kept once. The
+trace encodes every step as numbers. Its SHA-256 identifies the run and is equal for equal seeds in any interpreter.
 """
 
 from __future__ import annotations
@@ -14,15 +14,15 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CoreResult:
-    """Outcome of one seed.
+    """The result of one seed.
 
     Attributes:
-        findings: (name, detail) of every promise that was broken, in the order met; empty means passed.
-        steps: how many inputs the cores took.
-        trace_hash: SHA-256 over everything that happened.
-        probes: how often which rare state was reached.
-        virtual_ms: simulated time.
-        options: what was drawn for this seed, readable.
+        findings: (name, detail) of every violation, in the order found. Empty if the run passed.
+        steps: the number of inputs that the cores processed.
+        trace_hash: SHA-256 of the trace.
+        probes: how often each rare state was reached.
+        virtual_ms: the simulated time.
+        options: the options drawn for this seed, as text.
     """
 
     seed: int
@@ -45,10 +45,10 @@ class CoreResult:
 
 
 class Notebook:
-    """Findings, probes and trace of a run.
+    """Collects the findings, probes and trace of a run.
 
     Args:
-        transcript: filled with one line per step, for people; None costs nothing.
+        transcript: receives one readable line per step. None disables it.
     """
 
     __slots__ = ("findings", "probes", "steps", "trace", "transcript")

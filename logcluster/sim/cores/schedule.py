@@ -1,4 +1,4 @@
-"""Simulated time: a heap of calls. Events of one moment happen in the order they were asked for."""
+"""Simulated time as a heap of calls. Calls for the same instant run in the order in which they were scheduled."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 
 
 class Schedule:
-    """Time in milliseconds, and everything that is still to happen; `rng` decides whatever is open."""
+    """The current time in milliseconds and all pending calls. `rng` makes every random choice."""
 
     def __init__(self, rng: Random) -> None:
         self.rng = rng

@@ -1,8 +1,8 @@
-"""One broker of the replication simulator: a disk, and a process on it that hosts the product's own `ReplicaManager`.
+"""A broker of the replication simulator: a disk, and a process that hosts the production `ReplicaManager`.
 
-Roles, appends, commits, reports, truncations, flushes, streams and changes of the in-sync set are the product's. What
-is made up here is the machine around it: when its process lives, how slow its disk is, whom it reaches. After each
-callback the checks look at the replica. Neighbours: `process_loop`, `broker_session` (the controller), `replica_link`.
+Roles, appends, commits, reports, truncations, flushes, streams and ISR changes are production code. This module
+simulates the machine around them: the process's lifetime, disk latency and connectivity. The checks inspect the replica
+after each callback. Related modules: `process_loop`, `broker_session` (the controller) and `replica_link`.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ Produced = Callable[[int | LogClusterError], None]
 
 
 class SimBroker:
-    """A broker id with its disk; `start` and `crash` give and take its process."""
+    """A broker id and its disk. `start` creates its process and `crash` kills it."""
 
     manager: ReplicaManager
     process: ProcessLoop
@@ -282,18 +282,18 @@ class SimBroker:
 
 
 class _Controller:
-    """The way of `IsrUpdates` to the controller: the product's translation, and the world's network."""
+    """Connects `IsrUpdates` to the controller, through the production translation and the simulated network."""
 
     def __init__(self, broker: SimBroker) -> None:
         self._broker = broker
         self._servicer = ControllerServicer(cast(ControllerDriver, self))
 
     async def alter_partitions(self, request: pb.AlterPartitionsRequest) -> pb.AlterPartitionsResponse:
-        """See `IsrController`."""
+        """Send ISR changes to the controller; implements `IsrController`."""
         return await self._servicer.AlterPartitions(request, cast(Any, None))
 
     async def submit(self, request: Request) -> Response:
-        """See `ControllerDriver`."""
+        """Submit a request to the controller, as `ControllerDriver` does."""
         broker = self._broker
         answer = broker.process.create_future()
         if isinstance(request, AlterPartitions) and broker.leader is not None:

@@ -1,10 +1,10 @@
-"""A producer of the replication simulator: keeps order and sequence as `client.accumulator` does, and retries.
+"""A producer of the replication simulator. It orders, numbers and retries batches as the real client does.
 
-Idempotent: at most `pipeline_max` batches under way, one only until a first one was accepted; after a failure the
-oldest is sent again alone, under its sequence, and nothing new while a retry is under way. When that is refused as out
-of order, the broker does not know what it once acknowledged: allowed only after records were deleted or lost in an
-unclean election. The producer then takes a new identity and gives up what might have been written. Plain (no producer
-id): one batch at a time, sent again only after a definite refusal.
+An idempotent producer has at most `pipeline_max` batches in flight, and only one until a first batch is accepted. After
+a failure it resends the oldest batch alone, with its original sequence, and sends nothing new during the retry. If the
+retry is rejected as out of order, the broker has lost acknowledged state. That is allowed only after records were
+deleted or lost in an unclean election. The producer then takes a new identity and abandons the batches that may have
+been written. A plain producer (no producer id) sends one batch at a time and retries only after a definite error.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ CLIENT_ID = -1
 
 @dataclass(slots=True, eq=False)
 class Sending:
-    """One batch that is not resolved yet."""
+    """A batch whose outcome is not known yet."""
 
     value: int
     count: int
@@ -35,7 +35,7 @@ class Sending:
 
 
 class Connection:
-    """One connection of a producer to a broker: when the last message each way arrives, and what waits on it."""
+    """A producer's connection to a broker: the latest arrival time in each direction, and the pending batches."""
 
     __slots__ = ("down_ms", "in_flight", "is_open", "up_ms")
 
@@ -47,7 +47,7 @@ class Connection:
 
 
 class SimProducer:
-    """One producer; `producer_id` below 0 is a plain one."""
+    """A simulated producer. A negative `producer_id` means that it is not idempotent."""
 
     def __init__(self, world: ReplicationWorld, client_id: int, producer_id: int) -> None:
         self._world = world

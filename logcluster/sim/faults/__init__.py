@@ -1,5 +1,5 @@
-"""Faults: what may go wrong in a simulated world, drawn by seed, kept within the promises, applied and undone.
+"""Faults of a simulated world: drawn from the seed, limited to the guarantees, injected and undone.
 
-`plan` is the explicit list of timed faults, `swarm` draws one, `allowed_damage` knows what may still be damaged,
-`injector` carries a plan out. Everything here reads the world and never the other way round.
+`plan` is the explicit list of timed faults, `swarm` draws a plan, `allowed_damage` tracks what may still be damaged,
+and `injector` executes a plan. This package reads the world; the world does not depend on it.
 """

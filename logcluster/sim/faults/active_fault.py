@@ -1,4 +1,4 @@
-"""One fault being carried out: its targets as they were bound, its random stream, and the tools it works with."""
+"""A fault in progress: its resolved targets, its random stream, and the state shared by all faults."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from logcluster.sim.faults.ports import ClientNames, FaultNode, FaultWorld
 
 
 class Skipped(Exception):
-    """The fault cannot or may not strike now; the text says why."""
+    """The fault cannot or must not be injected now. The message gives the reason."""
 
 
 class Tools:
-    """What all faults of a run share."""
+    """The state that all faults of a run share."""
 
     def __init__(self, world: FaultWorld, allowed: AllowedDamage, clients: ClientNames) -> None:
         self.world = world
@@ -51,12 +51,12 @@ class Tools:
 
 @dataclass(slots=True)
 class ActiveFault:
-    """See the top of the file.
+    """A fault that is being injected.
 
     Args:
-        rng: this fault's own; other faults do not change what it draws.
-        node_ids: the bound targets.
-        end_ms: virtual time at which the fault is over.
+        rng: this fault's own random stream, which other faults do not affect.
+        node_ids: the resolved targets.
+        end_ms: the virtual time at which the fault ends.
     """
 
     tools: Tools

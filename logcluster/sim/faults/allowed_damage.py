@@ -1,22 +1,21 @@
-"""Which nodes have lost what, and what may still be damaged within the promises (P1, P8).
+"""Tracks which nodes have lost data, and what may still be damaged within the guarantees (P1, P8).
 
-Pure bookkeeping. With replication factor R and min.insync.replicas M, an acknowledged record is on at least M disks,
-so copies on min(R - M, M - 1) nodes may be damaged or lost at a time, 1 of 3 by default; the next node only once this
-one is repaired. All nodes may lose power at once, since what is acknowledged is synced; a crash, an error or a full
-disk costs no copy. What each kind of damage counts as:
+This is pure bookkeeping. With replication factor R and min.insync.replicas M, an acknowledged record is on at least M
+disks. Copies on min(R - M, M - 1) nodes may therefore be damaged or lost at a time (1 of 3 by default), and another
+node only after a repair. All nodes may lose power at once, because acknowledged records are synced. A crash, an error
+or a full disk costs no copy. Each kind of damage costs the following:
 
-    synced batches (below the recovery point)      a copy, until the damaged bytes are gone and all is in sync again
-    checkpoint of the log directory                a copy: without it a cut tail cannot be told from a torn one;
-    therefore
-                                                   never on a node whose batches are damaged, nor the other way round
-    indexes, epochs, snapshots, markers            nothing: derived, rebuilt, never trusted alone
-    a failed sync                                  a copy, until the directory was restarted and all is in sync again
-    a lost disk                                    a copy, and for good a voter: a node with a new disk is another
-                                                   voter, and a majority of the voters must keep theirs
+    synced batches (below the recovery point)   a copy, until the damaged bytes are replaced and all is in sync again
+    checkpoint of the log directory             a copy, because a truncated tail then looks like a torn one; it is
+                                                never combined with damaged batches on the same node
+    indexes, epochs, snapshots, markers         nothing: they are derived, rebuilt, and never trusted alone
+    a failed sync                               a copy, until the directory is restarted and all is in sync again
+    a lost disk                                 a copy, and permanently a voter: a node with a new disk is a different
+                                                voter, and a majority of the voters must keep their disks
 
-Beyond the recovery point a damaged batch looks like a torn write that was never acknowledged, and is cut: that is not
-promised to be noticed, so `damage` never strikes there. An identity file that is damaged stops its node until it is
-repaired by hand; that, too, is not done here. The idea comes from TigerBeetle's fault atlas.
+Above the recovery point, a damaged batch looks like a torn write that was never acknowledged, and is truncated.
+Detection is not guaranteed there, so `damage` never touches that range. A damaged identity file stops its node until an
+operator repairs it, so that fault is not injected either. The idea comes from TigerBeetle's fault atlas.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ from typing import Final
 
 
 class DamageClass(StrEnum):
-    """What was damaged, as far as the promises tell it apart."""
+    """The kinds of damage that the guarantees distinguish."""
 
     BATCHES = "batches"
     CHECKPOINT = "checkpoint"
@@ -39,9 +38,9 @@ class DamageClass(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class DamagedBytes:
-    """Where damage can be seen on a disk: `found` stands at `position`, and does not belong there.
+    """Evidence of damage on a disk: the wrong bytes `found` at `position`.
 
-    Empty `found` means that nothing stands there any more.
+    An empty `found` means that the bytes at that position were removed.
     """
 
     path: str
@@ -53,10 +52,10 @@ class DamagedBytes:
 
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """One damage that was done.
+    """An instance of injected damage.
 
     Args:
-        evidence: where it can still be seen; empty when only the state of the cluster tells.
+        evidence: where the damage is still visible. Empty if only the cluster's state shows it.
     """
 
     node_id: int
@@ -69,11 +68,11 @@ _EXCLUDES: Final = {DamageClass.BATCHES: DamageClass.CHECKPOINT, DamageClass.CHE
 
 
 class AllowedDamage:
-    """What is damaged now; see the top of the file.
+    """Tracks the current damage and decides whether more is allowed.
 
     Args:
-        voters: node ids of the metadata quorum.
-        damaged_nodes_max: nodes whose copies may be damaged at a time; None for no bound (mode "beyond").
+        voters: the node ids of the metadata quorum.
+        damaged_nodes_max: how many nodes may have damaged copies at a time, or None for no limit (mode "beyond").
     """
 
     def __init__(self, voters: Iterable[int], *, damaged_nodes_max: int | None = 1) -> None:

@@ -1,9 +1,9 @@
-"""Who leads, who is in sync, is all repaired: read from the running nodes' own memory.
+"""Reads leaders, in-sync replicas and repair status from the memory of the running nodes.
 
-Faults are aimed by it, and `allowed_damage` learns from it what has been repaired.
+Faults use this view to select targets, and `allowed_damage` uses it to learn what has been repaired.
 
-The view never asks over the network and changes nothing. It believes the image with the highest offset among the
-running nodes; while nobody runs, the last one it saw.
+The view sends no requests and changes nothing. It uses the metadata image with the highest offset among the running
+nodes or, if no node is running, the last image that it saw.
 """
 
 from __future__ import annotations

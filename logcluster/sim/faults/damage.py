@@ -1,7 +1,7 @@
-"""Doing damage to a disk: flipped bits, lost ends, foreign or stale blocks, broken or missing derived files.
+"""Damages a disk: flipped bits, truncated files, misplaced or stale blocks, corrupt or missing derived files.
 
-Each function changes the bytes on the disk durably and returns the evidence by which `allowed_damage` later sees
-whether they are still there; `NothingToDamage` when the disk holds nothing of the sort that may be damaged.
+Each function changes the disk durably and returns evidence with which `allowed_damage` later checks whether the damage
+remains. It raises `NothingToDamage` if the disk has no suitable data.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ CHECKED_FROM_POSITION = 16
 
 
 class NothingToDamage(Exception):
-    """There is nothing on this disk yet that this fault may damage."""
+    """The disk has no data yet that this fault may damage."""
 
 
 def _settled(disk: SimulatedDisk) -> list[StoredBatch]:
@@ -77,7 +77,7 @@ def overwrite(disk: SimulatedDisk, rng: random.Random, *, size_bytes: int, conte
 
 @dataclass(frozen=True, slots=True)
 class RememberedBlock:
-    """A block as it was, to be put back later."""
+    """The earlier contents of a block, to be restored later."""
 
     path: str
     position: int

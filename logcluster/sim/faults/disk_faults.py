@@ -1,4 +1,4 @@
-"""Faults of disks: slow, failing, full, damaged, lost. What costs a copy of data needs to be allowed first."""
+"""Disk faults: slow, failing, full, corrupt and lost disks. A fault that costs a copy must be allowed first."""
 
 from __future__ import annotations
 

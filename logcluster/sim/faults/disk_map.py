@@ -1,8 +1,7 @@
-"""Where on a simulated disk stands what: partition directories, synced batches, files that can be rebuilt.
+"""Locates partition directories, synced batches and derived files on a simulated disk.
 
-Reads the disk from outside, as a forensic tool would: no injected error is met and no operation counted, and the node
-need not run. Only batches below the recovery point of a durable checkpoint are offered for damage (see
-`allowed_damage`).
+It reads the disk from outside, so it triggers no injected errors, increments no counters, and works while the node is
+down. Only batches below the recovery point of a durable checkpoint are offered for damage (see `allowed_damage`).
 """
 
 from __future__ import annotations
@@ -38,7 +37,7 @@ _OF_PARTITION: Final[Mapping[str, str]] = {
 
 @dataclass(frozen=True, slots=True)
 class StoredBatch:
-    """A batch that is synced, committed, and known to be so after every restart."""
+    """A batch that is synced and committed, and is known to be so after any restart."""
 
     path: str
     position: int
@@ -51,7 +50,7 @@ class StoredBatch:
 
 
 class DiskMap:
-    """Looks at one disk; makes no copies of its own, so every call tells what is there now."""
+    """Inspects one disk. It caches nothing, so every call reflects the current contents."""
 
     def __init__(self, disk: SimulatedDisk) -> None:
         self._disk = disk

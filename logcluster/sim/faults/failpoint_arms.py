@@ -1,4 +1,4 @@
-"""Failpoints armed for nodes: the process that hits one for the given time dies there, in the middle of its step."""
+"""Failpoints armed on nodes: the process that reaches the given hit count is killed at that point."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from logcluster.sim.event_loop import CURRENT_PROCESS
 
 @dataclass(slots=True, eq=False)
 class Arm:
-    """One armed failpoint.
+    """An armed failpoint.
 
     Args:
-        hits_left: hits until it strikes.
-        strike: ends the process; called once.
+        hits_left: the number of hits until it triggers.
+        strike: kills the process. It is called once.
     """
 
     process_name: str
@@ -26,7 +26,7 @@ class Arm:
 
 
 class FailpointArms:
-    """The hook of a world: counts hits by the running process; made and ended by the injector."""
+    """A world's failpoint hook, which counts hits per running process. The injector installs and removes it."""
 
     def __init__(self) -> None:
         self._arms: list[Arm] = []

@@ -1,7 +1,8 @@
-"""What faults hold on nodes and links, stacked: faults overlap, and the last one that lets go restores.
+"""The effects (holds) of overlapping faults on nodes and links. Releasing the last one restores the original state.
 
-Every hold is filed under the number of its fault. What is in force is computed from all holds there are (a link is cut
-while anybody cuts it, the largest delay counts, clock errors add up), so that faults may nest and end in any order.
+Each hold is stored under its fault's number, and the effective state is computed from all current holds: a link is cut
+while any fault cuts it, the largest delay applies, and clock errors add up. Faults can therefore nest and end in any
+order.
 """
 
 from __future__ import annotations
@@ -18,10 +19,10 @@ Value = TypeVar("Value")
 
 
 class Stacked(Generic[Value]):
-    """Values that faults hold on one property of one node.
+    """The values that faults hold on one property of one node.
 
     Args:
-        apply: called with all values now held, after every change; makes the property what follows from them.
+        apply: called with all held values after every change. It sets the property accordingly.
     """
 
     def __init__(self, apply: Callable[[list[Value]], None]) -> None:
@@ -50,7 +51,7 @@ class Stacked(Generic[Value]):
 
 
 class NodeHolds:
-    """Everything that faults can hold on one node."""
+    """All properties of one node that faults can hold."""
 
     def __init__(self, node: FaultNode) -> None:
         self._node = node
@@ -119,7 +120,7 @@ class NodeHolds:
 
 @dataclass(frozen=True, slots=True)
 class LinkTrouble:
-    """What one fault does to one direction of a link."""
+    """The effect of one fault on one direction of a link."""
 
     is_cut: bool = False
     delay_ms_min: float = 0
@@ -130,7 +131,7 @@ class LinkTrouble:
 
 
 class LinkHolds:
-    """Everything that faults hold on the links of a network; links are named by their two processes."""
+    """All holds on the links of a network. A link is identified by its two processes."""
 
     def __init__(self, network: LoopbackNetwork) -> None:
         self._network = network

@@ -1,8 +1,9 @@
-"""Carries a plan out in a world: each fault at its time, on whom has the role then, undone when it is over.
+"""Executes a fault plan: injects each fault at its time into the nodes that match its targets, and later undoes it.
 
-Every fault is a task that waits for its time, binds its targets, applies itself, and lets go. What cannot strike
-(nobody has the role, the damage is not allowed, there is nothing to damage) is noted in the timeline and counted. Each
-fault draws from a stream of its own number, so that leaving one out of a plan leaves the others' choices alone.
+Each fault is a task that waits for its time, resolves its targets, applies itself, and releases its holds. A fault that
+cannot be injected (no node has the role, the damage is not allowed, or there is nothing to damage) is recorded in the
+timeline and counted. Each fault has a random stream derived from its number, so removing one from a plan does not
+change the choices of the others.
 """
 
 from __future__ import annotations
@@ -29,12 +30,12 @@ ACTIONS: Final[Mapping[FaultKind, Action]] = {
 
 
 class Injector:
-    """See the top of the file; used once, in the driver's process.
+    """Executes one fault plan in a world. It is used once, in the driver's process.
 
     Args:
         allowed: what may still be damaged; `AllowedDamage(..., damaged_nodes_max=None)` in mode "beyond".
-        workload_clients: names of the client processes there are when a fault asks.
-        rng: of all that is drawn when faults active.
+        workload_clients: returns the names of the current client processes.
+        rng: the source of all random choices during injection.
     """
 
     def __init__(

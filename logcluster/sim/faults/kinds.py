@@ -1,8 +1,8 @@
-"""Every kind of fault: its arguments with ranges and defaults, whether it lasts, and how it reads in one line.
+"""The table of fault kinds: arguments with ranges and defaults, whether each has a duration, and its description.
 
-One table, so that a plan can be checked when it is read and not when it is half carried out. The catalogue follows
-what Jepsen, FoundationDB's Sim2, TigerBeetle's VOPR, etcd's robustness tests and Redpanda's chaos suite inject.
-Duplicated and very late requests are absent: on a stream nothing arrives twice, so hostile clients see to them.
+The table lets a plan be validated when it is read rather than partway through a run. The catalogue follows the faults
+of Jepsen, FoundationDB's Sim2, TigerBeetle's VOPR, etcd's robustness tests and Redpanda's chaos suite. Duplicate and
+very late requests are not included: a stream never delivers data twice, so hostile clients send those instead.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ ArgumentValue = bool | int | float | str
 
 
 class FaultKind(StrEnum):
-    """What happens; the texts stand in plans."""
+    """The kind of a fault. The values are stored in plans."""
 
     # processes
     CRASH = "crash"
@@ -61,7 +61,7 @@ class FaultKind(StrEnum):
 
 
 class FaultGroup(StrEnum):
-    """What a fault touches; the swarm draws whole groups in and out."""
+    """The resource that a fault affects. The swarm enables and disables whole groups."""
 
     PROCESS = "process"
     CLOCK = "clock"
@@ -72,11 +72,11 @@ class FaultGroup(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ArgumentSpec:
-    """One argument: the type of its default decides what is accepted.
+    """An argument of a fault. The type of its default determines the accepted type.
 
     Args:
-        low, high: bounds of a number, both allowed.
-        choices: the only texts allowed; empty for any.
+        low, high: the inclusive bounds of a number.
+        choices: the allowed strings. Empty allows any.
     """
 
     default: ArgumentValue
@@ -100,12 +100,12 @@ class ArgumentSpec:
 
 @dataclass(frozen=True, slots=True)
 class KindSpec:
-    """What a fault of one kind takes.
+    """The specification of one fault kind.
 
     Args:
-        text: a line for people; `{targets}`, `{duration_ms}` and arguments are filled in.
-        lasts: whether it needs a duration above zero.
-        targets_min: how many targets it needs; 0 for one that has none.
+        text: a one-line description, in which `{targets}`, `{duration_ms}` and arguments are substituted.
+        lasts: whether the fault requires a duration above zero.
+        targets_min: the number of targets required; 0 if it takes none.
     """
 
     group: FaultGroup

@@ -1,4 +1,4 @@
-"""Faults of the network: cuts of every shape, delays, resets. Links are directed, so most cuts come in two ways."""
+"""Network faults: partitions, delays and resets. Links are directed, so most partitions have a one-way variant."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""The plan of a run: an explicit list of timed faults, stored as JSON, read by people one line each.
+"""The plan of a run: an explicit list of timed faults, stored as JSON and displayed one per line.
 
-A plan is what is replayed and shrunk: what a seed drew is written down, and the same seed with a smaller plan repeats
-everything else. Each fault has a number that stays its own when others are dropped, because its random choices at
-injection come from a stream of that number. Times are virtual milliseconds since the safety phase began.
+Replaying and shrinking operate on plans. The plan records the faults that a seed drew, and the same seed with a smaller
+plan repeats everything else. A fault keeps its number when others are removed, because the number selects its random
+stream. Times are virtual milliseconds since the start of the safety phase.
 """
 
 from __future__ import annotations
@@ -24,22 +24,22 @@ MODES: Final[tuple[Mode, ...]] = ("promised", "beyond")
 
 
 class InvalidPlan(ValueError):
-    """A plan or a fault cannot be: the message says where and why."""
+    """A plan or fault is invalid. The message says where and why."""
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One fault.
+    """One fault in a plan.
 
     Args:
-        at_ms: when it strikes.
-        targets: selectors (`selectors`), resolved when it strikes; empty for a kind that has none.
-        arguments: those that are not given have the default of `KINDS`.
-        duration_ms: after this it is undone; 0 for a kind that does not last.
-        number: names its random stream; unique in a plan.
+        at_ms: when it is injected.
+        targets: selectors (see `selectors`), resolved at injection. Empty for a kind without targets.
+        arguments: the arguments. Missing ones take their defaults from `KINDS`.
+        duration_ms: the time after which it is undone; 0 for a kind without a duration.
+        number: selects its random stream. It is unique within a plan.
 
     Raises:
-        InvalidPlan: the kind does not take this.
+        InvalidPlan: the values are not valid for the kind.
     """
 
     at_ms: int
@@ -149,7 +149,7 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class Window:
-    """A stretch of the safety phase; no fault strikes or lasts in a quiet one."""
+    """An interval of the safety phase. No fault starts or lasts during a quiet window."""
 
     start_ms: int
     end_ms: int
@@ -158,15 +158,15 @@ class Window:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The faults of one run, in the order of their times.
+    """The faults of one run, ordered by time.
 
     Args:
-        brokers: how many nodes the plan was made for, numbered from 0.
-        duration_ms: length of the safety phase.
-        windows: how it was cut up; empty in a plan made by hand.
+        brokers: the number of nodes that the plan is for. Nodes are numbered from 0.
+        duration_ms: the length of the safety phase.
+        windows: the division of that phase. Empty in a manually written plan.
 
     Raises:
-        InvalidPlan: faults share a number, or a fault begins after the end.
+        InvalidPlan: two faults have the same number, or a fault starts after the end.
     """
 
     faults: tuple[Fault, ...] = ()
@@ -192,7 +192,7 @@ class Plan:
         object.__setattr__(self, "faults", tuple(sorted(self.faults, key=lambda fault: (fault.at_ms, fault.number))))
 
     def with_faults(self, faults: Iterable[Fault]) -> Plan:
-        """The same plan with other faults."""
+        """Return a copy of this plan with different faults."""
         return replace(self, faults=tuple(faults))
 
     def describe(self) -> tuple[str, ...]:

@@ -1,4 +1,4 @@
-"""What faults need of the world: the parts of `sim.world` that the injector touches, so that tests can bring others."""
+"""The parts of `sim.world` that the injector uses, as protocols, so that tests can supply fakes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ NodeState = Literal["down", "starting", "running", "stopping"]
 
 
 class FaultProcess(Protocol):
-    """A process that a coroutine can be put into."""
+    """A process that can run a coroutine."""
 
     name: str
 
@@ -67,7 +67,7 @@ class FaultNode(Protocol):
 
 
 class FaultTimeline(Protocol):
-    """Where what happened is noted."""
+    """The timeline in which faults record their events."""
 
     def note(self, kind: str, **facts: object) -> None: ...
 

@@ -1,4 +1,4 @@
-"""Faults of processes and clocks: crashes, power losses, restarts of all sorts, pauses, wrong clocks."""
+"""Process and clock faults: crashes, power losses, restarts, pauses and wrong clocks."""
 
 from __future__ import annotations
 

@@ -1,18 +1,17 @@
-"""Targets by role, bound when the fault strikes: "the leader of orders-0", "the active controller", "a follower".
+"""Selects fault targets by role at injection time, such as "the leader of orders-0" or "the active controller".
 
-    all, minority, majority         every node; a random group below or just above half
-    random, random:K                K different random nodes, 1 by default
-    node:N                          that node
+    all, minority, majority         every node; a random group of less than, or just over, half of the nodes
+    random, random:K                K different random nodes (default 1)
+    node:N                          node N
     machine                         all nodes of a random machine
     controller, not-controller      the active controller; a random other node
-    leader, leader:TOPIC-P          leader of a random partition, or of that one
+    leader, leader:TOPIC-P          the leader of a random partition, or of the given one
     follower, follower:TOPIC-P      a random in-sync follower
     outsider, outsider:TOPIC-P      a random replica that is not in sync
-    slot:NAME, slot:NAME=SELECTOR   the node that was bound to the name at its first use (by the selector, else a random
-    node
-                                    that no other slot has), so that several faults make one sequence
+    slot:NAME, slot:NAME=SELECTOR   the node bound to NAME at its first use, so that several faults form a sequence;
+                                    it is chosen by the selector, or at random among the nodes without a slot
 
-Aiming at roles finds more than aiming at nodes (Jepsen's "primaries", Redpanda's chaos suite).
+Targeting roles finds more bugs than targeting nodes (Jepsen's "primaries", Redpanda's chaos suite).
 """
 
 from __future__ import annotations
@@ -31,15 +30,15 @@ _PARTITION_NAME: Final = re.compile(r"[\w.-]+-\d+")
 
 
 class InvalidSelector(ValueError):
-    """A selector cannot be read."""
+    """A selector cannot be parsed."""
 
 
 class TargetMissing(Exception):
-    """Nobody has the role now."""
+    """No node currently has the role."""
 
 
 class Roles(Protocol):
-    """Who is what at this moment."""
+    """The current roles of the nodes."""
 
     @property
     def node_ids(self) -> Sequence[int]:

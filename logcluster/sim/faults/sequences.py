@@ -1,7 +1,7 @@
-"""Sequences: a few faults in an order that matters, on the same nodes, which chance alone would rarely arrange.
+"""Sequences: a few faults on the same nodes in a specific order that random plans would rarely produce.
 
-Each gets a busy part of the run and draws its own times within it. Nodes are bound by slots, so that "the node that was
-cut off before" is the same in every fault of a sequence.
+Each sequence gets a busy part of the run and draws its times within it. Slots bind the nodes, so that every fault of a
+sequence can refer to the same node.
 """
 
 from __future__ import annotations

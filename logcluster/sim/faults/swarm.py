@@ -1,9 +1,9 @@
-"""Draws a plan of faults from a seed, the swarm way: each seed has its own few kinds, rates, sizes, favourite targets.
+"""Draws a fault plan by swarm testing: each seed has its own few kinds, rates, sizes and preferred targets.
 
-A run that mixes everything evenly finds less than many runs that each overdo a few things (swarm testing, Groce et al.;
-TigerBeetle's VOPR). The safety phase is cut into windows, a quarter of them quiet, so that recovery is exercised too.
-Faults of neighbouring busy windows may overlap and nest. Some plans also hold a sequence whose order matters
-(`sequences`).
+Many runs that each stress a few features find more than one run that mixes everything evenly (Groce et al.;
+TigerBeetle's VOPR). The safety phase is divided into windows, a quarter of which are quiet so that recovery is also
+exercised. Faults in adjacent busy windows may overlap and nest. Some plans also contain an ordered sequence (see
+`sequences`).
 """
 
 from __future__ import annotations
@@ -48,11 +48,11 @@ DAMAGE_AIMS: Final[Mapping[str, int]] = {"leader": 3, "follower": 3, "random": 2
 
 @dataclass(frozen=True, slots=True)
 class Recipe:
-    """How faults of one kind are drawn.
+    """The parameters for drawing faults of one kind.
 
     Args:
-        duration_ms: bounds; drawn so that short ones are as likely as long ones.
-        arguments: draws them; None for the defaults.
+        duration_ms: bounds of the duration. Short durations are as likely as long ones.
+        arguments: draws the arguments, or None for the defaults.
     """
 
     aims: Mapping[str, int]
@@ -229,7 +229,7 @@ def _busy_stretches(windows: Sequence[Window]) -> list[tuple[int, int]]:
 
 
 class _Swarm:
-    """What one seed prefers."""
+    """The preferences of one seed."""
 
     def __init__(self, rng: random.Random, brokers: int, mode: Mode) -> None:
         self._rng = rng

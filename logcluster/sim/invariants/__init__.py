@@ -1,7 +1,7 @@
-"""White-box invariants of a simulated cluster: observers that read running nodes and their disks after every event.
+"""White-box invariants of a simulated cluster: observers that inspect nodes and disks after every event.
 
-Start at `observer` (when what is looked at), then `history` (what is compared with what); `catalogue` names them all,
-and each class says which races are legal and therefore not reported. `view` holds every access to private state.
+Start reading at `observer` (when each check runs), then `history` (what is compared). `catalogue` lists all invariants.
+Each module states which races are legal and therefore not reported. All access to private state is in `view`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The names of all invariants and what each of them says; findings bear these names.
+"""The names and descriptions of all invariants. Findings use these names.
 
-Sources: the anomaly catalogue of Kafka's and TigerBeetle's simulators, Raft's four properties (Raft paper, figure 3),
-and the KIPs named in the classes that check them.
+Sources: the anomaly catalogues of Kafka's and TigerBeetle's simulators, the four properties in figure 3 of the Raft
+paper, and the KIPs cited in the modules that check them.
 """
 
 from __future__ import annotations

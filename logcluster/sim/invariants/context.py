@@ -1,7 +1,7 @@
-"""What all invariants share: where findings go, the histories of partitions, and who was last seen in which state.
+"""State shared by all invariants: findings, partition histories, and the last observed state of each node.
 
-One `Context` per world. A `Watch` belongs to one process of a node: what lives in memory is forgotten with it; what
-lives on disk is in `Copy` and stays.
+There is one `Context` per world. A `Watch` belongs to one process of a node, and is discarded with it like the
+process's memory. State that is on disk is kept in a `Copy`, which survives.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from logcluster.sim.invariants.view import NodeView, PartitionKey, WorldView, ho
 
 
 class Seen:
-    """One hosted partition as it was after the last event in which it changed."""
+    """The state of a hosted partition after the last event that changed it."""
 
     __slots__ = ("copy", "high_watermark", "leader", "log", "log_end_offset", "partition", "replica", "role")
 
@@ -42,7 +42,7 @@ class Seen:
 
 
 class Watch:
-    """One process of a node, and what was last seen of it."""
+    """One process of a node, and its last observed state."""
 
     def __init__(self, machine: NodeView, node: Node, raft: ReplicaState | None) -> None:
         self.machine = machine
@@ -66,10 +66,10 @@ class Watch:
 
 
 class Context:
-    """See the top of the file.
+    """The state that the invariants of one world share.
 
     Args:
-        on_finding: called at once with every finding; may raise, to end the run.
+        on_finding: called immediately with every finding. It may raise to stop the run.
     """
 
     def __init__(self, world: WorldView, on_finding: Callable[[Finding], None]) -> None:

@@ -1,7 +1,7 @@
-"""What brokers keep of groups, transactions and queues: all in memory checks itself, and stores say what the log says.
+"""Checks coordinator state (groups, transactions, queues): in-memory self-checks, and stores against their logs.
 
-A store is filled piece by piece and thrown away when it is not believed; here it is compared with one plain replay of
-the log as it lies on the same broker's disk. A store that has not come to the high watermark yet is not compared.
+A store is filled incrementally and discarded when it cannot be trusted. Here it is compared with a plain replay of the
+log on the same broker's disk. A store that has not reached the high watermark is skipped.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def _shards(watch: Watch) -> list[Shard]:
 
 
 class Coordinators:
-    """core-check (of groups), coordinator-store-mismatch."""
+    """Checks core-check (for groups) and coordinator-store-mismatch."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

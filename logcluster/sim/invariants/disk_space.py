@@ -1,4 +1,4 @@
-"""What users' records leave free on a disk, for everything else that must go on: the ends of transactions, too."""
+"""Checks that user records leave the reserved disk space free for other writes, such as transaction markers."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from logcluster.sim.invariants.stored_log import StoredLogWalk
 
 
 class DiskSpace:
-    """reserve-taken."""
+    """Checks reserve-taken."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

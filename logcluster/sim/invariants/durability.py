@@ -1,9 +1,9 @@
-"""Whether what was exposed stays on disks: counted over the bytes that a power cut would leave, nodes up or down.
+"""Checks that exposed records stay on disk, using the bytes that would survive a power loss on any node, up or down.
 
-With `flush.mode=sync` the durable bytes count, each batch with its checksum; a partition that ever had `async` only
-promises page caches, and a copy that lost power then is excused. A copy whose disk was replaced or damaged on purpose
-counts as a holder until it has caught up: what the fault took is the fault plan's to answer for, and the plan keeps
-within RF - min.insync.replicas copies. Promise P1; after Jepsen's NATS 2.12.1 and Kafka's KIP-966.
+With `flush.mode=sync`, the durable bytes count and each batch's checksum is verified. A partition that ever used
+`async` guarantees only the page cache, so a copy that lost power is exempt. A copy whose disk was replaced or damaged
+by a fault counts as intact until it has caught up, because the fault plan is responsible for staying within
+RF - min.insync.replicas copies. This is guarantee P1. Sources: Jepsen on NATS 2.12.1, and KIP-966.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ RETENTION_KEYS = {"retention.ms", "retention.bytes"}
 
 
 class Durability:
-    """durability-gap, restart-lost-records; also keeps the copies in line with the machines' disks."""
+    """Checks durability-gap and restart-lost-records, and keeps each `Copy` up to date with its disk."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

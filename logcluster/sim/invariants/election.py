@@ -1,7 +1,7 @@
-"""Leaders of partitions: one per epoch, never backwards, and in possession of everything exposed before.
+"""Checks partition leaders: one per epoch, epochs never decrease, and a leader has all previously exposed records.
 
-Legal and therefore not reported: a broker that takes up, late, a leadership which is over by then. Its log must hold
-what *earlier* epochs exposed; what its successors exposed meanwhile it need not have, since it can commit nothing.
+A broker may legally start a leadership late, after it has already been superseded. Its log must contain what *earlier*
+epochs exposed. It need not contain what its successors exposed in the meantime, because it cannot commit anything.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from logcluster.sim.invariants.view import PartitionKey
 
 
 class Election:
-    """See the top of the file."""
+    """Checks the elections of partition leaders and of the active controller."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

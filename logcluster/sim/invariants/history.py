@@ -1,12 +1,12 @@
-"""What a partition has promised so far, and how much of it each copy on each disk has been seen to hold.
+"""The committed history of a partition, and how much of it each disk has been observed to contain.
 
-`PartitionHistory` keeps the committed batches in the form (base offset -> next offset, leader epoch, checksum): filled
-from the leader's own log when its high watermark first passes them, and the measure for everything afterwards. `Copy`
-belongs to one disk of one node and outlives the node's processes. Both are told what happened; they judge nothing.
+`PartitionHistory` maps the base offset of each committed batch to its next offset, leader epoch and checksum. It is
+filled from the leader's log when the high watermark first passes a batch, and is the reference for all later checks.
+A `Copy` belongs to one disk of one node and outlives the node's processes. Both only record; they report no findings.
 
-An unclean election, where allowed, may lose records: the history then starts over at the new leader's log end, and the
-partition counts as `is_tainted`, so that old replicas which have not been cut yet are not compared. A copy whose disk
-was replaced, damaged on purpose or (with `flush.mode=async`) without power is excused until it has caught up again.
+An unclean election, where allowed, may lose records. The history then restarts at the new leader's log end and is
+marked `is_tainted`, so that replicas which have not been truncated yet are not compared. A copy whose disk was
+replaced, damaged by a fault or (with `flush.mode=async`) powered off is exempt until it has caught up.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class CommittedBatch(NamedTuple):
 
 
 class Mismatch(NamedTuple):
-    """Where a copy holds something else than what was committed."""
+    """A position at which a copy differs from the committed history."""
 
     offset: int
     found: BatchHeader
@@ -59,7 +59,7 @@ class Mismatch(NamedTuple):
 
 
 class PartitionHistory:
-    """Everything exposed of one partition, by any leader."""
+    """All records of one partition that any leader has exposed."""
 
     __slots__ = (
         "batches",
@@ -110,7 +110,7 @@ class PartitionHistory:
 
 
 class ProducerShadow:
-    """What a log's batch headers say of its producers: kept independently of `ProducerStates`, by the same rule."""
+    """Producer state derived from a log's batch headers, by the rule of `ProducerStates` but independently of it."""
 
     __slots__ = ("entries",)
 
@@ -138,7 +138,7 @@ class ProducerShadow:
 
 
 class UndecidedTransaction(NamedTuple):
-    """A transaction in one log without a marker that is committed; `marker_offset` -1: without any."""
+    """A transaction in one log that has no committed marker. `marker_offset` is -1 if it has no marker at all."""
 
     producer_epoch: int
     first_offset: int
@@ -146,7 +146,7 @@ class UndecidedTransaction(NamedTuple):
 
 
 class TransactionShadow:
-    """What a log's batch headers say of its transactions, kept independently of `TransactionStates`."""
+    """Transaction state derived from a log's batch headers, independently of `TransactionStates`."""
 
     __slots__ = ("by_producer",)
 
@@ -181,7 +181,7 @@ class TransactionShadow:
 
 
 class Copy:
-    """One node's replica of one partition, as far as it has been looked at; belongs to a disk."""
+    """The inspected part of one node's replica of one partition. It belongs to a disk, not to a process."""
 
     __slots__ = (
         "directory",

@@ -1,7 +1,7 @@
-"""How long brokers keep their event loops busy with records and partitions: only a bounded piece per turn.
+"""Checks that brokers do a bounded amount of record and partition work per turn of the event loop.
 
-A node that checks a million tiny records in one go, or takes thousands of roles, sends no heartbeat meanwhile, and is
-fenced.
+A node that validates a million tiny records, or assumes thousands of roles, in one turn sends no heartbeats during that
+time and is fenced.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ nearly two turns' worth.
 
 
 class LoopWork:
-    """turn-too-long."""
+    """Checks turn-too-long."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

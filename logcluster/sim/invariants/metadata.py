@@ -1,8 +1,8 @@
-"""The metadata: replayed here once from the quorum's committed entries, and every node's image compared with that.
+"""Replays the quorum's committed entries once, and compares every node's metadata image with the result.
 
-The replay uses `MetadataImage.apply`, the product's only implementation of what a record means; what is found here is
-a node whose state does not follow from the log (a lost entry, a damaged snapshot, an uncommitted change taken for a
-committed one) and elections that no rule allows. KIP-966 (eligible replicas), KIP-841, docs/protocol/controller.md.
+The replay uses the production `MetadataImage.apply`, the only implementation of the records' meaning. It detects nodes
+whose state does not follow from the log (a lost entry, a corrupt snapshot, an uncommitted change treated as committed)
+and elections that no rule allows. Sources: KIP-966 (eligible replicas), KIP-841, docs/protocol/controller.md.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from logcluster.wire.records import decode_batch
 
 
 class Metadata:
-    """See the top of the file."""
+    """Checks metadata images and elections against a replay of the committed metadata log."""
 
     def __init__(self, context: Context, durability: Durability, election: Election) -> None:
         self._context = context

@@ -1,7 +1,7 @@
-"""All invariants as one observer of a world: after every event it looks at the one process that ran, for changes.
+"""Runs all invariants as one observer of a world. After every event it checks the process that ran for changes.
 
-What is looked at per event is a handful of attributes per hosted replica; whatever changed is handed to the invariants
-it concerns. What is expensive runs at checkpoints, when a node starts, and when one stops.
+Per event, it reads a few attributes of each hosted replica and passes any change to the relevant invariants. Expensive
+checks run at checkpoints and when a node starts or stops.
 """
 
 from __future__ import annotations
@@ -36,11 +36,11 @@ from logcluster.sim.invariants.view import (
 
 
 class Invariants:
-    """Implements `world.Observer`; made before the world runs.
+    """Implements `world.Observer`. It must be created before the world runs.
 
     Args:
-        world: read only, except that a listener is put in front of the methods that damage disks.
-        on_finding: called with every violation at once, within the event that caused it; may raise, to end the run.
+        world: only read, except that the methods that damage disks are wrapped with a listener.
+        on_finding: called with every violation, within the event that caused it. It may raise to stop the run.
     """
 
     def __init__(self, world: WorldView, on_finding: Callable[[Finding], None] = lambda finding: None) -> None:

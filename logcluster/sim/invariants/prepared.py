@@ -1,7 +1,7 @@
-"""Prepared records, as the coordinator's log holds them, against the logs of their topics.
+"""Compares the prepared records in the coordinator's log with the logs of their topics.
 
-Only the transaction that commits a token may write its records. A copy by any other producer is visible to
-`read_uncommitted` consumers, whatever is decided. Workloads never send the same record twice.
+Only the transaction that commits a token may write its records. A copy written by any other producer is visible to
+`read_uncommitted` consumers regardless of the decision. Workloads never send the same record twice.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _Identity = tuple[int, bytes | None, bytes | None]
 
 
 class PreparedRecordCheck:
-    """prepared-record-in-topic."""
+    """Checks prepared-record-in-topic."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

@@ -1,11 +1,11 @@
-"""Producer state of replicas, against the batch headers of their own logs read from the disk.
+"""Compares each replica's producer state with the batch headers in its log on disk.
 
-The headers are followed by `ProducerShadow`, a second implementation of the rule (the last five batches of the newest
-producer epoch; KIP-98), so that an error in the product's is seen too. The same walk compares the log's epoch history
-with the epochs of its batches (KAFKA-15608: a derived file must say what the log says).
+`ProducerShadow` is a second implementation of the rule (the last five batches of the latest producer epoch; KIP-98), so
+errors in the production implementation are detected too. The same pass compares the log's epoch history with the epochs
+of its batches (KAFKA-15608: a derived file must match the log).
 
-Legal and therefore not reported: producers that expired or were evicted; batches before the log's start, which a
-snapshot keeps when retention deletes them, and which a restart without a snapshot forgets.
+These differences are legal: producers that expired or were evicted, and batches below the log start offset. A snapshot
+keeps such batches after retention deletes them, and a restart without a snapshot forgets them.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from logcluster.sim.invariants.view import producer_entries
 
 
 class Producers:
-    """producer-state-mismatch, epoch-history-disorder."""
+    """Checks producer-state-mismatch and epoch-history-disorder."""
 
     def __init__(self, context: Context, transactions: Transactions) -> None:
         self._context = context

@@ -1,8 +1,8 @@
-"""Queues as their leaders have them in memory, against all that was ever stored of them.
+"""Compares the in-memory state of queues on their leaders with all state that was ever stored.
 
-A leader takes what has changed, and lets it be written; when that is known to be done, it counts here. So the brokers'
-answers are not believed: what is finished by this account stays finished with every later leader, and in nobody's
-hands. The account is also where the end of a run finds out how each record ended.
+A leader collects changes and writes them. They count here once the write is confirmed, so the check does not rely on
+the brokers' responses. A record that this account shows as finished must stay finished under every later leader, and no
+worker may hold it. At the end of a run, the account also provides the final outcome of each record.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from logcluster.sim.invariants.context import Context, Watch
 
 
 class EndedRecord(NamedTuple):
-    """A record that was not accepted. `reason` None: it was dropped, and nobody knows why."""
+    """A finished record that was not accepted. `reason` is None if it was dropped for an unknown reason."""
 
     reason: EndReason | None
     failure_count: int
 
 
 class _Picture:
-    """What one write says is unfinished: these offsets, and everything from `end_offset` on."""
+    """The unfinished records according to one write: these offsets, and everything from `end_offset` on."""
 
     __slots__ = ("end_offset", "ended", "unfinished")
 
@@ -47,7 +47,7 @@ class _Picture:
 
 
 class _Seen:
-    """One queue as it was after the last event, and the write that is on its way."""
+    """The state of one queue after the last event, and its write in flight."""
 
     __slots__ = ("change", "held_mark", "picture", "written")
 
@@ -59,7 +59,7 @@ class _Seen:
 
 
 class _Account:
-    """All that is stored of one queue. `epoch`: of the leader that wrote last."""
+    """All stored state of one queue. `epoch` is that of the last leader that wrote it."""
 
     __slots__ = ("ended", "epoch", "picture")
 
@@ -70,7 +70,7 @@ class _Account:
 
 
 class Queues:
-    """queue-went-back, queue-key-order, core-check (of queues)."""
+    """Checks queue-went-back, queue-key-order and core-check (for queues)."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

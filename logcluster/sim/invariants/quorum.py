@@ -1,12 +1,12 @@
-"""The metadata quorum: Raft's safety properties over all nodes (Raft paper, figure 3), and what is on their disks.
+"""Checks Raft's safety properties (Raft paper, figure 3) across all nodes of the metadata quorum and their disks.
 
-Committed entries are remembered when the first node learns of them; every other node, and every later process, must
-hold the same ones. Terms and votes count once they are durable: what a crash takes from a node before it spoke of it
-was never promised.
+A committed entry is recorded when the first node learns of it. Every other node, and every later process, must have the
+same entry. Terms and votes count once they are durable, because state that a node loses before announcing it was never
+promised.
 
-Legal and therefore not reported: a restarted node that commits again from its snapshot on; a stale leader of an older
-term that lacks what a newer term committed; a node with a replaced disk, which is another voter and forgot everything;
-a new history, once every disk that held something of the old one is gone (mode "beyond").
+These cases are legal: a restarted node commits again from its snapshot; a stale leader lacks entries that a later term
+committed; a node with a replaced disk is a different voter and has no state; a new history starts after every disk with
+a part of the old one is lost (mode "beyond").
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from logcluster.sim.invariants.view import has_unsynced, raft_state, stored_base
 
 
 class CommittedEntry(NamedTuple):
-    """An entry when the first node learnt that it is committed."""
+    """An entry as it was when the first node learned that it is committed."""
 
     entry: Entry
     seen_in_term: int
@@ -31,7 +31,7 @@ class CommittedEntry(NamedTuple):
 
 
 class Quorum:
-    """See the top of the file."""
+    """Checks the safety of the metadata quorum."""
 
     def __init__(self, context: Context, metadata: Metadata) -> None:
         self._context = context

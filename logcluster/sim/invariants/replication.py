@@ -1,9 +1,12 @@
-"""High watermarks, truncation, agreement of replicas and the sets leaders wait for, looked at when they change.
+"""Checks high watermarks, truncation, replica agreement and the replicas that leaders wait for, on every change.
 
-Legal and therefore not reported: a new leader whose high watermark lags behind the old one's (it answers "latest" only
-from its epoch's start on, KIP-207); a deposed leader whose high watermark still moves, as long as every later leader
-has what it exposes; a replica out of sync that holds, and later cuts, records that were never committed; a leader that
-does not know yet that the controller took members out of sync (waiting for more members is safe, KIP-497).
+These cases are legal:
+
+- A new leader's high watermark lags behind the old leader's. It reports the latest offset only once the high watermark
+  reaches its epoch's start (KIP-207).
+- A deposed leader's high watermark still advances, provided that every later leader has the records that it exposes.
+- An out-of-sync replica has, and later truncates, records that were never committed.
+- A leader does not know yet that the controller shrank the ISR. Waiting for more replicas is safe (KIP-497).
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from logcluster.sim.invariants.history import Copy, Mismatch
 
 
 class Replication:
-    """See the top of the file; each method says which invariants it is about."""
+    """Checks the replication invariants. Each method names the invariants that it covers."""
 
     def __init__(self, context: Context, durability: Durability) -> None:
         self._context = context

@@ -1,4 +1,4 @@
-"""Components' own checks, and the bytes of replicas that have come to rest."""
+"""Runs the self-checks of components, and compares the bytes of replicas at rest."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from logcluster.sim.invariants.view import log_failure, reign_of
 
 
 class Storage:
-    """core-check, replicas-differ-at-rest."""
+    """Checks core-check and replicas-differ-at-rest."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

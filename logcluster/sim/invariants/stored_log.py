@@ -1,8 +1,8 @@
-"""Walking over the batches of one log as they lie on a simulated disk, forwards and a little further each time.
+"""Iterates incrementally over the batches of one log on a simulated disk.
 
-A walk reads the bytes of the disk itself: no handle, no injected fault, no counter is touched. It ends where the next
-whole batch is not there (yet) and goes on from there when asked again. After the log was cut behind the walk, the
-caller must `restart` it.
+A walk reads the disk's bytes directly, bypassing handles, injected faults and counters. It stops at the first missing
+or incomplete batch and resumes there on the next call. If the log is truncated below the walk's position, the caller
+must `restart` it.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ class StoredLogWalk:
     """A position in the log of one partition directory.
 
     Args:
-        durable: see only what would survive a power cut now, and only batches whose checksum is right.
+        durable: see only data that would survive a power loss now, and only batches with a valid checksum.
 
     Attributes:
-        is_compacted: offsets may be missing, and segments may have been joined since the walk came by.
+        is_compacted: offsets may be missing, and segments may have been merged since the walk passed them.
     """
 
     __slots__ = (

@@ -1,8 +1,8 @@
-"""Transactions as the logs of partitions tell them, against what their leaders and coordinators say.
+"""Compares the transactions in partition logs with the state of their leaders and coordinators.
 
-Markers are read from the stored bytes, by the walk that follows the producers of a copy (`producers`). What a leader
-lets readers of committed records see is compared with them, and every transaction that is open in a partition must be
-known to its coordinator: otherwise nobody will ever end it (KIP-664, KAFKA-14402).
+Markers are read from the stored bytes by the pass that tracks a copy's producers (`producers`). They are compared with
+what the leader exposes to read_committed consumers. Every open transaction in a partition must be known to its
+coordinator, or it will never complete (KIP-664, KAFKA-14402).
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from logcluster.sim.invariants.view import PartitionKey
 
 
 class _Marker(NamedTuple):
-    """The first marker that was seen of a transaction, and where."""
+    """The first observed marker of a transaction, and its partition."""
 
     outcome: ControlType
     partition: str
 
 
 class Transactions:
-    """marker-disagreement, undecided-records-served, orphaned-transaction."""
+    """Checks marker-disagreement, undecided-records-served and orphaned-transaction."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

@@ -1,8 +1,8 @@
-"""What invariants see of nodes and disks: every access to something private of another file is here, and only here.
+"""The invariants' view of nodes and disks. All access to private state of other modules is in this file.
 
-Nothing in this file changes what it looks at, and nothing goes through the ports that faults are injected into: disks
-are read from their bytes, not by `open` and `read_at`. The one exception is `watch_damage`, which puts a listener in
-front of the methods by which a disk is damaged on purpose.
+Nothing here modifies what it inspects or uses the ports into which faults are injected: disks are read from their
+bytes, not with `open` and `read_at`. The one exception is `watch_damage`, which wraps the methods that damage a disk
+with a listener.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ DAMAGING: tuple[str, ...] = ("flip_bit", "cut_file", "overwrite")
 
 
 class NodeView(Protocol):
-    """The part of `SimulatedNode` that invariants look at."""
+    """The part of `SimulatedNode` that invariants inspect."""
 
     @property
     def node_id(self) -> int: ...
@@ -51,7 +51,7 @@ class NodeView(Protocol):
 
 
 class WorldView(Protocol):
-    """The part of `World` that invariants look at."""
+    """The part of `World` that invariants inspect."""
 
     @property
     def nodes(self) -> Mapping[int, NodeView]: ...
@@ -99,7 +99,7 @@ def log_failure(partition: Partition) -> LogClusterError | None:
 
 
 class StoredFile:
-    """A file on a simulated disk, as it is after a power cut (`durable`) or as processes see it."""
+    """A file on a simulated disk, as it would be after a power loss (`durable`) or as processes see it."""
 
     __slots__ = ("_file", "_is_durable")
 

@@ -1,4 +1,4 @@
-"""Seeds that failed once and must pass for ever: one JSON file each; regressions.py reads and runs them."""
+"""Runs that once failed and must keep passing, one JSON file each. regressions.py reads and runs them."""
 
 from logcluster.sim.regressions.regressions import Regression, load_regressions, run_regressions
 

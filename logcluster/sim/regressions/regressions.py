@@ -1,9 +1,9 @@
-"""Seeds that once failed: the JSON files beside this one, and running them all again.
+"""Reads and runs the regression files in this directory.
 
-A regression is a replay file (`report.replay_document`) with three more fields: `was` says what was wrong, `fixed_in`
-is the subject of the commit that repaired it, `finding` is the name under which the simulator saw it. It holds the
-plan of faults, not only the seed, so it keeps its meaning when the way plans are drawn changes. To add one: copy the
-replay file of the failure here, minimised (`--shrink`), named after what was wrong, and fill in the three fields.
+A regression is a replay file (`report.replay_document`) with three more fields: `was` describes the bug, `fixed_in` is
+the subject of the commit that fixed it, and `finding` is the name under which the simulator reported it. The file
+contains the fault plan as well as the seed, so it stays valid when the way of drawing plans changes. To add one,
+minimize the failure's replay file (`--shrink`), copy it here, name it after the bug, and fill in the three fields.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ DIRECTORY: Final = Path(__file__).parent
 
 @dataclass(frozen=True, slots=True)
 class Regression:
-    """A run that failed once and must pass now.
+    """A run that once failed and must now pass.
 
     Args:
-        name: of the file, without ".json".
-        options: keyword arguments of `run.RunOptions` besides seed and plan.
-        plan: JSON of the plan; None derives it from the seed (the cores have none).
+        name: the file name without ".json".
+        options: keyword arguments of `run.RunOptions` other than seed and plan.
+        plan: the plan as JSON, or None to derive it from the seed. Core simulators have no plan.
     """
 
     name: str
