@@ -1,10 +1,9 @@
-"""The checker of client histories: one implementation for the simulator and the chaos suite
-(docs/development/checking.md).
+"""The checker of client histories, shared by the simulator and the chaos suite.
 
-Begin with `history`, the format, and `checker`, which names the families of checks.
+See docs/development/checking.md. Start reading at `history` (the format) and `checker` (the families of checks).
 
-    build, readers, entries      one pass over the events, into an index by partition
+    build, readers, entries      index the events by partition in one pass
     log_*, cycles, nodes         checks of values, loss, order and service; of transactions; of nodes
     group_*                      consumer groups: committed offsets, owners, gaps
-    registry, report             what a check is, and how its findings are shown
+    registry, report             the definition of a check, and the presentation of findings
 """

@@ -1,6 +1,6 @@
-"""`python -m logcluster.check HISTORY.jsonl`: judges a recorded history.
+"""`python -m logcluster.check HISTORY.jsonl` checks a recorded history.
 
-Exit codes: 0 nothing illegal, 1 an anomaly, 2 the file is no history.
+Exit codes: 0 if it passed, 1 if it has an anomaly, 2 if the file is not a history.
 """
 
 from __future__ import annotations

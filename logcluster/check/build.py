@@ -1,10 +1,9 @@
 """Builds the index of a history in one pass over its events.
 
-Owns pairing (a completion names its invocation in `meta.invoked`, else it ends its process's latest open operation),
-the writes, and what was known when an operation began (for real-time checks); readers.py owns the reading side,
-group_build.py what concerns groups, queue_build.py queues. A send without a completion counts as `info`. Only
-acks=all puts an acknowledged offset into the index: weaker acknowledgements promise nothing about where, or whether, a
-record stays.
+This module pairs completions with invocations: by `meta.invoked`, or else with the process's latest open operation. It
+also indexes writes, and what was known when each operation started (for real-time checks). readers.py handles reads,
+group_build.py groups, and queue_build.py queues. A send without a completion counts as `info`. Only acks=all adds an
+acknowledged offset to the index, because weaker acknowledgements guarantee neither a record's offset nor its survival.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ _DELETED_BEFORE_THE_RUN = -1
 
 @dataclass(slots=True)
 class _Open:
-    """An operation under way, with what was known when it began."""
+    """An operation in progress, with what was known when it started."""
 
     invoke: Event
     writes: list[Write]

@@ -1,7 +1,7 @@
-"""Judges a history: builds the index once, runs every check over it, returns a report.
+"""Checks a history: builds the index once, runs every check on it, and returns a report.
 
-Owns the list of check families. A new family is a module with `CHECKS` and a line here.
-Cost: one pass over events and records, a sort of offsets per key; linear in practice (bench/checker.py).
+This module lists the families of checks. To add one, write a module with `CHECKS` and add it to the list. The cost is
+one pass over events and records plus a sort of offsets per key, which is linear in practice (bench/checker.py).
 """
 
 from __future__ import annotations

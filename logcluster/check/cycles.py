@@ -1,11 +1,11 @@
-"""Checks of dependency between operations that both send and poll.
+"""Checks dependencies between operations that both send and poll: precommitted-read and G1c.
 
-Owns precommitted-read and the wr-only G1c check: an edge goes from the operation that wrote a value to each that read
-it; a cycle means that transactions saw one another's effects in a circle. Operations that only send or only poll
-cannot be on a cycle, so the graph holds transactions alone. G0 (write cycles) and G1c with ww edges are legal in this
-model, whose transactions do not isolate writes, and are not computed; neither are process and real-time edges, except
-the simplest case, a value read before it counted (G1c-realtime in log_values.py). Sources: Jepsen Kafka workload,
-Adya's phenomena; components by Tarjan's algorithm.
+The graph has only write-read edges, from the operation that wrote a value to each operation that read it. A cycle means
+that transactions observed one another's effects. Operations that only send or only poll cannot be on a cycle, so the
+graph contains only transactions. Transactions in this model do not isolate writes, so G0 (write cycles) and G1c with
+write-write edges are legal and not computed. Process and real-time edges are not computed either, except for a value
+that is read too early (G1c-realtime in log_values.py). Sources: Jepsen's Kafka workload, Adya's phenomena, and Tarjan's
+algorithm for strongly connected components.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
-"""What the checks look at: the index of a history, as plain data.
+"""The index of a history, as plain data for the checks.
 
-Owns the five indexes of the Jepsen Kafka workload in our shape: who wrote a value (`Index.writes`), who read it first
-(`KeyIndex.first_reader`), what was seen at an offset (`read_at`, `acked_at`, `conflicts`), in which order
-(`read_offsets`; holes are legal, so order is order of offsets), and where a value was seen (`offset_of`, `duplicates`).
-Beside them lie the steps of readers that were not simply "the next offset": gaps and steps backwards.
-Invariants: filled by build.py only, read by every check; sizes are linear in sends plus polled records.
+It holds the five indexes of Jepsen's Kafka workload: the writer of each value (`Index.writes`), its first reader
+(`KeyIndex.first_reader`), the values seen at each offset (`read_at`, `acked_at`, `conflicts`), their order
+(`read_offsets`; gaps are legal, so order means offset order), and the offsets of each value (`offset_of`,
+`duplicates`). It also holds every step of a reader that did not go to the next offset: gaps and backward steps.
+
+Invariants: only build.py fills the index, and every check reads it. Its size is linear in sends plus polled records.
 """
 
 from __future__ import annotations
@@ -24,10 +25,10 @@ StepKind = Literal["inside", "between", "head"]
 
 @dataclass(slots=True)
 class Write:
-    """One attempt to append one value. Without a completion its outcome is `info`.
+    """An attempt to append one value. Without a completion, its outcome is `info`.
 
-    `floor` is the acknowledged write (acks=all) with the highest offset among those complete when this one began.
-    `asked_at`: when the commit of its transaction was asked for, as far as the history says so.
+    `floor` is the acknowledged write (acks=all) with the highest offset among those complete when this one started.
+    `asked_at` is when the commit of its transaction was requested, if the history records that.
     """
 
     key: str
@@ -60,10 +61,10 @@ class Write:
 
 @dataclass(slots=True)
 class Gap:
-    """A reader went from `low` to `high` and saw nothing between (both exclusive bounds of what it passed over).
+    """A reader went from offset `low` to `high` and received nothing in between.
 
-    `kind`: inside one poll, between two polls of a process, or at the head, after an assignment to `low + 1`.
-    `node` is the broker that served both ends, when known.
+    `kind` says whether this was within a poll, between two polls of a process, or at the head, after an assignment to
+    `low + 1`. `node` is the broker that served both ends, if known.
     """
 
     kind: StepKind
@@ -76,7 +77,7 @@ class Gap:
 
 @dataclass(slots=True)
 class Backward:
-    """A reader that had come to `expected` was given `offset < expected`."""
+    """A reader that had reached `expected` received a lower offset."""
 
     kind: StepKind
     expected: int
@@ -88,7 +89,7 @@ class Backward:
 
 @dataclass(slots=True)
 class StaleEnd:
-    """An answer to list_offsets(latest) below an end that was known before the question."""
+    """A response to list_offsets(latest) that is below an end offset known before the request."""
 
     offset: int
     floor: int
@@ -98,7 +99,7 @@ class StaleEnd:
 
 @dataclass(slots=True)
 class Operation:
-    """An invocation and how it ended, of any kind that is neither a send nor a poll (None: never completed)."""
+    """An invocation other than a send or poll, and its completion (None if it never completed)."""
 
     invoke: Event
     completion: Event | None
@@ -106,9 +107,10 @@ class Operation:
 
 @dataclass(slots=True)
 class Transaction:
-    """An operation of several sends and polls.
+    """An operation that consists of several sends and polls.
 
-    `reads` are (key, offset, value), in order: what it polled itself, and what was polled before and went into it.
+    `reads` lists (key, offset, value) in order, for records that it polled and earlier polled records that it
+    processed.
     """
 
     invoke: Event
@@ -135,7 +137,7 @@ class Transaction:
 
 @dataclass(slots=True)
 class Frontier:
-    """What is known of a partition at the present moment of the pass: its end, and who waits to write."""
+    """The state of a partition at the current point of the pass: its known end, and the pending writes."""
 
     highest_acked: Write | None = None
     end: int = 0
@@ -161,10 +163,10 @@ class Frontier:
 
 @dataclass
 class KeyIndex:
-    """Everything known of one partition. Offsets in `acked_at` are those acknowledged with acks=all.
+    """Everything known about one partition. The offsets in `acked_at` were acknowledged with acks=all.
 
-    `is_drained_committed`: a reader of committed records drained it. `unstable_ns`: the longest time for which records
-    were known behind an end for readers of committed ones that did not move.
+    `is_drained_committed` is set if a read_committed consumer drained it. `unstable_ns` is the longest time for which
+    the last stable offset did not advance while records were known to exist beyond it.
     """
 
     key: str
@@ -249,10 +251,9 @@ class KeyIndex:
 
 @dataclass
 class Index:
-    """The whole history, indexed in one pass.
+    """The index of a whole history.
 
-    `uncommitted_reads`: what readers were given that had asked for uncommitted records, too, unless it was sent outside
-    of any transaction.
+    `uncommitted_reads` holds the transactional records that read_uncommitted consumers received.
     """
 
     events: list[Event]

@@ -1,8 +1,8 @@
-"""Builds the group side of the index: one sweep over what concerns groups, in order of time.
+"""Builds the group part of the index in one pass over the group events, in time order.
 
-Owns the order in which it counts: marks at once, commits and resets from their beginning to their end, the rest from
-its end. group_owners.py has the owners of partitions, group_commits.py what sets committed offsets, group_reading.py
-what members read.
+This module decides when each event takes effect: ownership events immediately, commits and resets between their
+invocation and completion, and all others at their completion. group_owners.py tracks partition owners, group_commits.py
+the writes of committed offsets, and group_reading.py the reads of members.
 """
 
 from __future__ import annotations

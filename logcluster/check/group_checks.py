@@ -1,11 +1,11 @@
-"""Checks of consumer groups: committed offsets last, partitions have one owner, no record is left out.
+"""Checks consumer groups: committed offsets are durable, each partition has one owner, and no record is skipped.
 
-Owns commit-lost, commit-phantom, spurious-reset, offset-regression, resumed-elsewhere, zombie-commit, double-ownership
-and group-gap. Committed offsets are judged as a register (group_register.py), so that operations that overlap or have
-an unknown outcome excuse what they can. A record is owed to a group if it is known to exist: some poll returned it, or
-its write was acknowledged with acks=all; records of transactions that are not known to be committed, deleted ones,
-compacted topics and what log_values.py reports already are not. Source: Redpanda's and
-Bufstream's consistency tests (commits, resets, gaps); KIP-848 and KIP-1251 (who may commit).
+It reports commit-lost, commit-phantom, spurious-reset, offset-regression, resumed-elsewhere, zombie-commit,
+double-ownership and group-gap. Committed offsets are checked as a register (group_register.py), which allows for
+concurrent operations and unknown outcomes. A group must receive every record that is known to exist, because a poll
+returned it or it was acknowledged with acks=all. Exempt are records of transactions not known to be committed, deleted
+records, compacted topics, and records that log_values.py already reports. Sources: Redpanda's and Bufstream's
+consistency tests (commits, resets, gaps); KIP-848 and KIP-1251 (which member may commit).
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""What sets the committed offsets of a group: commits of members, resets by the application, deletions.
+"""Indexes the operations that set a group's committed offsets: commits, resets by the application, and deletions.
 
-Owns what a commit must be judged by: what was known when it began (the highest commit then acknowledged, and whether
-its member's part was over), so that operations that overlap excuse each other. What lets records be left out or offsets
-go back (a reset, a seek, an offset that the application chose) counts from its beginning; all else from its end.
+A commit is checked against what was known when it started: the highest acknowledged commit, and whether its member had
+lost the partition. Concurrent operations therefore cause no findings. An operation that permits skipping or rewinding
+(a reset, a seek, an offset chosen by the application) takes effect at its invocation; all others at their completion.
 """
 
 from __future__ import annotations
@@ -18,14 +18,17 @@ from logcluster.check.history import COMPLETIONS, Event, EventType
 
 @dataclass(slots=True)
 class _Claim:
-    """What was known of one partition when a commit of a member began. `over`: why its part was, and what shows it."""
+    """The known state of a partition when a member's commit started.
+
+    `over` gives the reason why the member no longer owned it, and the event that shows this.
+    """
 
     highest: OffsetWrite | None
     over: tuple[str, Event] | None
 
 
 class Commits:
-    """Handles operations that write committed offsets; notes in `malformed` what breaks the format."""
+    """Handles operations that write committed offsets, and records format violations in `malformed`."""
 
     def __init__(self, malformed: list[tuple[str, Event]]) -> None:
         self._malformed = malformed

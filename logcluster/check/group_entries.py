@@ -1,10 +1,11 @@
-"""What the checks of consumer groups look at: the group side of the index, as plain data.
+"""The group part of the index, as plain data that group_build.py fills and group_checks.py reads.
 
-Owns the shapes that group_build.py fills and group_checks.py reads; docs/development/checking.md describes the events
-behind them. A moment is the index of an event. An attempt to set a committed offset takes effect at some moment from
-`first` to `last`, or, when its outcome is unknown, at any moment from `first` on or never (`last` is NEVER). A member's
-name is of one life: who joins again is another member. Invariants: sizes are linear in the operations of groups and the
-records handed to members; dictionaries keep the order of the history, so that reports do not depend on hashes.
+docs/development/checking.md describes the underlying events. A moment is the index of an event. An attempt to set a
+committed offset takes effect at some moment from `first` to `last`. If its outcome is unknown, it takes effect at any
+moment from `first` on, or never (`last` is NEVER). A client that rejoins is a new member with a new name.
+
+Invariants: sizes are linear in the group operations and the records delivered to members. Dictionaries keep the order
+of the history, so reports do not depend on hashes.
 """
 
 from __future__ import annotations
@@ -23,9 +24,9 @@ MARKS: Final = frozenset({"assigned", "revoked", "lost", "leave"})
 
 @dataclass(slots=True, eq=False)
 class OffsetWrite:
-    """One attempt to set the committed offset of a partition; offset None takes it away.
+    """An attempt to set the committed offset of a partition. An offset of None removes it.
 
-    `is_unknown`: the history does not say which offset it was. `member` None: a client outside of the group.
+    `is_unknown` is set if the history does not give the offset. `member` is None for a client outside the group.
     """
 
     offset: int | None
@@ -39,9 +40,9 @@ class OffsetWrite:
 
 @dataclass(slots=True, eq=False)
 class OffsetRead:
-    """A client was told the committed offset of a partition; None: that nothing is committed.
+    """The committed offset of a partition as returned to a client, or None if nothing was committed.
 
-    `is_by_policy`: a member began by its start policy, as it may only when nothing is committed.
+    `is_by_policy` is set if a member used its start policy, which is legal only when nothing is committed.
     """
 
     offset: int | None
@@ -57,9 +58,9 @@ class OffsetRead:
 
 @dataclass(slots=True, eq=False)
 class Interval:
-    """A member owns a partition, given to it in `epoch`, from `assigned` until it knows of the end.
+    """A member's ownership of a partition, assigned in `epoch`, from `assigned` until the member knows that it ended.
 
-    `before`: when its interval before this one ended.
+    `before` is when the member's previous interval ended.
     """
 
     member: str
@@ -71,7 +72,7 @@ class Interval:
 
 @dataclass(slots=True)
 class Position:
-    """Where a member goes on in a partition, since `event`. `is_start`: it began there and was handed nothing yet."""
+    """A member's position in a partition since `event`. `is_start`: it started there and has received nothing yet."""
 
     offset: int
     event: Event
@@ -80,7 +81,7 @@ class Position:
 
 @dataclass(slots=True)
 class Span:
-    """Since `event` nobody comes back for the records in [low, end). What was handed out before `deadline` counts."""
+    """Records in [low, end) that no member reads after `event`. Deliveries before `deadline` count as covering them."""
 
     low: int
     end: int
@@ -91,7 +92,7 @@ class Span:
 
 @dataclass(slots=True)
 class Breach:
-    """What is wrong already by the order of events: the name of the anomaly, and what shows it."""
+    """A violation that follows from the order of events alone: the anomaly's name and its evidence."""
 
     name: str
     detail: str
@@ -101,13 +102,17 @@ class Breach:
 
 @dataclass
 class GroupKey:
-    """Everything known of one partition in one group.
+    """Everything known about one partition in one group.
 
-    `handed`: offset -> index of the first poll by which any member was given that record. `strongest`: the intervals
-    with the highest epochs, at most one of each of two members. `positions`: of members whose start is on record.
-    `spans`: what the group as a whole is past; `start_spans`, `step_spans`: what one member passed over, at its start
-    and later. `accounted`: what lies below may be left out on purpose. `covered`: what lies below was looked at; None:
-    nothing was. `highest`: the highest commit acknowledged since the group was last moved, at `moved_at`.
+    Attributes:
+        handed: for each offset, the index of the first poll that delivered it to any member.
+        strongest: the intervals with the highest epochs, at most one each for two members.
+        positions: the positions of members whose start was recorded.
+        spans: the ranges that the group as a whole has passed.
+        start_spans, step_spans: the ranges that one member skipped, at its start and later.
+        accounted: records below this offset may be skipped deliberately.
+        covered: records below this offset were examined. None if none were.
+        highest: the highest commit acknowledged since the group was last repositioned, at `moved_at`.
     """
 
     key: str
@@ -155,9 +160,12 @@ class GroupKey:
 
 @dataclass
 class GroupIndex:
-    """One consumer group. `held`: partitions whose interval is open, by member. `left`: when members went for good.
+    """Everything known about one consumer group.
 
-    `epochs_from`: with the group's deletion its epochs start over, so what was given up to this moment proves nothing.
+    Attributes:
+        held: the partitions with an open interval, by member.
+        left: when each member left permanently.
+        epochs_from: when the group was last deleted. Epochs restart then, so earlier assignments prove nothing.
     """
 
     name: str

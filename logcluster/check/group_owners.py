@@ -1,8 +1,8 @@
-"""Who owned which partition of a group: what was given to members, what they gave up, who left.
+"""Tracks the owners of a group's partitions: assignments, revocations and departures.
 
-Owns the marks. A member owns a partition from `assigned` on; overlaps with another owner are those of a member that was
-thought dead, and legal as long as it was not told. Epochs of a group only grow, and a partition changes hands only
-after its owner let go of it or is gone, so the interval with the highest epoch is the latest.
+A member owns a partition from its `assigned` event on. It may overlap with another owner if it was presumed dead, which
+is legal until it is notified. A group's epochs only increase, and a partition is reassigned only after its owner has
+revoked it or left. The interval with the highest epoch is therefore the latest.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from logcluster.check.history import Event
 
 
 class Owners:
-    """Handles marks; notes in `malformed` what breaks the format."""
+    """Handles ownership events, and records format violations in `malformed`."""
 
     def __init__(self, malformed: list[tuple[str, Event]]) -> None:
         self._malformed = malformed

@@ -1,6 +1,6 @@
-"""What members of a group read: where they began, what they were told is committed, which records they were handed.
+"""Indexes the reads of group members: start positions, fetched committed offsets, and delivered records.
 
-All of it counts from its end. A record counts as handed to the group once any member was given it.
+Each takes effect at its completion. A record counts as delivered to the group once any member has received it.
 """
 
 from __future__ import annotations

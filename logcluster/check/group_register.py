@@ -1,12 +1,13 @@
-"""Which answers about a committed offset are possible: one partition in one group as an atomic register.
+"""Decides which reads of a committed offset are possible, by treating a group's partition as an atomic register.
 
-Owns the judgement of single reads. A commit, a reset or a deletion writes the register at some moment between its
-invocation and its completion; with an unknown outcome at any moment from its invocation on, or never. A read of a
-value is possible if some attempt to write that value began before the read ended and was not overwritten for certain
-before the read began: an attempt is overwritten when another one began after its end and was acknowledged before the
-read. An attempt of unknown outcome whose value was read, and can have come from nowhere else, has taken effect by
-then; from there on it is an acknowledged one. All of this holds for every linearizable register, so no read is called
-impossible that a correct coordinator could have answered; commits may go up and down as they like.
+A commit, reset or deletion writes the register at some moment between its invocation and its completion. With an
+unknown outcome, it does so at any moment after its invocation, or never. A read of a value is possible if an attempt to
+write that value started before the read ended and was not certainly overwritten before the read started. An attempt is
+overwritten if another one started after it ended and was acknowledged before the read. If a value that was read can
+only come from one attempt with an unknown outcome, that attempt has taken effect and from then on counts as
+acknowledged. These rules hold for every linearizable register, so no response of a correct coordinator is reported as
+impossible. Committed offsets may increase or decrease freely.
+
 Cost: one sort per register, then logarithmic per operation. Source: Gibbons and Korach, Testing shared memories (1997).
 """
 
@@ -28,8 +29,8 @@ _BEGINS, _ENDS, _READS = 0, 1, 2
 class Impossible:
     """A read that no write explains.
 
-    `floor` is the latest write that was acknowledged before the read began (None: none was); `source` an attempt with
-    the value that was read, although it must have been overwritten (None: nobody tried to write that value).
+    `floor` is the latest write acknowledged before the read started, or None. `source` is an attempt to write the value
+    that was read, which must have been overwritten, or None if no client tried to write that value.
     """
 
     read: OffsetRead
@@ -39,7 +40,7 @@ class Impossible:
 
 @dataclass(slots=True)
 class _Candidates:
-    """Attempts to write one value: those without a known end, and the one that ended last among the others."""
+    """The attempts to write one value: those without a known end, and of the others the one that ended last."""
 
     open: list[OffsetWrite] = field(default_factory=list)
     last: int = _BEFORE_ALL
@@ -53,9 +54,9 @@ class _Candidates:
 
 
 class RegisterSweep:
-    """Goes once through the operations of a register in order of time. `wipes` are deletions of the whole group.
+    """Makes one pass over a register's operations in time order. `wipes` are deletions of the whole group.
 
-    `writes` are changed: an attempt of unknown outcome gets an end when it is known to have taken effect.
+    It modifies `writes`: an attempt with an unknown outcome gets an end once it is known to have taken effect.
     """
 
     def __init__(

@@ -1,10 +1,11 @@
-"""The history of a run: what clients asked, what they were told, in one order of time.
+"""The history of a run: the requests and responses of all clients in one time order.
 
-Owns the format that the simulator and the chaos suite write and the checker reads: one JSON object a line, `{i, t_ns,
-proc, client, type, f, value, err, meta}`, docs/development/checking.md. Invariants: indexes ascend; one clock stamps
-every event; `fail` means that nothing was or ever will be applied (promise P9), every doubt is `info`; a logical
-process that completed with `info` is dead and its client goes on under a new one. Source: the history of the Jepsen
-Kafka workload.
+This module defines the format that the simulator and the chaos suite write and the checker reads: one JSON object per
+line, `{i, t_ns, proc, client, type, f, value, err, meta}`; see docs/development/checking.md. It follows the history of
+Jepsen's Kafka workload.
+
+Invariants: indexes ascend, and one clock stamps every event. `fail` means that nothing was or ever will be applied
+(guarantee P9); any uncertain outcome is `info`. After `info`, the client continues as a new logical process.
 """
 
 from __future__ import annotations
@@ -24,16 +25,16 @@ _encode_json = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encod
 
 
 class HistoryFormatError(ValueError):
-    """A line is not an event; says which line and why."""
+    """A line is not a valid event. The message gives the line and the reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """One line: a client began something (`invoke`) or learned how it ended.
+    """One line of a history: the invocation (`invoke`) or completion of an operation.
 
-    `process` is the logical process (one position, one producer identity), `client` the worker behind it. Values:
+    `process` is the logical process (one position or producer identity), and `client` the worker that owns it. Values:
     send `[key, offset | None, value]`, poll `{key: [[offset, value], ...]}`, assign `{key: position}`,
-    list_offsets `{key: offset}`; a key is `"topic-partition"`.
+    list_offsets `{key: offset}`. A key is `"topic-partition"`.
     """
 
     index: int
@@ -48,7 +49,7 @@ class Event:
 
 
 class Recorder:
-    """Collects events as they happen; appends each to `sink` at once, so that a killed run leaves what it saw."""
+    """Collects events and appends each to `sink` immediately, so that the history survives if the run is killed."""
 
     def __init__(self, clock_ns: Callable[[], int], sink: TextIO | None = None) -> None:
         self.events: list[Event] = []

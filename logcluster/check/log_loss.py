@@ -1,10 +1,10 @@
-"""Checks of loss: what was acknowledged must be read.
+"""Checks for loss: every acknowledged write must be read.
 
-Owns lost-write, lost-on-node, unseen and undrained. A write is lost when it was acknowledged with acks=all, nobody
-ever read it, and readers are past it: some reader passed over its offset, or, once the final drain read the partition
-from the beginning, its offset lies below the bound of what was read. Acknowledged writes above that bound are
-`unseen`: a lost tail or a consumer that is stuck. Source: Jepsen Kafka workload (lost-write, unseen); NATS checker
-(prefix, middle, postfix, and loss per node, which finds a split brain that the union of all readers hides).
+It reports lost-write, lost-on-node, unseen and undrained. A write is lost if it was acknowledged with acks=all, was
+never read, and readers are past it. Readers are past it if one skipped its offset or if, after the final drain read the
+partition from the beginning, its offset is below the highest one read. Acknowledged writes above that offset are
+`unseen`, which indicates a lost tail or a stuck consumer. Sources: Jepsen's Kafka workload (lost-write, unseen); its
+NATS checker (prefix, middle, postfix, and loss per node, which finds a split brain that the union of all reads hides).
 """
 
 from __future__ import annotations

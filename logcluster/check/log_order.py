@@ -1,11 +1,11 @@
-"""Checks of order: readers go through a partition without skipping, repeating or going back; so do sends.
+"""Checks order: readers must not skip, repeat or go backwards in a partition, and sends must stay in order.
 
-Owns the poll-order anomalies (int-poll-skip, int-nonmonotonic-poll, poll-skip, nonmonotonic-poll, head-skip,
-order-in-poll) and the send-order ones (int-nonmonotonic-send, nonmonotonic-send, realtime-offset-regression). Polled
-records carry their offset, so order is judged by offsets: a hole is a skip only if some reader saw a record in it
-(records nobody ever saw are the business of log_loss.py). Values in two places and offsets with two values are left
-out of the skip check and reported once, in log_values.py. Source: Jepsen Kafka workload; realtime order: Redpanda's
-chaos checker.
+It reports the poll anomalies (int-poll-skip, int-nonmonotonic-poll, poll-skip, nonmonotonic-poll, head-skip,
+order-in-poll) and the send anomalies (int-nonmonotonic-send, nonmonotonic-send, realtime-offset-regression). Polled
+records carry their offsets, so order is checked by offset. A gap is a skip only if some reader saw a record in it;
+log_loss.py handles records that no reader saw. Values at two offsets and offsets with two values are excluded from the
+skip check and reported once by log_values.py. Sources: Jepsen's Kafka workload; Redpanda's chaos checker for real-time
+order.
 """
 
 from __future__ import annotations

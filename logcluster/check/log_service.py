@@ -1,10 +1,10 @@
-"""Checks and measures of service: how long writes failed, how far readers lagged, whether the end of the log went back.
+"""Checks and measures service quality: write outages, consumer lag, and end offsets that go backwards.
 
-Owns stale-list-offsets, and the metrics behind availability and real-time lag, which become anomalies only where a
-bound is set. Unavailability counts only while a client wants to write: from the first attempt after the last success
-(or from that success, if attempts were under way) until the next success. Lag is a lower bound: a poll's invocation
-minus the time when the reader's last offset stopped being the newest. Sources: Redpanda's chaos suite, Jepsen Kafka
-workload.
+It reports stale-list-offsets. Unavailability and real-time lag are metrics, which become anomalies only if a limit is
+set. Unavailability counts only while a client is trying to write. It lasts from the first attempt after the last
+success (or from that success, if attempts were pending) until the next success. Lag is a lower bound: the time of a
+poll's invocation minus the time when the reader's last offset stopped being the latest. Sources: Redpanda's chaos
+suite, Jepsen's Kafka workload.
 """
 
 from __future__ import annotations

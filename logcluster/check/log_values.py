@@ -1,8 +1,8 @@
-"""Checks of single values: was what readers saw ever sent, whole, allowed to exist, and in one place?
+"""Checks single values: each value that was read must have been sent, be intact, be allowed to exist, and be unique.
 
-Owns malformed-history, phantom, resurrection, corrupt-value, G1a, G1c-realtime, duplicate, inconsistent-offsets and
-offset-reassigned. A repeated value is reported once, whatever it disturbs afterwards. Source: Jepsen Kafka workload;
-phantom is the NATS checker's "unexpected".
+It reports malformed-history, phantom, resurrection, corrupt-value, G1a, G1c-realtime, duplicate, inconsistent-offsets
+and offset-reassigned. A duplicated value is reported once, regardless of its later effects. Source: Jepsen's Kafka
+workload; phantom is the NATS checker's "unexpected".
 """
 
 from __future__ import annotations

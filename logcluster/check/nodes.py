@@ -1,4 +1,4 @@
-"""Checks of the nodes themselves: the harness writes down which of them ended by themselves."""
+"""Checks of the nodes themselves, from events that the harness records: unexpected exits and unauthorized access."""
 
 from __future__ import annotations
 

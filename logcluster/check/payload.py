@@ -1,10 +1,10 @@
 """The payload that carries a value through the log: the value's id, padding, and a checksum over both.
 
-Owns the bytes that test clients send, so that a reader can tell a damaged record from a strange one without asking
-the producer. Layout: magic (4 bytes), CRC-32 of the rest (4), length of the id (2), id (UTF-8), padding derived from
-the id. The checksum is another one than the log's own (CRC-32C): damage that slips through the log's check is still
-seen here. A reader that cannot decode a record, or finds its key, headers or timestamp changed, writes
-`corrupt_value(...)` in the place of the value, which the checker reports as corrupt-value.
+With it, a reader can distinguish a corrupt record from an unexpected one without consulting the producer. The layout is
+magic (4 bytes), CRC-32 of the rest (4), length of the id (2), id (UTF-8), and padding derived from the id. The checksum
+differs from the log's own CRC-32C, so it detects corruption that the log's check misses. A reader that cannot decode a
+record, or finds its key, headers or timestamp changed, records `corrupt_value(...)` instead of the value. The checker
+reports that as corrupt-value.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _ID_BYTES_MAX = 1 << 10
 
 
 class CorruptPayload(ValueError):
-    """The bytes are not what `encode` made; says what differs."""
+    """The bytes were not produced by `encode`. The message says what differs."""
 
 
 def encode(value_id: str, size_bytes: int = 0) -> bytes:

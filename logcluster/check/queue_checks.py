@@ -1,10 +1,10 @@
-"""Checks of queues: each record ends exactly one way, one worker has it at a time, and nothing is forgotten.
+"""Checks queues: each record has exactly one final outcome, has one worker at a time, and is never lost.
 
-Owns acked-redelivered, rejected-redelivered, ended-twice, double-acquire, delivery-count, non-holder-settled,
-key-order, aborted-delivery, lost-job, early-end and queue-stuck. The rules are those of docs/protocol/queues.md. They
-differ from those of Kafka's share groups (KIP-932): an accept of a record that nobody else has counts, whoever had it;
-what was in flight when a leader died may be delivered again with the same count. So nothing is concluded from locks and
-sessions, whose ends no client sees; what is wrong shows in what brokers say later.
+It reports acked-redelivered, rejected-redelivered, ended-twice, double-acquire, delivery-count, non-holder-settled,
+key-order, aborted-delivery, lost-job, early-end and queue-stuck. The rules are in docs/protocol/queues.md. They differ
+from Kafka's share groups (KIP-932) in two ways. An accept from any former holder counts if no other worker holds the
+record. A delivery in flight when a leader failed may be repeated with the same count. Clients cannot observe the expiry
+of locks and sessions, so the checks draw no conclusions from them and rely on the brokers' later responses.
 """
 
 from __future__ import annotations

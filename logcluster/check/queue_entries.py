@@ -1,8 +1,8 @@
-"""What the checks of queues look at: every record of a queue, who was given it, and what was said of it; plain data.
+"""The queue part of the index, as plain data: every record with its deliveries and settlements.
 
-Owns the shapes that queue_build.py fills and queue_checks.py reads. Order is told by leader epochs first and by times
-second: a leader begins with what is stored, so whatever was answered under an earlier one came before. Invariant: sizes
-are linear in deliveries and settled records.
+queue_build.py fills it and queue_checks.py reads it. Events are ordered by leader epoch first and by time second,
+because a leader starts from the stored state, which includes everything that earlier leaders confirmed. Invariant:
+sizes are linear in deliveries and settled records.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from logcluster.check.history import Event, EventType
 
 
 class Moment(NamedTuple):
-    """A point in the life of a partition: under which leadership, and when."""
+    """A point in the history of a partition: a leader epoch and a time."""
 
     epoch: int
     t_ns: int
@@ -22,9 +22,9 @@ class Moment(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Delivery:
-    """A worker was given a record.
+    """The delivery of a record to a worker.
 
-    `asked`: it was not handed out before this. `given`: it was by then.
+    It happened no earlier than `asked` and no later than `given`.
     """
 
     event: Event
@@ -38,9 +38,9 @@ class Delivery:
 
 @dataclass(slots=True, eq=False)
 class Settlement:
-    """What a worker said of one delivery. Without a completion its outcome is `info`.
+    """A worker's settlement of one delivery. Without a completion, its outcome is `info`.
 
-    `answered`: the leader that answered, and when.
+    `answered` is the leader epoch and time of the response.
     """
 
     invoke: Event
@@ -62,7 +62,7 @@ class Settlement:
 
 @dataclass(slots=True, eq=False)
 class Job:
-    """One record of a queue. `record_key` None: it has no place in an order."""
+    """One record of a queue. `record_key` is None if the record is not ordered by key."""
 
     offset: int
     record_key: str | None = None
@@ -79,7 +79,7 @@ class Job:
 
 
 class Ending(NamedTuple):
-    """How a record ended that was not accepted."""
+    """The final outcome of a record that was not accepted."""
 
     reason: str
     failure_count: int
@@ -87,9 +87,9 @@ class Ending(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class QueueState:
-    """A queue in one partition at the end: below `end` nothing is unfinished but `left`.
+    """The final state of a queue in one partition. Below `end`, only the offsets in `left` are unfinished.
 
-    `ended_again`: what has become two dead letters.
+    `ended_again` lists the offsets that produced two dead letters.
     """
 
     event: Event
@@ -102,7 +102,7 @@ class QueueState:
 
 @dataclass(slots=True, eq=False)
 class Queue:
-    """One group on one partition."""
+    """The queue of one group on one partition."""
 
     group: str
     key: str

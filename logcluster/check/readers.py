@@ -1,8 +1,8 @@
-"""The reading side of the index: where each process stands in each partition, and what its polls returned.
+"""The read part of the index: each process's position in each partition, and the results of its polls.
 
-Owns positions (an assigned process expects the next offset after what it was given, or the one it was assigned to),
-the steps that were something else, what was seen where, and how far behind a reader was when it asked. Polls are
-believed whatever the outcome of their operation, but only an `ok` one moves the position of its process.
+An assigned process expects the offset after the last one that it received, or the offset that it was assigned to. This
+module records every step that differs from that, the values seen at each offset, and each reader's lag at the time of
+its request. Polled records count regardless of the operation's outcome, but only an `ok` poll advances the position.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from logcluster.check.payload import CORRUPT_PREFIX
 
 @dataclass(slots=True)
 class _Position:
-    """Where a process stands in a key: it expects `expected` next, because of event `since`."""
+    """A process's position in a key: it expects offset `expected` next, because of event `since`."""
 
     expected: int
     since: Event
@@ -28,7 +28,7 @@ class _Position:
 
 @dataclass(slots=True)
 class _Reader:
-    """A process that polls. Under `subscribe` partitions move between processes, so no position is kept."""
+    """A process that polls. Under `subscribe`, partitions move between processes, so no position is kept."""
 
     is_subscribed: bool = False
     positions: dict[str, _Position] = field(default_factory=dict)
@@ -36,7 +36,7 @@ class _Reader:
 
 
 class Readers:
-    """All processes that poll; writes what they see into the index."""
+    """Tracks all processes that poll, and writes their observations into the index."""
 
     def __init__(self, index: Index) -> None:
         self._index = index

@@ -1,8 +1,8 @@
-"""What a check is, and where its findings go.
+"""The definition of a check, and the collector of its findings.
 
-Owns the shape that lets a new family of checks be one new file: a module with a tuple `CHECKS`, each a function over
-the Index with the rules it may report, listed in checker.py. Invariants: a finding names a declared rule; every rule
-says in one line why its anomaly is illegal; what is legal is a metric, never an anomaly.
+A new family of checks is one new module with a tuple `CHECKS`, listed in checker.py. Each check is a function over the
+Index together with the rules that it may report. Invariants: every finding names a declared rule, and every rule
+explains its anomaly in one line. Legal behavior is reported as a metric, never as an anomaly.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from logcluster.check.entries import Index
 
 @dataclass(frozen=True, slots=True)
 class Anomaly:
-    """One thing that must not happen, with the indexes of the events that show it, in order.
+    """A violation, with the ordered indexes of the events that show it.
 
-    `offsets` are those it is about; reports print only the records around them.
+    `offsets` are the offsets involved. Reports print only the records around them.
     """
 
     name: str
@@ -30,13 +30,15 @@ class Anomaly:
 
 @dataclass(frozen=True, slots=True)
 class CheckOptions:
-    """What a run promised, and how much to print.
+    """The guarantees that a run must meet, and how much to report.
 
-    `drain_required`: a history without a final drain fails, because tail loss could not have been seen.
-    `compacted_topics`: records of these may vanish while newer ones of their key exist, so absence proves nothing.
-    `tolerated`: names that are reported apart and do not fail (a run beyond the promised faults may lose, not lie).
-    `unavailability_max_ms`, `realtime_lag_max_ms`, `unstable_max_ms`: None measures only. `examples_max`: anomalies
-    kept per name and key; the rest is counted.
+    Attributes:
+        drain_required: fail a history without a final drain, because it cannot show the loss of a log's tail.
+        compacted_topics: topics whose records may vanish once a newer record has the same key. Absence is not checked.
+        tolerated: anomalies that are reported separately and do not fail the run. A run with faults beyond the
+            guarantees may lose data, but must not serve wrong data.
+        unavailability_max_ms, realtime_lag_max_ms, unstable_max_ms: limits. With None, the value is only measured.
+        examples_max: the number of anomalies kept per name and key. Further ones are only counted.
     """
 
     drain_required: bool = False
@@ -74,7 +76,7 @@ class Findings:
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """A function over the index and the anomalies it may report: name -> why that is illegal."""
+    """A function over the index, and the anomalies that it may report, each with its explanation."""
 
     run: Callable[[Index, Findings], None]
     rules: dict[str, str]

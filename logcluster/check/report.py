@@ -1,6 +1,6 @@
-"""What a check says: anomalies with the piece of history that shows them, and metrics; as text or as data.
+"""The checker's report, as text or as data: anomalies with the events that show them, and metrics.
 
-Owns the words and the layout. A poll's value is cut down to the records around the offsets an anomaly is about.
+A poll's value is shortened to the records around the offsets of the anomaly.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _RECORDS_SHOWN = 8
 
 @dataclass(frozen=True)
 class Report:
-    """The result: `anomalies` fail the run, `tolerated` are of names the options allow, `counts` are exact totals."""
+    """The result of a check. `anomalies` fail the run, `tolerated` ones do not, and `counts` are exact totals."""
 
     anomalies: list[Anomaly]
     tolerated: list[Anomaly]
@@ -48,7 +48,7 @@ class Report:
         return "\n".join(lines) + "\n"
 
     def to_dict(self) -> dict[str, Any]:
-        """The same as data that JSON can hold."""
+        """Return the report as JSON-compatible data."""
         return {
             "passed": self.passed,
             "counts": dict(sorted(self.counts.items())),

@@ -1,13 +1,13 @@
-"""Checks of transactions: all of one or nothing, one instance at a time, every record of a chain counted once.
+"""Checks transactions: atomicity, one active instance at a time, and exactly-once processing in chains.
 
-Owns torn-transaction, zombie-transaction, hanging-transaction, chain-duplicate, chain-gap and sum-changed. What is
-wrong with single values of a transaction has the names that it has elsewhere: an aborted one that was read is G1a, one
-that was read before its commit was asked for G1c-realtime, one of a committed transaction that is gone lost-write.
+It reports torn-transaction, zombie-transaction, hanging-transaction, chain-duplicate, chain-gap and sum-changed.
+Anomalies of single values keep their usual names: reading an aborted value is G1a, reading a value before its commit
+was requested is G1c-realtime, and a missing value of a committed transaction is lost-write.
 
-A transaction of unknown outcome counts as committed when a reader of committed records was given any of it, as aborted
-when such readers drained all its partitions and found nothing, and otherwise proves nothing. Readers that asked for
-uncommitted records prove nothing either. Sources: Redpanda's chaos tests of transactions (tx_money, tx_subscribe),
-Bufstream's report on Kafka's protocol, KIP-664, KIP-890.
+A transaction with an unknown outcome counts as committed if a read_committed consumer received any of its records. It
+counts as aborted if such consumers drained all its partitions and found none. Otherwise it proves nothing, and neither
+do read_uncommitted consumers. Sources: Redpanda's chaos tests of transactions (tx_money, tx_subscribe), Bufstream's
+report on Kafka's protocol, KIP-664, KIP-890.
 """
 
 from __future__ import annotations
@@ -134,7 +134,7 @@ def check_stable_offsets(index: Index, findings: Findings) -> None:
 
 @dataclass(slots=True)
 class _Processed:
-    """What a chain did with one partition: by offset, the transactions that may have counted the record."""
+    """A chain's work on one partition: for each offset, the transactions that may have processed the record."""
 
     certain: dict[int, list[Transaction]] = field(default_factory=dict)
     possible: set[int] = field(default_factory=set)

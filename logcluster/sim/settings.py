@@ -1,7 +1,7 @@
-"""What a seed makes of a cluster besides its faults: configuration of the nodes, speed of links and disks.
+"""Draws a cluster's options from a seed: the configuration of the nodes, and the speed of links and disks.
 
-Rare branches become common ones by small bounds: segments of a few records, snapshots after a few entries, short
-sessions. Every value is one that an operator could set, so whatever is found can happen.
+Low limits make rare branches common: segments of a few records, snapshots after a few entries, and short sessions. An
+operator could set every one of these values, so every finding can also occur in production.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Makes the plan of a failing run as small as it can be made in so many runs: fewer faults, shorter, on fewer nodes.
+"""Minimizes the plan of a failing run within a budget of runs: fewer faults, shorter durations, fewer nodes.
 
-Delta debugging (Zeller's ddmin) over the faults first, since a plan without a fault says most; then, fault by fault:
-shorter durations, lower counts and sizes, fewer targets. What stays fails in the same way as the whole did, as
-`fails` sees it: the same finding under the same seed. The search is deterministic and knows nothing of worlds.
+It first applies delta debugging (Zeller's ddmin) to the faults, because removing a fault is most informative. It then
+reduces each remaining fault's duration, counts, sizes and targets. According to `fails`, the result fails in the same
+way as the original: the same finding with the same seed. The search is deterministic and independent of the world.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ Progress = Callable[["ShrinkProgress"], None]
 
 @dataclass(frozen=True, slots=True)
 class ShrinkProgress:
-    """After each run.
+    """The progress of the search, reported after each run.
 
     Args:
-        step: what is being tried.
-        fault_count: faults of the smallest failing plan so far.
+        step: the reduction that is being tried.
+        fault_count: the number of faults in the smallest failing plan so far.
     """
 
     runs: int
@@ -39,11 +39,11 @@ class ShrinkProgress:
 
 @dataclass(frozen=True, slots=True)
 class Shrunk:
-    """The smallest plan found.
+    """The smallest failing plan that was found.
 
     Args:
-        runs: how often `fails` was asked.
-        is_minimal: nothing more could be left out; False when the runs were used up before.
+        runs: how often `fails` was called.
+        is_minimal: True if nothing more could be removed; False if the budget of runs ran out first.
     """
 
     plan: Plan

@@ -1,7 +1,7 @@
-"""One simulated machine: its disk, its clock, and the node that runs on it now, if one does.
+"""A simulated machine: its disk, its clock, and the node that currently runs on it, if any.
 
-The machine outlives the node. A node that ends by itself is started again after a while, as an operator's
-supervisor would, unless it was told to stay down.
+The machine outlives the node. Like a process supervisor, it restarts a node that exits on its own after a delay, unless
+the node is marked to stay down.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ State = Literal["down", "starting", "running", "stopping"]
 
 
 class SimulatedNode:
-    """See the top of the file; made by `World`."""
+    """A simulated machine and the node that runs on it, created by `World`."""
 
     def __init__(self, world: World, node_id: int) -> None:
         self._world = world

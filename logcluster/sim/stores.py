@@ -1,7 +1,7 @@
-"""What a simulated node sees of its machine's storage: disk work that takes virtual time, a key-value store that dies.
+"""A simulated node's access to storage: disk work that takes virtual time, and a key-value store that can crash.
 
-The bytes live in `SimulatedDisk` and `MemoryKeyValueStore`, which outlive the node; what is here belongs to one
-incarnation of it.
+The data is in `SimulatedDisk` and `MemoryKeyValueStore`, which outlive the node. The objects here belong to one
+incarnation of the node.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ Result = TypeVar("Result")
 
 
 class SimulatedDiskExecutor:
-    """Implements `runtime.disk.DiskExecutor`: the work is done at once, somewhere within a drawn time.
+    """Implements `runtime.disk.DiskExecutor`. The work runs atomically at some point within a random latency.
 
     Args:
-        latency_ms: reads the current bounds of that time.
+        latency_ms: returns the current bounds of the latency.
     """
 
     def __init__(self, rng: random.Random, latency_ms: Callable[[], tuple[float, float]]) -> None:
@@ -67,7 +67,7 @@ def _fail(answer: asyncio.Future[Result], error: Exception) -> None:
 
 
 class StoreHandle:
-    """A `KeyValueStore` opened by one incarnation of a node; dead after a crash of its disk."""
+    """A `KeyValueStore` opened by one incarnation of a node. A crash of the disk invalidates it."""
 
     def __init__(self, store: MemoryKeyValueStore, disk: SimulatedDisk) -> None:
         self._store = store

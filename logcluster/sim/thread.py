@@ -1,4 +1,4 @@
-"""Another thread of a simulated process: it runs on while the process waits for blocking work, and dies with it."""
+"""A second thread of a simulated process. It keeps running while the process blocks, and is killed with it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class SimulatedThread:
-    """Implements `runtime.second_loop.SecondLoop`."""
+    """Implements `runtime.background_loop.BackgroundLoop`."""
 
     def __init__(self, process: Process, thread: Process) -> None:
         process.threads.append(thread)

@@ -1,4 +1,4 @@
-"""What happened in a run, for people: faults, nodes going down and coming up, findings, in virtual time."""
+"""The readable timeline of a run: faults, node starts and stops, and findings, in virtual time."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class TimelineEntry:
-    """One line of it."""
+    """One line of the timeline."""
 
     at_ms: int
     kind: str
@@ -24,7 +24,7 @@ class TimelineEntry:
 
 
 class Timeline:
-    """The entries of one world; noting one is part of its trace."""
+    """The timeline of one world. Every entry is also added to the trace hash."""
 
     def __init__(self, world: World) -> None:
         self._world = world

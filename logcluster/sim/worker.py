@@ -1,10 +1,9 @@
-"""A worker process of a campaign: reads a job a line, runs it, answers with a line of JSON.
+"""A worker process of a campaign: reads one job per line, runs it, and responds with one line of JSON.
 
-`python -m logcluster.sim.worker`, started by `campaign.WorkerPool` only. Standard output carries answers and nothing
-else: what the code under test prints goes to standard error, which the pool keeps for the report of a crash. A job
-that takes too long ends the process, with the stack of where it was on standard error: the watchdog is the
-interpreter's own thread (faulthandler), so it fires also when Python code never yields. The end of standard input ends
-the worker, so none outlives its campaign by more than one job.
+Only `campaign.WorkerPool` starts `python -m logcluster.sim.worker`. Standard output carries only responses. Output of
+the code under test goes to standard error, which the pool keeps for crash reports. If a job takes too long, the process
+writes its stack to standard error and exits. The watchdog is the interpreter's faulthandler thread, so it fires even if
+Python code never yields. The worker exits at the end of standard input, so it outlives its campaign by at most one job.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A simulated cluster: whole nodes and clients, unchanged, on one seeded loop, with a network and disks in memory.
+"""A simulated cluster: unmodified nodes and clients on one seeded loop, with an in-memory network and disks.
 
-`World.run` drives a coroutine, the driver, to its end; everything else of a run (faults, workload, invariants) is made
-of what stands here. A world is used once.
+`World.run` runs a coroutine, the driver, to completion. The rest of a run (faults, workload, invariants) builds on this
+module. A world can be used only once.
 """
 
 from __future__ import annotations
@@ -35,21 +35,21 @@ START_TIMEOUT_MS: Final = 20_000
 
 @dataclass(frozen=True, kw_only=True)
 class WorldOptions:
-    """What a cluster is made of.
+    """The options of a simulated cluster.
 
     Args:
-        brokers: nodes, each broker and controller.
-        late_nodes: so many of them, the last ones, are in no `quorum.voters` but their own.
-        settings: configuration keys of every node, `section.key`.
-        link_delay_ms: bounds of a segment's way, one direction.
-        disk_latency_ms: bounds of a disk operation that leaves the event loop.
-        restart_delay_ms: after how long a node that ended by itself is started again.
-        feature_level_max: what the version knows that every node runs at first; see `SimulatedNode`.
-        restarts_upgrade: a node that starts again runs the newest version.
-        work_factor: by how much the work on records and partitions takes longer than on a real machine; 0: no time.
+        brokers: the number of nodes. Each is both broker and controller.
+        late_nodes: how many of the last nodes appear only in their own `quorum.voters`.
+        settings: configuration keys for every node, as `section.key`.
+        link_delay_ms: bounds of a segment's one-way delay.
+        disk_latency_ms: bounds of the latency of a disk operation that leaves the event loop.
+        restart_delay_ms: the delay before a node that exited on its own is restarted.
+        feature_level_max: the highest feature level of the version that nodes run initially; see `SimulatedNode`.
+        restarts_upgrade: whether a restarted node runs the newest version.
+        work_factor: how much slower record and partition work is than on a real machine. With 0 it takes no time.
         changes_per_entry_max: see `ControllerConfig`.
-        serves_kafka: every node listens for clients of Apache Kafka, too.
-        machines: on how many the nodes run, which fail as a whole; 0: each has one of its own.
+        serves_kafka: whether every node also has a Kafka listener.
+        machines: the number of machines, each of which fails as a whole. With 0, each node has its own.
     """
 
     brokers: int = 3
@@ -67,7 +67,7 @@ class WorldOptions:
 
 
 class Observer(Protocol):
-    """Watches a world; called synchronously, must change nothing in it."""
+    """Observes a world. It is called synchronously and must not modify the world."""
 
     def after_event(self, process: Schedulable) -> None:
         """A callback of this process has run."""
@@ -87,10 +87,10 @@ class Observer(Protocol):
 
 
 class World:
-    """See the top of the file.
+    """A simulated cluster with its event loop, network, machines and client processes.
 
     Args:
-        seed: of everything that is drawn.
+        seed: the seed of every random choice.
     """
 
     def __init__(self, seed: int, options: WorldOptions | None = None) -> None:

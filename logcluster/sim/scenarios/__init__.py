@@ -1,7 +1,7 @@
-"""Scripted histories: real bugs of other systems, retold on this one, each with the safeguard that prevents it.
+"""Scripted scenarios: real bugs of other systems, replayed on this one, each with the safeguard that prevents it.
 
-`SCENARIOS` is the catalogue, one file per kind of damage; `stage` is the vocabulary they are written in. Each must pass
-with every safeguard and fail without its own; tests/unit/sim/test_scenarios.py holds them to both.
+`SCENARIOS` is the catalogue, with one file per kind of damage. `stage` is the API that scripts use. Each scenario must
+pass with all safeguards and fail without its own; test_scenarios.py checks both.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The clients on stage: real ones, in processes of their own, told what to do by the script and noting what they learn.
+"""The clients of a scenario: real clients in their own processes, controlled by the script.
 
-Everything is written to the history in the same instant in which the client is told or learns it, so that the checker
-can judge a scenario as it judges a run. The script runs in the driver's process and survives any client.
+Each invocation and result is recorded in the history at the instant when it happens, so the checker can verify a
+scenario like any other run. The script runs in the driver's process and outlives every client.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ OPEN_TIMEOUT_MS: Final = 10_000
 
 @dataclass(slots=True)
 class Sent:
-    """One record that a writer was given."""
+    """A record that was given to a writer."""
 
     value: str
     key: str
@@ -54,7 +54,7 @@ class Sent:
 
 
 class Actor:
-    """A client in a process of its own; `open` it, and `kill` it if the script says so."""
+    """A client in its own process. The script must `open` it and may `kill` it."""
 
     def __init__(self, world: World, ledger: Ledger, name: str) -> None:
         self.name = name
@@ -107,10 +107,10 @@ class Actor:
 
 
 class Writer(Actor):
-    """A producer.
+    """A scripted producer.
 
     Args:
-        options: of `Client.producer`.
+        options: keyword arguments of `Client.producer`.
     """
 
     def __init__(self, world: World, ledger: Ledger, name: str, options: dict[str, Any]) -> None:

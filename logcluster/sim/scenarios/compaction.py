@@ -1,4 +1,4 @@
-"""Histories of compacted topics: the newest value of a key is what their users live by."""
+"""Scenarios of compacted topics, in which the latest value of each key must survive."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ CONFIG: Final = {
 
 
 class Profiles:
-    """The users of a compacted topic, and what they know to be the newest value of each key."""
+    """The clients of a compacted topic, and the expected latest value of each key."""
 
     def __init__(self, stage: Stage) -> None:
         self._stage = stage

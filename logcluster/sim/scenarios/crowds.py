@@ -1,4 +1,4 @@
-"""Scenarios of more clients than brokers have places for."""
+"""Scenarios in which clients exhaust the connection slots of brokers."""
 
 from __future__ import annotations
 

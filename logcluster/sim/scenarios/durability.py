@@ -1,7 +1,7 @@
-"""Scenarios of acknowledged records that were gone: acks before fsync, failed syncs, power failures (P1, P8).
+"""Scenarios of lost acknowledged records: acknowledgement before fsync, failed syncs and power failures (P1, P8).
 
-NATS JetStream synced its streams every two minutes; Kafka leaves syncing to its replicas; Rebello and others found that
-databases take a failed fsync for a delayed one.
+NATS JetStream synced its streams every two minutes. Kafka relies on replication instead of syncing. Rebello et al.
+found that databases treat a failed fsync as merely delayed.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Scenarios of replicas that led, or counted as in sync, without holding what was acknowledged (P1).
+"""Scenarios of replicas that were elected, or counted as in sync, without all acknowledged records (P1).
 
-Most of them are Kafka's own: what an in-sync set of one is worth, who may follow it, and whose word a set is built on.
+Most come from Kafka. They cover an ISR of one replica, the choice of its successor, and who may change the ISR.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The end of every scenario: all is well again, and the cluster must come round and give everything back.
+"""The end of every scenario: after all faults are undone, the cluster must converge and return all records.
 
-The same as at the end of a run, with shorter patience: a stage is small. Once something is found, patience is shorter
-still, because then only the rest of the damage is looked for.
+The checks are those at the end of a run, with shorter timeouts because the cluster is small. After a first finding the
+timeouts are shorter still, because the checks then only look for further damage.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ DAMAGED_SHARE: Final = 0.4
 
 
 class FinalChecks:
-    """See the top of the file.
+    """Runs the liveness and history checks at the end of a scenario.
 
     Args:
-        findings: what was found so far; what is found here is added.
+        findings: the findings so far. New findings are appended.
     """
 
     def __init__(self, world: World, ledger: Ledger, findings: list[Finding]) -> None:

@@ -1,6 +1,6 @@
-"""Scenarios of coordinators: offsets that were committed and forgotten (P6).
+"""Scenarios of group coordinators that lose committed offsets (P6).
 
-A tool commits and asks, as a consumer outside of any group would; what it was told is judged by the checker.
+A client outside any group commits and fetches offsets, and the checker verifies the responses.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ ONE_SHARD: Final = StageOptions(settings={"groups.partitions": 1})
 
 
 class Tool(Actor):
-    """Commits and reads the offset of one partition of a group without members."""
+    """Commits and fetches the offset of one partition for a group without members."""
 
     _calls: CoordinatorCalls | None = None
 
@@ -83,7 +83,7 @@ class Tool(Actor):
 
 
 class Member(Actor):
-    """Comes to know who leads a topic, and joins the group and reads much later, without having asked again."""
+    """Looks up the leader of a topic, and much later joins the group and reads without refreshing its metadata."""
 
     def __init__(self, world: World, ledger: Ledger, name: str, topic: str) -> None:
         super().__init__(world, ledger, name)
@@ -206,7 +206,7 @@ async def _read_from_a_deposed_leader(stage: Stage) -> None:
 
 
 class Worker(Actor):
-    """Reads a topic as a member of the group, and blocks its event loop with the tenth record."""
+    """Reads a topic as a group member, and blocks its event loop on the tenth record."""
 
     BLOCK_MS: Final = 12_000
     SESSION_MS: Final = 3_000

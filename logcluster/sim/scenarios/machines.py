@@ -1,4 +1,4 @@
-"""Scenarios of machines with several brokers, which fail together."""
+"""Scenarios of machines with several brokers that fail together."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What a power loss on stage takes: generators that answer a simulated disk's questions as the script wants them.
+"""Scripted power losses: replacements for a simulated disk's random generator that force a chosen outcome.
 
-A disk without power asks of each file which of four ways it loses its unsynced writes, and then of each write whether
-it is lost or torn; of each directory how many of its changes it keeps (`SimulatedDisk.crash`).
+On a power loss, the disk draws for each file one of four ways of losing its unsynced writes, for each write whether it
+is lost or torn, and for each directory how many changes it keeps (`SimulatedDisk.crash`).
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ WAYS_TO_LOSE_WRITES: Final = 4
 
 
 class _Forgetful(random.Random):
-    """Of everything that a power loss may leave or take, it takes everything."""
+    """Loses everything that a power loss may lose."""
 
     def randrange(self, *_bounds: Any, **_options: Any) -> int:
         return 0
 
 
 class _Reordering(random.Random):
-    """Of the unsynced writes of each file the first is lost, the later ones had reached the disk already."""
+    """Loses the first unsynced write of each file and keeps the later ones."""
 
     def __init__(self) -> None:
         super().__init__(0)
@@ -42,7 +42,7 @@ class _Reordering(random.Random):
 
 
 class _Tearing(random.Random):
-    """Of each unsynced write that reaches over the end of a sector, some leading sectors have reached the disk."""
+    """Keeps only some leading sectors of each unsynced write that crosses a sector boundary."""
 
     def __init__(self) -> None:
         super().__init__(0)

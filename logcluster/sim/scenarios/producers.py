@@ -1,7 +1,7 @@
-"""Scenarios of retries: written twice, written in the wrong order, or refused although they were written (P4, P9).
+"""Scenarios of retries: records that are duplicated, reordered, or reported as failed although written (P4, P9).
 
-Idempotence has two halves, what every replica remembers of a producer and what a producer may conclude from an error;
-each of the bugs is one half that believed too much of the other.
+Idempotence has two parts: the producer state on every replica, and what a producer may conclude from an error. In each
+of these bugs, one part assumed too much about the other.
 """
 
 from __future__ import annotations

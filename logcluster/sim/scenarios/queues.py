@@ -1,4 +1,4 @@
-"""Scenarios of queues: workers and leaders that speak of a record when others have it by now (P7)."""
+"""Queue scenarios in which a stale worker or leader acts on a record that it no longer holds (P7)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ TAKE_TIMEOUT_MS: Final = 10_000
 
 
 class QueueWorker(Actor):
-    """Takes records of a queue one by one."""
+    """A scripted worker that takes records from a queue one at a time."""
 
     def __init__(self, stage: Stage, name: str, topic: str, ordered: Literal["key"] | None = None) -> None:
         super().__init__(stage.world, stage.ledger, name)
@@ -75,7 +75,7 @@ class QueueWorker(Actor):
         return await self._teller.settle(self._queue.session_id, delivery, outcome, delay_ms=delay_ms)
 
     async def accept_directly(self, delivery: Delivery, *, leader_id: int) -> None:
-        """See `JobTeller.accept_directly`."""
+        """Accept the record directly at the broker; see `JobRecorder.accept_directly`."""
         assert self._queue is not None and self._queue_client is not None, "open() must be called first"
         accept = self._teller.accept_directly(self._queue_client, self._queue.session_id, delivery, leader_id=leader_id)
         await self.process.spawn(accept, name="accept")

@@ -1,4 +1,4 @@
-"""Scenarios of metadata quorums: forgotten votes, leaders that go on in their old term, hasty answers (P1, P2)."""
+"""Metadata quorum scenarios: lost votes, leaders that resume an old term, and premature responses (P1, P2)."""
 
 from __future__ import annotations
 

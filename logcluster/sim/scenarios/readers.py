@@ -1,6 +1,6 @@
-"""Scenarios of what readers were shown, and of leaders that did not know that they were none any more (P3).
+"""Scenarios of invalid reads, and of leaders that do not know that they were deposed (P3).
 
-A read is a promise as an acknowledgement is one: what was seen stays.
+A read is a guarantee, like an acknowledgement: a record that was read must not disappear.
 """
 
 from __future__ import annotations

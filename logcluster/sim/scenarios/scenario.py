@@ -1,7 +1,7 @@
-"""What a scripted history is: one script, the safeguard it is about, and what must be found when that is taken away.
+"""The definition of a scenario: a script, its safeguard, and the findings expected without that safeguard.
 
-A scenario is played twice. With every safeguard in place nothing may be found; with its safeguard removed the names in
-`expected` must be. The second half is the proof that the first one means something.
+A scenario runs twice. With all safeguards, there must be no finding. With its safeguard disabled, a name in `expected`
+must be found. The second run proves that the first is meaningful.
 """
 
 from __future__ import annotations
@@ -28,18 +28,18 @@ SEED: Final = 1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scenario:
-    """One real bug as a script.
+    """A real bug as a script.
 
     Args:
-        name: in kebab case; what `logcluster sim scenario` takes.
-        title: what happened, and where.
-        source: the report or proposal it comes from.
+        name: the name in kebab case, as given to `logcluster sim scenario`.
+        title: a description of the bug.
+        source: the report or proposal that it comes from.
         safeguard: what protects this system, in one sentence.
-        ablation: name of the safeguard that is taken away: a name in `ablations`, unless there is a `patch`.
-        expected: names of findings; at least one must be found without the safeguard.
+        ablation: the name of the safeguard to disable. It must be in `ablations` unless there is a `patch`.
+        expected: names of findings. At least one must be found without the safeguard.
         play: the script.
-        options: of the stage.
-        patch: gives the block in which the safeguard is off, where the catalogue has no ablation for it.
+        options: the options of the stage.
+        patch: returns a context manager that disables the safeguard, if the catalogue has no ablation for it.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""Scenarios of changes that are large for their cluster, with work that takes time."""
+"""Scenarios of changes that are large for their cluster, in which work takes virtual time."""
 
 from __future__ import annotations
 

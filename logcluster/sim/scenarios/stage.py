@@ -1,8 +1,8 @@
-"""The stage of a scripted history: a simulated cluster, and a vocabulary in which bug reports can be retold.
+"""The stage of a scenario: a simulated cluster, and the operations with which scripts reproduce bug reports.
 
-Owns the world, its invariants, the history of the clients and the verdict. Nodes are named by their number; clients by
-the name the script gave them. Whatever the script cuts, pauses or switches off is undone by `finish`, which then asks
-of the cluster what every run is asked: converge, take a write, and give back everything that was acknowledged.
+It owns the world, the invariants, the client history and the verdict. Nodes are identified by number, and clients by
+the name that the script gave them. `finish` undoes every partition, pause and shutdown. It then requires, as every run
+does, that the cluster converges, accepts a write, and returns every acknowledged record.
 """
 
 from __future__ import annotations
@@ -49,18 +49,18 @@ SETTINGS: Final[Mapping[str, Any]] = {
 
 
 class OffScript(SimulationError):
-    """The cluster is not where the script needs it."""
+    """The cluster did not reach the state that the script requires."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StageOptions:
-    """What the cluster of a scenario is made of.
+    """The options of a scenario's cluster.
 
     Args:
-        brokers: nodes, each broker and controller.
-        machines: as of `WorldOptions`.
-        settings: configuration keys, over those of every stage.
-        feature_level_max, work_factor: as of `WorldOptions`.
+        brokers: the number of nodes. Each is both broker and controller.
+        machines: as in `WorldOptions`.
+        settings: configuration keys that override the stage's defaults.
+        feature_level_max, work_factor: as in `WorldOptions`.
     """
 
     brokers: int = 3
@@ -71,10 +71,10 @@ class StageOptions:
 
 
 class Stage:
-    """See the top of the file.
+    """A simulated cluster that a scenario's script controls.
 
     Attributes:
-        findings: what was found wrong so far, by whomever.
+        findings: the findings so far, from all checks.
     """
 
     def __init__(self, seed: int, options: StageOptions) -> None:

@@ -1,7 +1,7 @@
-"""Scenarios of disks: rot, torn tails, lost files, and data deleted because something did not mention it (P8).
+"""Disk scenarios: corruption, torn tails, lost files, and data deleted because the metadata did not list it (P8).
 
-The studies behind them found the same mistakes again and again: damage taken for the end of a log, damage copied to
-others, and metadata believed where it is silent.
+The underlying studies found the same mistakes repeatedly: corruption mistaken for the end of a log, corruption copied
+to other replicas, and absence from the metadata treated as a deletion.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A producer of transactions on stage, one step at a time; and a member of a chain that reads, processes and writes."""
+"""A scripted transactional producer that runs one step at a time, optionally as a read-process-write member."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ CHAIN: Final = "chain"
 
 
 class Teller(Actor):
-    """One instance of a transactional id.
+    """One scripted instance of a transactional id.
 
     Args:
-        source: the topic that it reads as a member of `CHAIN`; empty: it only writes.
+        source: the topic that it reads as a member of `CHAIN`. If empty, it only writes.
     """
 
     def __init__(

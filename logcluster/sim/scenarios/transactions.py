@@ -1,4 +1,4 @@
-"""Scenarios of transactions: what comes late, who comes back, and who dies between two steps (P5)."""
+"""Transaction scenarios: late requests, zombie instances, and crashes between two steps (P5)."""
 
 from __future__ import annotations
 

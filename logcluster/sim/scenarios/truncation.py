@@ -1,7 +1,7 @@
-"""Scenarios of replicas that cut their logs in the wrong place, or spoke in an epoch that was not theirs (P2).
+"""Scenarios of replicas that truncate their logs at the wrong offset or act in a stale epoch (P2).
 
-Kafka needed two proposals to learn where a follower may cut: not at its high watermark (KIP-101), and not at an offset
-of which nobody said to which epoch it belongs (KIP-279).
+Kafka needed two proposals to define where a follower may truncate: not at its high watermark (KIP-101), and not at an
+offset whose epoch is unknown (KIP-279).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Scenarios of clusters in which nodes of two versions work side by side."""
+"""Scenarios of clusters in which nodes run two different versions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The clients of a simulated world: what they do, what they say about it in the history, and how a run is read out."""
+"""The clients of a simulated world: their operations, the history that they record, and the final reads."""
 
 from logcluster.sim.workload.options import WorkloadOptions
 from logcluster.sim.workload.workload import Workload

@@ -1,7 +1,7 @@
-"""A client that lives in a process of its own, can be killed at any moment, and comes back.
+"""A client that runs in its own process, can be killed at any time, and restarts.
 
-The actor is the driver's object and survives; its process, the client in it and all their tasks do not. Whatever must
-be known after a kill is kept here or in the ledger. A subclass says in `work` what the client does once connected.
+The actor belongs to the driver and survives a kill; its process, client and tasks do not. State that is needed after a
+kill is kept in the actor or the ledger. A subclass implements `work`, which runs once the client is connected.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ class Actor:
     """One client of the workload.
 
     Args:
-        name: of the client in the history; its processes are called "client-NAME".
-        rng: the only source of what it chooses.
+        name: the client's name in the history. Its processes are named "client-NAME".
+        rng: the only source of its random choices.
     """
 
     options: ClientOptions = CLIENT_OPTIONS

@@ -1,10 +1,10 @@
-"""Admin churn: topics come, grow, change their settings, lose their beginning and go, while others write to them.
+"""Admin churn: creates, grows, reconfigures, trims and deletes topics while other clients write to them.
 
-Settings of groups change, too.
+It also changes group settings.
 
-Every call is in the history. What may have been done counts as done where that makes the checks weaker: a topic whose
-deletion was asked for is not written to or read any more, records whose deletion was asked for need not be found. A
-name is never used twice, because a partition's name is its identity in the history.
+Every call is recorded in the history. An operation that may have been applied counts as applied wherever that relaxes
+the checks. After a topic's deletion is requested, the topic is no longer written or read. After a deletion of records
+is requested, they need not be found. Topic names are never reused, because the history identifies partitions by name.
 """
 
 from __future__ import annotations

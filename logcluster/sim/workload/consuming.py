@@ -1,8 +1,8 @@
-"""Consumers by assignment: they take some partitions, read on in order, seek, give up and take others.
+"""Consumers with manual assignment: they take some partitions, read in order, seek, and switch to other partitions.
 
-An `assign` names where each partition begins, as the client resolved it; what follows until the next `assign` is read
-in order. A poll that failed may have taken records that nobody got, so the consumer is always opened again after one.
-A third of the time partitions with unread records are chosen (Jepsen's PollUnseen).
+An `assign` records each partition's start position as the client resolved it, and everything up to the next `assign` is
+read in order. A failed poll may have consumed records without returning them, so the consumer is always reopened after
+one. A third of the assignments choose partitions with unread records (Jepsen's PollUnseen).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A client that opens connections until no broker has a place left, and keeps them: brokers must find one another.
+"""A client that opens and keeps connections until no broker has a free slot. Brokers must still reach one another.
 
-A program that makes a client per request does that by mistake. Who is connected stays so, and who comes later
-is refused, other clients of the run included; the crowd comes late in a run, so that they have got something done.
+A program that creates a client per request does this by mistake. Existing connections stay open and new ones are
+refused, including those of the run's other clients. The crowd therefore starts late, after they have made progress.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ INTERVAL_MS: Final = 20
 
 
 class Crowd:
-    """The connections of one process."""
+    """The connections that one process keeps open."""
 
     def __init__(self, process: Process, brokers: Sequence[Endpoint]) -> None:
         self._process = process
@@ -66,7 +66,7 @@ class Crowd:
 
 
 class CrowdingActor(Actor):
-    """The crowd of a run: comes after a while, and stays until it is told to stop."""
+    """The client that exhausts connection slots. It starts after a delay and stays until it is stopped."""
 
     def __init__(self, world: World, ledger: Ledger, rng: random.Random, name: str, *, delay_ms: int) -> None:
         super().__init__(world, ledger, rng, name)

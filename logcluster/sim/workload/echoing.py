@@ -1,4 +1,4 @@
-"""A place from which calls about transactions and schedules come once more, late."""
+"""A client that sends late duplicates of transaction and schedule calls."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ WAIT_MS: Final = 20
 
 
 class EchoingActor(Actor):
-    """Repeats some of what it hears.
+    """Resends some of the calls that it observes.
 
     Args:
-        probability: that a call is repeated.
+        probability: the probability that a call is resent.
     """
 
     def __init__(

@@ -1,8 +1,8 @@
-"""Which topics may lose acknowledged records under which faults, and a history without them.
+"""Decides which topics may lose acknowledged records under which faults, and removes them from a history.
 
-A topic that flushes lazily may lose them with the power; one that acknowledges with a single copy may lose them with
-that copy's disk. Such topics are part of the load, because what others keep must not suffer from them, but after such a
-fault nothing is promised for them, and neither the checker nor the final clients ask. Pure.
+A topic that flushes lazily may lose records in a power loss. A topic that acknowledges with a single copy may lose them
+with that copy's disk. Such topics are part of the load, because they must not harm other topics. After such a fault
+they have no guarantees, so the checker and the final clients ignore them. This module is pure.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Requests that are small on the wire and costly to a broker, all of them valid; and reading them as typed records.
+"""Valid requests that are small on the wire but expensive for a broker, and typed reads of their records.
 
-A broker may take its time for them, and refuse what does not get its turn in time, but it must go on with everything
-else: the invariant `turn-too-long` watches. They go to a topic of their own, which nobody else reads, and stay out of
-the history. The sizes are the smallest at which a broker that does everything in one turn would be caught.
+A broker may process them slowly, or reject those that are not scheduled in time, but it must keep serving everything
+else; the invariant `turn-too-long` checks this. They use a separate topic that no other client reads, and are not in
+the history. The sizes are the smallest that would expose a broker that does all the work in one turn.
 """
 
 from __future__ import annotations
@@ -112,7 +112,7 @@ def make_expensive(name: str, topic: str, rng: random.Random, *, timeout_ms: int
 
 
 class Burden:
-    """One client's expensive requests, and the topic that they go to."""
+    """One client's expensive requests and their topic."""
 
     def __init__(self, ledger: Ledger, rng: random.Random, topic: str, *, timeout_ms: int) -> None:
         self.topic = topic
@@ -124,11 +124,7 @@ class Burden:
         """The topic reached so far for certain."""
 
     async def prepare(self, admin: Admin, *, brokers: int) -> None:
-        """See to it that the topic exists.
-
-        Raises:
-            LogClusterError: it may not.
-        """
+        """Create the topic if it does not exist."""
         if not self._is_created:
             config = {"min.insync.replicas": str(min(2, brokers)), "retention.ms": "-1"}
             await admin.create_topic(

@@ -1,9 +1,9 @@
-"""What fresh clients do when the faults are over: prove that every partition takes writes, and read everything.
+"""New clients that run after the faults: one proves that every partition accepts writes, and one reads everything.
 
-The reader assigns every partition, begins at the beginning and polls until it has passed the highest offset that
-anybody saw committed and the high watermark; every ten virtual seconds it is replaced by another one that begins again,
-which rules out that only a client is stuck (Jepsen's final polls). Topics that may lose acknowledged records, because
-they ask for fewer than two synced copies, are read up to their high watermark only.
+The reader assigns every partition and polls from the beginning until it has passed both the high watermark and the
+highest offset that any client saw committed. Every ten virtual seconds a new reader starts over, which rules out a
+stuck client (Jepsen's final polls). Topics that require fewer than two synced copies may lose acknowledged records, and
+are read only up to their high watermark.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def _promised_keys(ledger: Ledger) -> list[KeyState]:
 
 
 class DrainingActor(Actor):
-    """Reads every partition from its beginning, once, and then is `is_complete`."""
+    """Reads every partition once from its beginning, and then sets `is_complete`."""
 
     def __init__(self, world: World, ledger: Ledger, rng: random.Random, name: str) -> None:
         super().__init__(world, ledger, rng, name)
@@ -145,7 +145,7 @@ class DrainingActor(Actor):
 
 
 class ProbingActor(Actor):
-    """Writes one record to every partition with `acks=all`, and then is `is_complete`."""
+    """Writes one record to every partition with `acks=all`, and then sets `is_complete`."""
 
     def __init__(self, world: World, ledger: Ledger, rng: random.Random, name: str) -> None:
         super().__init__(world, ledger, rng, name)

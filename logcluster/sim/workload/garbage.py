@@ -1,7 +1,7 @@
-"""Produce requests that no broker may accept, each broken in one way; pure.
+"""Builds invalid produce requests, each with one defect. This module is pure.
 
-A broker must refuse every one of them with an error of the request (never by failing itself) and append nothing. The
-damage is only where a checksum or a rule covers it: base offset and leader epoch, which a leader stamps anyway, stay.
+A broker must reject each of them with a request error, without failing itself or appending anything. Only fields that a
+checksum or a rule covers are damaged. The base offset and leader epoch, which the leader overwrites, are left intact.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ MAGIC_POSITION: Final = 16
 
 @dataclass(frozen=True, slots=True)
 class Garbage:
-    """A request and what is wrong with it."""
+    """An invalid request and its defect."""
 
     name: str
     request: pb.ProduceRequest

@@ -1,9 +1,9 @@
-"""What must hold of a consumer group, kept by an observer of all its members.
+"""Checks a consumer group by observing all of its members.
 
-`ANOMALIES` has the names. Sources: KIP-848, KAFKA-5600, KAFKA-8104 (offsets of a former owner).
+`ANOMALIES` lists the findings. Sources: KIP-848, KAFKA-5600, KAFKA-8104 (offsets of a former owner).
 
-A partition is one of one topic: a topic that is created again under its name is another one. Offsets of trimmed topics
-have gaps, so that nothing is said of them but that commits do not go back.
+Partitions are tracked per topic incarnation: a topic that is recreated under the same name is a different topic.
+Trimmed topics have gaps in their offsets, so the only check for them is that commits do not go backwards.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ ANOMALIES: Final[Mapping[str, str]] = MappingProxyType(
 
 @dataclass(slots=True)
 class _Progress:
-    """Of a group in one partition."""
+    """The progress of a group in one partition."""
 
     handled: set[int] = field(default_factory=set)
     """Offsets of records that some member has come back from."""
@@ -59,10 +59,10 @@ class _Progress:
 
 @dataclass(slots=True)
 class _Suspicion:
-    """A record came again, which is right if one of the two that were given it had been evicted.
+    """A redelivery, which is legal only if one of the two members that received the record had been evicted.
 
-    A member that stood still learns that only later. Until then it hands out what it had fetched before, be it what
-    another member goes on to read or what that one has long been given.
+    A stalled member learns of its eviction late. Until then it returns records that it had already fetched, which
+    another member may be about to read or may have read long ago.
     """
 
     partition: AssignedPartition
@@ -72,7 +72,7 @@ class _Suspicion:
 
 
 class GroupLedger:
-    """The ledger of one group."""
+    """Tracks the deliveries and commits of one group, and reports violations."""
 
     def __init__(self, group: str, ledger: Ledger) -> None:
         self.group = group
@@ -224,7 +224,7 @@ def _reach(progress: _Progress) -> int:
 
 
 class WatchedCommits(Commits):
-    """The commits of one member, with the ledger beside."""
+    """Wraps the commits of one member and records them in the ledger."""
 
     def __init__(self, inner: Commits, ledger: GroupLedger, member: str) -> None:
         super().__init__(inner._membership, inner._calls)

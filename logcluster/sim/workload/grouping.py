@@ -1,7 +1,7 @@
-"""Members of a consumer group: they join, read, commit, pause, leave for good or are killed, and join again.
+"""Consumer group members that join, read, commit, pause, leave or are killed, and rejoin.
 
-One actor is one process with one member at a time. What each was handed and what was committed goes into `GroupLedger`,
-which sees all members and so knows what a group must never do.
+Each actor is one process with one member at a time. Deliveries and commits are recorded in `GroupLedger`, which sees
+all members and can therefore detect violations.
 """
 
 from __future__ import annotations
@@ -33,10 +33,10 @@ RECORDS_PER_READ_MAX: Final = 500
 
 
 class GroupActor(Actor):
-    """One process that is a member of a group, most of the time.
+    """A process that is a member of a group most of the time.
 
     Args:
-        may_take_part: asked before it joins, and while it is a member; others have the group when it may not.
+        may_take_part: checked before joining and during membership. While it is false, other clients use the group.
     """
 
     def __init__(
@@ -155,7 +155,7 @@ class GroupActor(Actor):
 
 
 class Beginnings:
-    """Where a consumer was told to begin in each partition that it was given, until it was handed something of it."""
+    """A consumer's start offset in each assigned partition, kept until it receives a record from that partition."""
 
     def __init__(self, consumer: GroupConsumer) -> None:
         self._assignment = consumer._assignment

@@ -1,11 +1,11 @@
-"""A client that speaks the protocol by itself: late repetitions, wrong epochs, wrong brokers, garbage, odd fetches.
+"""A client that uses the raw protocol: late duplicates, wrong epochs, wrong brokers, garbage and unusual fetches.
 
-Its own sends are events like anybody's. What the history cannot show is reported here: a repetition that was appended
-a second time, a leader epoch from the future that was believed, garbage that was accepted or broke the server,
-records handed out from beyond the high watermark. Sequences are its own: after a definite refusal a sequence is used
-again, after an unknown outcome the producer id is given up. A repetition must meet a memory of the first, so they go
-only to topics whose acknowledged records no permitted fault can remove. What is right and costs a broker most is in
-`expensive`.
+Its sends are ordinary events in the history. Violations that the history cannot show are reported here: a duplicate
+that was appended again, a future leader epoch that was accepted, garbage that was accepted or broke the server, and
+records served from beyond the high watermark. The client manages its own sequences: it reuses one after a definite
+error, and abandons the producer id after an unknown outcome. A duplicate can be detected only if the broker remembers
+the original, so duplicates go only to topics whose acknowledged records no permitted fault can remove. Valid but
+expensive requests are in `expensive`.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class Identity:
 
 @dataclass(slots=True)
 class RememberedBatch:
-    """A request that may come again. `base_offset` is None as long as nobody said where it is."""
+    """A request that may be resent. `base_offset` is None until a broker has acknowledged it."""
 
     state: KeyState
     batch: bytes

@@ -1,8 +1,8 @@
-"""Jobs from a queue whose results are written in transactions: each has exactly one result that counts.
+"""Queue jobs whose results are written in transactions. Each job must have exactly one committed result.
 
-They have topics of their own, which the history says nothing of: what must hold is told here. One client makes jobs,
-some take them, with a transactional id each, and give up in the middle now and then. In the end others finish what is
-left, and one reads the results.
+Jobs use their own topics, which are not in the history, so this module checks them. One client creates jobs. Several
+workers, each with its own transactional id, process them and sometimes abort partway. At the end, other workers finish
+the remaining jobs and one client reads the results.
 """
 
 from __future__ import annotations
@@ -53,16 +53,16 @@ ANOMALIES: Final = frozenset({"job-without-result", "job-done-twice"})
 
 
 class GivenUp(Exception):
-    """A worker does not want its transaction any more."""
+    """Raised to make a worker abort its transaction."""
 
 
 @dataclass(slots=True)
 class Jobs:
-    """What was to be done in one run, and what has come of it.
+    """The jobs of one run and their results.
 
     Attributes:
-        acked: jobs that are certainly there.
-        results: of each job, how many count.
+        acked: the jobs whose writes were acknowledged.
+        results: the number of committed results of each job.
     """
 
     acked: dict[str, None] = field(default_factory=dict)
@@ -110,10 +110,10 @@ class JobMakingActor(Actor):
 
 
 class JobActor(Actor):
-    """Does jobs, a few in each transaction.
+    """Processes jobs, a few per transaction.
 
     Args:
-        is_hurrying: it gives nothing up, and takes no time.
+        is_hurrying: never abort on purpose, and do not simulate processing time.
     """
 
     def __init__(
@@ -167,7 +167,7 @@ class JobActor(Actor):
 
 
 class ResultReadingActor(Actor):
-    """Reads the results that count, until no job is without one and some time has passed."""
+    """Reads committed results until every job has one and some further time has passed."""
 
     def __init__(self, world: World, ledger: Ledger, rng: random.Random, name: str, jobs: Jobs) -> None:
         super().__init__(world, ledger, rng, name)

@@ -1,9 +1,9 @@
-"""The ledger of a workload: what was written to the history, what is open, and which topics and offsets are known.
+"""The ledger of a workload: the recorded history, the open operations, and the known topics and offsets.
 
-All of it belongs to the driver, not to a client process: when a process is killed nothing of it runs any more, and its
-open operations still have to get their outcome, `info`. An operation is open until it has exactly one outcome. `fail`
-is written only for an error that says that nothing was applied (`LogClusterError.definite`, promise P9); after `info`
-the logical process is dead and the same client goes on as another one (Jepsen's rule).
+The ledger belongs to the driver, because a killed client process runs no more code but its open operations still need
+the outcome `info`. An operation is open until it has exactly one outcome. `fail` is recorded only for an error which
+guarantees that nothing was applied (`LogClusterError.definite`, guarantee P9). After `info`, the logical process is
+retired and the client continues as a new one (Jepsen's rule).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from logcluster.sim.workload.options import TopicOptions
 
 @dataclass(slots=True)
 class Operation:
-    """One invocation without an outcome."""
+    """An invocation that has no outcome yet."""
 
     invoked: int
     process: str
@@ -35,10 +35,11 @@ class Operation:
 
 
 class Speaker:
-    """One sequential voice in the history: a loop of a client. Its logical process changes after every `info`.
+    """A sequential source of history events, such as one loop of a client. Its logical process changes after each
+    `info`.
 
     Args:
-        client: the name that stays.
+        client: the client's permanent name.
     """
 
     def __init__(self, ledger: Ledger, client: str) -> None:
@@ -107,7 +108,7 @@ class Speaker:
 
 @dataclass(slots=True)
 class KeyState:
-    """One partition as the clients saw it. Offsets are the next ones: 0 means nothing."""
+    """A partition as the clients observed it. Offsets are next offsets, so 0 means that nothing was observed."""
 
     topic: TopicState
     partition: int
@@ -152,7 +153,7 @@ class TopicState:
 
 @dataclass(frozen=True, slots=True)
 class SentRecord:
-    """What else a record carries beside its value, to compare with what is read."""
+    """The fields of a sent record other than its value, for comparison with what is read."""
 
     key: bytes | None
     timestamp_ms: int | None
@@ -161,10 +162,10 @@ class SentRecord:
 
 
 class Ledger:
-    """Everything the clients of one workload share.
+    """The state that the clients of one workload share.
 
     Args:
-        now_ms: virtual milliseconds, for findings.
+        now_ms: returns the virtual time in milliseconds, for findings.
     """
 
     def __init__(self, recorder: Recorder, now_ms: Callable[[], int] = lambda: 0) -> None:

@@ -1,7 +1,7 @@
-"""A tool outside of the group that asks for its committed offsets again and again: what it is told must not be stale.
+"""A client outside the group that repeatedly fetches its committed offsets, which must never be stale.
 
-It keeps to the coordinator it knows for as long as that answers, so it is the first to meet one that was replaced and
-has not heard of it.
+It keeps using the coordinator that it knows for as long as that responds, so it is the first to reach a coordinator
+that does not know that it was replaced.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ CALL_TIMEOUT_MS: Final = 1_500
 
 
 class OffsetWatchingActor(Actor):
-    """Asks, and has the ledger compare."""
+    """Fetches committed offsets and has the ledger check them."""
 
     def __init__(self, world: World, ledger: Ledger, rng: random.Random, name: str, group_ledger: GroupLedger) -> None:
         super().__init__(world, ledger, rng, name)

@@ -1,9 +1,9 @@
-"""What the clients of one run do, drawn from a seed: topics, producers, consumers, admin churn, a hostile client.
+"""The options of one run's clients, drawn from a seed: topics, producers, consumers, admin churn, a hostile client.
 
-Plain values that survive JSON, so that a failing run can be stored, shrunk by leaving clients out, and run again. Swarm
-testing (Groce et al. 2012): features are switched off as wholes, because a run with everything on hides what needs
-something to be absent. Every run keeps one strict topic (three replicas, two in sync, synced) and one idempotent
-producer, so that the strongest promises are always under test.
+They are plain JSON-compatible values, so a failing run can be stored, shrunk by removing clients, and repeated. Whole
+features are disabled per seed (swarm testing, Groce et al. 2012), because some bugs appear only when a feature is
+absent. Every run has one strict topic (three replicas, two in sync, synced writes) and one idempotent producer, so the
+strongest guarantees are always tested.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ SizeProfile = Literal["small", "mixed", "large"]
 TRANSACTIONS_SHARE: Final = 0.25
 """Of the runs; in the others all is as without them."""
 SCHEDULES_SHARE: Final = 0.2
-"""The same, of records that come later."""
+"""The share of runs with scheduled records."""
 PAYMENTS: Final = "payments"
 RECEIPTS: Final = "receipts"
 PAYMENTS_CONFIG: Final = {"max.message.bytes": "1048588"}
@@ -35,12 +35,12 @@ COMPRESSIONS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopicOptions:
-    """A topic of the run.
+    """The options of one topic.
 
     Args:
-        is_durable: acknowledged records are on the disks of `min_isr` replicas; not with `flush.mode=async`.
-        is_trimmed: its beginning may be deleted, by retention or on request.
-        config: settings under Kafka's names.
+        is_durable: acknowledged records are on the disks of `min_isr` replicas. False with `flush.mode=async`.
+        is_trimmed: its oldest records may be deleted, by retention or on request.
+        config: topic settings under Kafka's names.
     """
 
     name: str
@@ -96,13 +96,13 @@ class TopicOptions:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProducerOptions:
-    """One producing process.
+    """The options of one producer process.
 
     Args:
-        records_per_s: on average, singles and bursts together.
-        burst_records_max: of one burst of `send_nowait`.
-        keyed_probability: records with a key go where its hash says, the others where the producer likes.
-        renew_after_sends: rounds after which the producer is closed and another one (with a new id) opened.
+        records_per_s: the average rate, including single sends and bursts.
+        burst_records_max: the maximum number of records in one burst of `send_nowait`.
+        keyed_probability: the share of records with a key, which are partitioned by hash. The producer places the rest.
+        renew_after_sends: the number of rounds after which the producer is replaced by one with a new id.
     """
 
     name: str
@@ -155,13 +155,14 @@ class ProducerOptions:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConsumerOptions:
-    """One consuming process.
+    """The options of one consumer process.
 
     Args:
         poll_ms_max: how long one poll waits for records.
-        polls_max: polls after which the assignment is given up for another one.
-        seek_probability: chance of a seek between two polls.
-        idle_ms_max: between two assignments; an open consumer fetches all the time, which costs most of a run.
+        polls_max: the number of polls after which the assignment is changed.
+        seek_probability: the probability of a seek between two polls.
+        idle_ms_max: the pause between two assignments. An open consumer fetches constantly, which dominates a run's
+        cost.
     """
 
     name: str
@@ -194,16 +195,16 @@ class ConsumerOptions:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupMemberOptions:
-    """One process that is a member of the run's group.
+    """The options of one process that is a member of the run's group.
 
     Args:
-        by_pattern: subscribes by a regular expression instead of names.
-        instance_id: makes it a static member; empty: a dynamic one.
-        reads_max: rounds after which it leaves and joins again.
-        handling_ms_max: how long it is busy with what it read.
-        blocking_probability: share of rounds in which it keeps its event loop busy instead of waiting.
-        blocking_ms_max: for how long then.
-        commit_probability: share of rounds in which it commits by itself, beside the automatic commits.
+        by_pattern: subscribe with a regular expression instead of topic names.
+        instance_id: the id of a static member, or empty for a dynamic one.
+        reads_max: the number of rounds after which it leaves and rejoins.
+        handling_ms_max: the maximum time that it spends processing the records of a round.
+        blocking_probability: the share of rounds in which it blocks its event loop instead of awaiting.
+        blocking_ms_max: the maximum time for which it blocks.
+        commit_probability: the share of rounds with an explicit commit, in addition to the automatic commits.
     """
 
     name: str
@@ -248,13 +249,13 @@ class GroupMemberOptions:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdminOptions:
-    """The process that changes topics.
+    """The options of the process that changes topics.
 
     Args:
-        interval_ms: between two calls, on average.
-        actions: what it does, by weight; see `admin.ACTIONS`.
+        interval_ms: the average time between two calls.
+        actions: the actions and their weights; see `administering`.
         topics_max: how many topics it may add to the run.
-        partitions_max: up to which a topic may grow.
+        partitions_max: the number of partitions up to which a topic may grow.
     """
 
     name: str
@@ -285,16 +286,16 @@ class AdminOptions:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostileOptions:
-    """The process that speaks the protocol by itself and breaks its rules.
+    """The options of the process that uses the raw protocol and breaks its rules.
 
     Args:
-        interval_ms: between two requests, on average.
-        repeat_delay_ms_max: how much later a request that was answered may come again.
-        garbage_probability: share of requests that no broker may take.
-        repeat_probability: share of requests that are repetitions.
-        stale_probability: share of requests that name a wrong leader epoch or go to a wrong broker.
-        wrong_time_probability: share of records that are stamped ahead, behind or in another unit.
-        expensive_probability: chance, with each request, of one more that costs the broker most; see `expensive`.
+        interval_ms: the average time between two requests.
+        repeat_delay_ms_max: the maximum delay after which a completed request is resent.
+        garbage_probability: the share of requests that are invalid.
+        repeat_probability: the share of requests that are duplicates.
+        stale_probability: the share of requests that have a wrong leader epoch or go to the wrong broker.
+        wrong_time_probability: the share of records with a timestamp in the future, in the past or in another unit.
+        expensive_probability: the probability, per request, of an additional expensive request; see `expensive`.
     """
 
     name: str
@@ -321,14 +322,14 @@ class HostileOptions:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TransferOptions:
-    """One process that writes transactions.
+    """The options of one process that writes transactions.
 
     Args:
-        transactional_id: two processes may have the same one, and drive each other out.
-        timeout_ms: after which the cluster aborts a transaction.
-        records_max: of one transaction.
-        hesitation_ms_max: how long it waits between two steps of a transaction; sometimes longer than the timeout.
-        transactions_max: after which it begins again as another instance.
+        transactional_id: its transactional id. Two processes with the same id fence each other.
+        timeout_ms: the time after which the cluster aborts a transaction.
+        records_max: the maximum number of records per transaction.
+        hesitation_ms_max: the maximum pause between two steps of a transaction. It sometimes exceeds the timeout.
+        transactions_max: the number of transactions after which it restarts as a new instance.
     """
 
     name: str
@@ -357,12 +358,12 @@ class TransferOptions:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkOptions:
-    """One process of a chain: a member of its group that reads, processes and writes in transactions.
+    """The options of one process of a chain: a group member that reads, processes and writes in transactions.
 
     Args:
-        timeout_ms: after which the cluster aborts a transaction.
-        records_max: of one transaction.
-        transactions_max: after which it leaves the group and comes back as another instance.
+        timeout_ms: the time after which the cluster aborts a transaction.
+        records_max: the maximum number of records per transaction.
+        transactions_max: the number of transactions after which it leaves the group and returns as a new instance.
     """
 
     name: str
@@ -389,14 +390,14 @@ class LinkOptions:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TransactionOptions:
-    """The transactions of one run.
+    """The options of the transactions in one run.
 
     Args:
         source: the topic of the transfers, which the chain reads.
         target: the topic that the chain writes.
-        echo_probability: share of the calls about transactions that arrive once more.
-        echo_delay_ms_max: how much later.
-        job_workers: how many take jobs from a queue, and write the results in transactions.
+        echo_probability: the share of transaction calls that are delivered a second time.
+        echo_delay_ms_max: the maximum delay of such a duplicate.
+        job_workers: the number of workers that take jobs from a queue and write the results in transactions.
     """
 
     source: TopicOptions
@@ -433,16 +434,16 @@ class TransactionOptions:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WorkloadOptions:
-    """All that the clients of one run do.
+    """The options of all clients in one run.
 
     Args:
-        crash_probability: chance per second that one client process is killed; it comes back soon after.
-        restart_delay_ms_max: how soon.
-        pause_probability: chance per second that one member's process stands still for a while, as under SIGSTOP.
-        crowd_delay_ms: when a client comes that takes every place of every broker; None: never.
-        schedules: a client lets records come later, and cancels many of them.
-        queue: workers share the records of a topic.
-        kafka: clients of Apache Kafka work with the same topics.
+        crash_probability: the probability per second that a client process is killed. It restarts soon afterwards.
+        restart_delay_ms_max: the maximum delay of that restart.
+        pause_probability: the probability per second that a member's process is paused, as with SIGSTOP.
+        crowd_delay_ms: when a client starts to exhaust the connection slots of all brokers, or None for never.
+        schedules: whether a client schedules records and cancels many of them.
+        queue: the workers that share the records of a topic.
+        kafka: the Kafka clients, which use the same topics.
     """
 
     topics: tuple[TopicOptions, ...]
@@ -531,7 +532,7 @@ class WorkloadOptions:
         return drawn.with_queue(rng) if rng.random() < QUEUES_SHARE else drawn
 
     def with_queue(self, rng: random.Random) -> WorkloadOptions:
-        """The same, with a queue on one of the topics that promise most."""
+        """Return these options with a queue on one of the topics that have the strongest guarantees."""
         topics = [self.topics[0].name] if self.transactions is None else [self.transactions.source.name]
         return replace(self, queue=QueueOptions.draw(rng, topics=(self.topics[0].name, *topics)))
 

@@ -1,7 +1,7 @@
-"""Single fetches without the client's fetcher: from any offset, as batches or as typed records.
+"""Single fetches that bypass the client's fetcher: from any offset, as batches or as typed records.
 
-What comes back is in the history as a poll after an assignment of its own; that nothing of it lies at or beyond the
-high watermark of the same answer (promise P3) is checked here, because only the answer says both.
+The result is recorded in the history as an assignment followed by a poll. This module checks that no record is at or
+above the high watermark of the same response (guarantee P3), because only the response contains both.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Producers: singles that wait for their acknowledgement, bursts that do not, every way of asking for it.
+"""Producers that send single records and wait, or send bursts without waiting, with every `acks` setting.
 
-A record's `send` is written to the history in the same instant in which the client takes the record, before the loop
-can send anything of it, because only then is the partition known that the client chose. Its value says who sent it and
-carries a checksum; key, timestamp and headers are noted in the ledger, to be compared with what readers get.
+A `send` is recorded at the instant when the client accepts the record, before the loop can transmit it, because the
+chosen partition is known only then. The value identifies its sender and carries a checksum. The key, timestamp and
+headers are stored in the ledger for comparison with what consumers receive.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What the workers of a queue do, drawn from a seed; plain values, as in `options`."""
+"""The options of a queue's workers, drawn from a seed. They are plain values, as in `options`."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ END_ACTIONS: Final = ("dead-letter", "dead-letter", "drop")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueueWorkerOptions:
-    """One worker.
+    """The options of one worker.
 
     Args:
-        prefetch: None: as the client likes.
-        records_per_read_max: which it has at once.
-        handling_ms_max: of one record.
-        outcomes: how likely each is; "keep": nothing is said of the record until the worker leaves.
-        reads_max: after which it leaves the queue and comes back.
+        prefetch: the prefetch limit, or None for the client's default.
+        records_per_read_max: the maximum number of records that it holds at once.
+        handling_ms_max: the maximum processing time of one record.
+        outcomes: the weight of each outcome. With "keep", the record is not settled until the worker leaves.
+        reads_max: the number of reads after which it leaves the queue and returns.
     """
 
     name: str
@@ -51,11 +51,11 @@ class QueueWorkerOptions:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueueOptions:
-    """The one queue of a run.
+    """The options of a run's queue.
 
     Args:
-        topic: whose records are its jobs; other clients write and read them, too.
-        config: settings of the group.
+        topic: the topic whose records are the jobs. Other clients also write and read them.
+        config: the settings of the group.
     """
 
     topic: str

@@ -1,7 +1,7 @@
-"""Workers of a queue: they take records, work for a while, and say how it went, or do not; they leave, die, and return.
+"""Queue workers that take records, process them, and may or may not settle them. They leave, crash and return.
 
-What is said goes to the history, where the checker judges it. At the end workers hurry until nothing is left, and the
-driver writes down what became of the records that were not accepted.
+Deliveries and settlements are recorded in the history for the checker. At the end, workers drain the queue without
+delays, and the driver records the outcome of each record that was not accepted.
 """
 
 from __future__ import annotations
@@ -47,17 +47,17 @@ LATE_MS: Final = 2_000
 
 @dataclass(slots=True)
 class QueueBook:
-    """What the workers of the queue share. `is_configured`: the group has its settings."""
+    """The state that the queue's workers share. `is_configured` is set once the group has its settings."""
 
     options: QueueOptions
     is_configured: bool = False
 
 
 class JobTeller:
-    """Writes to the history which records a worker is given, and what it says of them.
+    """Records a worker's deliveries and settlements in the history.
 
     Args:
-        is_ordered: the queue keeps records with one key in order.
+        is_ordered: whether the queue keeps records with the same key in order.
     """
 
     def __init__(self, ledger: Ledger, voice: Speaker, group: str, *, is_ordered: bool) -> None:
@@ -219,7 +219,7 @@ class LetterActor(Actor):
 
 
 class QueueEnd:
-    """What is left of the queue, and what became of it, as the leaders of its partitions know."""
+    """The unfinished records and final outcomes of the queue, according to the leaders of its partitions."""
 
     def __init__(self, world: World, ledger: Ledger, options: QueueOptions, queues: Queues) -> None:
         self._world = world

@@ -1,8 +1,8 @@
-"""Records that are to come at a time: a client that schedules and cancels, and one that looks at what has come.
+"""Scheduled records: one client schedules and cancels them, and another reads those that were delivered.
 
-They have a topic of their own, which the history says nothing of: what must hold is told here. Each record comes once,
-not before its time as its coordinator sees it, and never when it was cancelled. Of what had no answer nobody knows, but
-it does not come twice either.
+They use their own topic, which is not in the history, so this module checks them. Each record must be delivered once,
+not before its due time by the coordinator's clock, and never if it was cancelled. A record whose request got no
+response may or may not be delivered, but never twice.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ Fate = Literal["unknown", "kept", "refused", "cancelled", "perhaps cancelled"]
 
 @dataclass(slots=True)
 class Schedules:
-    """What was scheduled in one run, and what has come of it."""
+    """The scheduled records of one run and their deliveries."""
 
     fates: dict[str, Fate] = field(default_factory=dict)
     due_ms: dict[str, int] = field(default_factory=dict)
@@ -129,7 +129,7 @@ class SchedulingActor(Actor):
 
 
 class ScheduleReadingActor(Actor):
-    """Reads what has come, until nothing is missing and some time has passed."""
+    """Reads delivered records until none is missing and some further time has passed."""
 
     def __init__(self, world: World, ledger: Ledger, rng: random.Random, name: str, schedules: Schedules) -> None:
         super().__init__(world, ledger, rng, name)

@@ -1,8 +1,8 @@
 """Transactions under load: transfers between partitions, and chains that read, process and write exactly once.
 
-A transfer moves amounts, so that together they are nothing however many transfers were aborted. A chain is a group
-whose members each have a transactional id of their own. The history has one operation per transaction; as long as its
-commit was not asked for, whatever happens to its client aborts it.
+The amounts of a transfer add up to zero, so the total is zero however many transfers are aborted. A chain is a group
+whose members each have their own transactional id. The history has one operation per transaction. If its client fails
+before requesting the commit, the transaction counts as aborted.
 """
 
 from __future__ import annotations
@@ -40,14 +40,14 @@ OFFSETS_EARLY_SHARE: Final = 0.3
 
 
 class GivenUp(Exception):
-    """The application does not want its transaction any more."""
+    """Raised to make the application abort its transaction."""
 
 
 class TransactionNote:
-    """What the history says of one transaction.
+    """The history's record of one transaction.
 
     Args:
-        about: meta of the operation.
+        about: the meta of the operation.
     """
 
     def __init__(self, ledger: Ledger, voice: Speaker, **about: Any) -> None:
@@ -99,7 +99,7 @@ class TransactionNote:
 
 
 class TransactingActor(Actor):
-    """What both kinds have in common: instances of a transactional id, and transactions that end somehow."""
+    """The base of transfer and chain actors: manages instances of a transactional id and records each outcome."""
 
     def __init__(self, world: World, ledger: Ledger, rng: random.Random, name: str, transactional_id: str) -> None:
         super().__init__(world, ledger, rng, name)
@@ -241,7 +241,7 @@ class TransferringActor(TransactingActor):
 
 
 class ChainProgress:
-    """How far a chain is in each partition of its source: beyond the last record that it may have processed."""
+    """A chain's position in each source partition: the offset after the last record that it may have processed."""
 
     def __init__(self, source: str, ledger: Ledger) -> None:
         self.source = source

@@ -1,12 +1,12 @@
-"""The workload of one run: starts and ends its clients, kills and revives them, reads the run out at its end.
+"""The workload of one run: starts, kills, restarts and stops its clients, and reads everything at the end.
 
-    prepare()             the topics exist, before any fault
-    start() ... stop()    clients at work; after `stop` every operation has its outcome, `info` where nobody knows
-    probe_liveness()      after the faults: every partition takes a write
-    drain()               fresh clients read everything; then the history is complete
+    prepare()             creates the topics, before any fault
+    start() ... stop()    the clients work; after `stop`, every operation has an outcome (`info` if unknown)
+    probe_liveness()      after the faults, checks that every partition accepts a write
+    drain()               new clients read everything, which completes the history
 
-All methods are called in the driver's process. Everything is drawn from streams of its own per client, so that leaving
-out one client does not change what the others do. Times are virtual milliseconds.
+All methods are called in the driver's process. Each client has its own random streams, so removing one client does not
+change the choices of the others. Times are virtual milliseconds.
 """
 
 from __future__ import annotations
@@ -69,10 +69,10 @@ MEMBERS: Final = (GroupActor, LinkActor, QueueActor, KafkaGroupActor, KafkaLinkA
 
 
 class Pauses:
-    """Lets processes stand still now and then, long enough for some to lose their membership.
+    """Pauses processes at random, sometimes long enough for them to lose their group membership.
 
     Args:
-        probability: that one process is paused at one tick.
+        probability: the probability per tick that a process is paused.
     """
 
     def __init__(self, rng: random.Random, probability: float) -> None:
@@ -101,11 +101,11 @@ class Pauses:
 
 
 class Workload:
-    """See the top of the file.
+    """All clients of one run, and their lifecycle.
 
     Args:
-        recorder: gets the history; its clock is the world's.
-        stream: a random generator by name; by default the world's.
+        recorder: receives the history. It uses the world's clock.
+        stream: returns a random generator by name. The default is the world's.
     """
 
     def __init__(

@@ -1,12 +1,12 @@
-"""Clients of Apache Kafka in a simulated world: they speak its protocol to the nodes' own listener for it.
+"""Apache Kafka clients in a simulated world, which use the Kafka listeners of the nodes.
 
-Written from the protocol's side: kafka-python writes the requests and reads the answers, so that it is a second opinion
-on our codec, and the clients do what real ones do about errors, retries and sequences.
+They are written from the protocol specification. kafka-python encodes the requests and decodes the responses, which
+cross-checks this project's codec. The clients handle errors, retries and sequences as real clients do.
 
-    connection, cluster     requests with numbers; who leads what
-    producer, fetcher       an idempotent producer; what is read of one assignment
+    connection, cluster     requests with correlation ids; the leaders of partitions
+    producer, fetcher       an idempotent producer; fetching for one assignment
     member                  a member of a classic group
-    transactions            a producer with a transactional id, of both kinds
-    group_turns             the group that they share with our own clients, one kind at a time
-    producing, consuming, grouping, transferring, chaining    the actors of the workload, who write the history
+    transactions            a transactional producer, before and after KIP-890
+    group_turns             the group that Kafka clients and native clients use alternately
+    producing, consuming, grouping, transferring, chaining    the workload's actors, which record the history
 """

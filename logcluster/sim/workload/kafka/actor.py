@@ -1,4 +1,4 @@
-"""A client of Apache Kafka that can be killed at any moment, and comes back."""
+"""An Apache Kafka client that can be killed at any time and restarts."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ANOMALIES: Final[Mapping[str, str]] = MappingProxyType(
 
 
 class KafkaActor(Actor):
-    """See `Actor`; a subclass says in `talk` what the client does."""
+    """An `Actor` that uses the Kafka protocol. A subclass implements the client's behavior in `talk`."""
 
     ages: tuple[str, ...] = tuple(AGES)
     """Clients of these can do it."""

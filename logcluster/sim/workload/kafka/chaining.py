@@ -1,7 +1,7 @@
-"""A chain of Kafka's kind: members of a classic group read, process and write, and commit it all together.
+"""A chain of Kafka clients: members of a classic group read, process, write and commit in one transaction.
 
-Each has a transactional id of its own. What keeps a former member out is its generation, and that offsets of a
-transaction that has not ended are waited for; clients that are too old for either cannot take part (KIP-447).
+Each has its own transactional id. A former member is fenced by its generation, and a new owner waits for pending
+transactional offsets. Clients that are too old for either mechanism cannot take part (KIP-447).
 """
 
 from __future__ import annotations
@@ -39,8 +39,8 @@ class KafkaLinkActor(KafkaActor):
     """One process of the chain.
 
     Args:
-        progress: of the whole chain.
-        target: the topic that it writes.
+        progress: the progress of the whole chain.
+        target: the topic that it writes to.
     """
 
     ages = ("middle", "new")

@@ -1,4 +1,4 @@
-"""What all clients of one process share: connections to brokers, and where partitions and coordinators are."""
+"""State shared by the Kafka clients of one process: broker connections, partition leaders and coordinators."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ AGES: Final[Mapping[str, Mapping[str, int]]] = MappingProxyType(
 
 
 class Place(NamedTuple):
-    """Who leads a partition."""
+    """The leader of a partition."""
 
     broker_id: int
     leader_epoch: int
@@ -58,11 +58,11 @@ class Place(NamedTuple):
 
 
 class Cluster:
-    """The cluster as one client process knows it.
+    """One client process's view of the cluster.
 
     Args:
-        bootstrap: where some brokers listen.
-        age: of the client, a key of `AGES`.
+        bootstrap: the addresses of some brokers.
+        age: the client's protocol generation, a key of `AGES`.
         on_fault: see `KafkaConnection`.
     """
 

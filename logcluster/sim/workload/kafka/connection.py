@@ -1,4 +1,4 @@
-"""One connection to a broker: requests have numbers, and answers come in the order of the requests."""
+"""A connection to a broker. Requests have correlation ids, and responses arrive in request order."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ _MODULES: Final = (producer, consumer, metadata)
 
 
 class ConnectionEnded(LogClusterError):
-    """The connection to a broker of Kafka's protocol is over; what it was asked may have been done."""
+    """The Kafka connection was closed. Pending requests may have been applied."""
 
     retriable = True
 
 
 class Refused(LogClusterError):
-    """A broker answered with an error number of Kafka's."""
+    """A broker responded with a Kafka error code."""
 
     def __init__(self, error_code: int, about: str) -> None:
         kind = _KIND_OF(error_code)
@@ -39,7 +39,7 @@ class Refused(LogClusterError):
 
 
 class _Open(NamedTuple):
-    """A request that is not answered."""
+    """A request that has no response yet."""
 
     correlation_id: int
     response: Any
@@ -55,10 +55,10 @@ def response_of(request: Any) -> Any:
 
 
 class KafkaConnection(LaneProtocol):
-    """See the top of the file; made by `Cluster`.
+    """A Kafka protocol connection to one broker, created by `Cluster`.
 
     Args:
-        on_fault: called with what no broker may do: an answer that nobody waits for, or that cannot be read.
+        on_fault: called when the broker violates the protocol with an unexpected or unreadable response.
     """
 
     def __init__(self, client_id: str, on_fault: Callable[[str], None]) -> None:

@@ -1,4 +1,4 @@
-"""Consumers of Apache Kafka's kind that choose their partitions themselves: what they read stands in the history."""
+"""Kafka consumers with manual assignment. Their reads are recorded in the history."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads some partitions in order, as Kafka's consumers do, who leave out aborted records and control batches."""
+"""Reads partitions in order and, like Kafka's consumers, skips aborted records and control batches."""
 
 from __future__ import annotations
 
@@ -49,11 +49,11 @@ async def list_offset(cluster: Cluster, partition: Partition, point: int, *, iso
 
 
 class Fetcher:
-    """One assignment.
+    """Fetches the partitions of one assignment.
 
     Args:
-        positions: where each partition begins.
-        isolation: 1: only what is committed.
+        positions: the start offset of each partition.
+        isolation: the isolation level; 1 means read_committed.
     """
 
     def __init__(

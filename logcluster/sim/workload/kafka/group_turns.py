@@ -1,4 +1,4 @@
-"""The group that clients of Apache Kafka share with ours: members of one kind at a time, and who reads what."""
+"""The group that Kafka clients and native clients use alternately, and the assignments of its generations."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from logcluster.sim.workload.ledger import Ledger
 
 
 class GroupTurns:
-    """Whose turn it is.
+    """Decides which kind of client may currently use the group.
 
     Args:
-        turn_ms: how long a turn is; clients of Kafka have the first one.
-        is_shared: whether ours are there at all.
+        turn_ms: the length of each period. Kafka clients have the first one.
+        is_shared: whether native clients take part at all.
     """
 
     def __init__(self, now_ms: Callable[[], int], turn_ms: int, *, is_shared: bool) -> None:
@@ -38,7 +38,7 @@ class GroupTurns:
 
 
 class Generations:
-    """Who reads what in each generation of a classic group: a partition has one reader."""
+    """Checks that each partition has one reader in each generation of a classic group."""
 
     def __init__(self, group: str, ledger: Ledger) -> None:
         self._group = group

@@ -1,4 +1,4 @@
-"""Members of a classic group: they join, read, commit, leave or are killed, and judge the group by its ledger."""
+"""Members of a classic group that join, read, commit, and leave or are killed. The group's ledger checks them."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ COMMITTED_ONLY: Final = 1
 
 
 class KafkaGroupActor(KafkaActor):
-    """One process that is a member, most of the time while it is its turn."""
+    """A process that is a member of the group for most of the time that Kafka clients may use it."""
 
     def __init__(
         self,

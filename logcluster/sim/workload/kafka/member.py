@@ -1,7 +1,7 @@
-"""A member of a classic group, as real clients are: they join together, and one of them says who reads what.
+"""A member of a classic group. As with real clients, members join together and the leader assigns the partitions.
 
-Each keeps its generation, and hears of the next one by the answers to its heartbeats. What to do about an error is what
-Kafka's own client does: look for the coordinator, join again, or join as somebody new.
+Each member tracks its generation and learns of the next one from heartbeat responses. It handles errors as Kafka's own
+client does: it finds the coordinator again, rejoins, or joins with a new member id.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Member:
     """One membership, from `join` to `leave`.
 
     Args:
-        instance_id: of a static member.
+        instance_id: the instance id of a static member.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""What clients of Apache Kafka do in a run, drawn from a seed; plain values, as in `workload.options`."""
+"""The options of the Kafka clients in a run, drawn from a seed. They are plain values, as in `workload.options`."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ COMPRESSIONS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KafkaProducerOptions:
-    """One idempotent producer.
+    """The options of one idempotent producer.
 
     Args:
-        in_flight_max: requests on their way for each partition.
-        records_max: that are sent at once.
-        sends_max: after which another one takes its place.
+        in_flight_max: the maximum number of requests in flight per partition.
+        records_max: the maximum number of records sent at once.
+        sends_max: the number of sends after which a new producer replaces it.
     """
 
     name: str
@@ -49,7 +49,7 @@ class KafkaProducerOptions:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KafkaConsumerOptions:
-    """One consumer that chooses its partitions itself."""
+    """The options of one consumer with manual assignment."""
 
     name: str
     is_committed_only: bool = False
@@ -73,14 +73,14 @@ class KafkaConsumerOptions:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KafkaMemberOptions:
-    """One member of a classic group.
+    """The options of one member of a classic group.
 
     Args:
-        instance_id: makes it a static member; empty: a dynamic one. Two with the same one drive each other out.
-        protocols: names of how it would assign partitions, in its order.
-        polls_max: after which it leaves and joins again.
-        handling_ms_max: how long it is busy with what it read.
-        commit_probability: after each poll; it always commits before it joins again or leaves.
+        instance_id: the id of a static member, or empty for a dynamic one. Members with the same id fence each other.
+        protocols: the names of its assignment strategies, in order of preference.
+        polls_max: the number of polls after which it leaves and rejoins.
+        handling_ms_max: the maximum time that it spends processing a poll's records.
+        commit_probability: the probability of a commit after each poll. It always commits before it rejoins or leaves.
     """
 
     name: str
@@ -163,14 +163,14 @@ class KafkaLinkOptions:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KafkaOptions:
-    """All clients of Apache Kafka in one run.
+    """The options of all Kafka clients in one run.
 
     Args:
-        members: of the one group that clients of Kafka share with ours.
-        own_members: how many of ours take turns with them in that group; it has members of one kind at a time.
-        turn_ms: how long a turn is.
-        transfers: processes that write transactions.
-        links: processes of a chain that reads these, if there are any.
+        members: the Kafka members of the group that is shared with native clients.
+        own_members: the number of native members that alternate with them. The group has one kind of member at a time.
+        turn_ms: how long each kind has the group.
+        transfers: the processes that write transactions.
+        links: the processes of a chain that reads those transactions, if any.
     """
 
     producers: tuple[KafkaProducerOptions, ...] = ()

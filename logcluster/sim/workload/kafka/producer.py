@@ -1,8 +1,8 @@
-"""An idempotent producer as real clients have it: batches keep their sequence, and several requests are on their way.
+"""An idempotent Kafka producer: batches keep their sequence numbers, and several requests may be in flight.
 
-What fails and may be tried again is sent again in its order, once everything behind it has come back. What cannot be
-written ends the producer, because a gap in the sequence would: its successor has the next epoch of the same producer
-id, as Java's has, or a new id, as librdkafka's has.
+After a retriable failure, it waits for all later requests to return and then resends in order. A batch that cannot be
+written stops the producer, because it would leave a gap in the sequence. The successor uses the next epoch of the same
+producer id, like the Java client, or a new id, like librdkafka.
 """
 
 from __future__ import annotations
@@ -30,17 +30,17 @@ PRODUCE_TIMEOUT_MS: Final = 1_500
 
 
 class NotWritten(LogClusterError):
-    """The records were never sent, or refused for what they are."""
+    """The records were never sent, or were rejected because of their content."""
 
     definite = True
 
 
 class InDoubt(LogClusterError):
-    """The producer has ended before it knew whether the records are written."""
+    """The producer stopped before it knew whether the records were written."""
 
 
 class Identity(NamedTuple):
-    """Of a producer, as InitProducerId gave it."""
+    """A producer's identity, as returned by InitProducerId."""
 
     producer_id: int
     epoch: int
@@ -88,11 +88,11 @@ async def new_identity(cluster: Cluster) -> Identity:
 
 
 class KafkaProducer:
-    """One producer; `async with`. When `failure` is set it takes nothing more.
+    """A producer, used with `async with`. Once `failure` is set, it accepts no more records.
 
     Args:
-        in_flight_max: requests on their way for each partition; more than 5 lose the order.
-        transactional_id: all records belong to transactions, which are somebody else's concern.
+        in_flight_max: the maximum number of requests in flight per partition. With more than 5, order is not preserved.
+        transactional_id: if set, all records belong to transactions, which the caller manages.
     """
 
     def __init__(
@@ -178,7 +178,7 @@ class KafkaProducer:
 
 
 class _Line:
-    """The batches of one partition, in their order."""
+    """The ordered batches of one partition."""
 
     def __init__(self, producer: KafkaProducer, topic: str, partition: int) -> None:
         self.batches: deque[Batch] = deque()

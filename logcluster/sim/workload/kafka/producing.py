@@ -1,4 +1,4 @@
-"""Producers of Apache Kafka's kind: what they send, and what becomes of it, stands in the history like anybody's."""
+"""Kafka producers. Their sends and outcomes are recorded in the history like those of native producers."""
 
 from __future__ import annotations
 

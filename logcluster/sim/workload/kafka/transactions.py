@@ -1,8 +1,8 @@
-"""Transactions as clients of Apache Kafka have them, of both kinds (KIP-890).
+"""Transactions of Kafka clients, both before and after KIP-890.
 
-Old clients announce each partition before they write there, and keep their epoch. New ones announce nothing, and are
-told the epoch of the next transaction when one ends. Whatever goes wrong ends the instance: its successor asks for the
-producer again, which fences it. So nothing that was held up can be taken for a part of a later transaction.
+Old clients add each partition to the transaction before writing to it, and keep their epoch. New clients add nothing
+explicitly, and receive the next transaction's epoch when one completes. Any failure stops the instance. Its successor
+initializes the producer again, which fences the old one, so a delayed request cannot join a later transaction.
 """
 
 from __future__ import annotations
@@ -41,13 +41,13 @@ DELIVERY_TIMEOUT_MS: Final = 4_000
 
 
 class Fenced(LogClusterError):
-    """Another instance has taken over, or the coordinator has aborted the transaction: nothing of it counts."""
+    """Another instance has taken over, or the coordinator has aborted the transaction. None of it is committed."""
 
     definite = True
 
 
 class TransactionalProducer:
-    """One instance of a transactional id; `close` it."""
+    """One instance of a transactional id. The caller must `close` it."""
 
     def __init__(self, cluster: Cluster, transactional_id: str, *, timeout_ms: int) -> None:
         self._cluster = cluster

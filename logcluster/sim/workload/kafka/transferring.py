@@ -1,4 +1,4 @@
-"""Amounts moved between partitions in transactions of Kafka's kind: together they are nothing, whatever is aborted."""
+"""Transfers between partitions in Kafka transactions. The amounts add up to zero, whichever transactions abort."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ AMOUNT_MAX: Final = 100
 
 
 class Written:
-    """Where a record stands, as the history wants to know it."""
+    """The position of a written record, in the form that the history needs."""
 
     def __init__(self, topic: str, partition: int, offset: asyncio.Future[int]) -> None:
         self._place = topic, partition
@@ -40,7 +40,7 @@ class KafkaTransferringActor(KafkaActor):
     """One process that writes transactions.
 
     Args:
-        topic: where the amounts are.
+        topic: the topic that holds the amounts.
     """
 
     def __init__(
