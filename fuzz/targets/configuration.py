@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from fuzz.target import Target
-from logcluster.config import ENVIRONMENT_PREFIX, examine, load
+from logcluster.config import examine, load
+from logcluster.config.overrides import ENVIRONMENT_PREFIX
 from logcluster.model.errors import InvalidConfig
 
 END_OF_FILE: Final = b"\n---\n"
