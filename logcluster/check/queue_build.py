@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from logcluster.check.entries import Index, Operation, full_key
 from logcluster.check.history import Event
-from logcluster.check.queue_entries import Delivery, Ending, Moment, Queue, QueueState, Settlement
+from logcluster.check.queue_entries import Delivery, FinalOutcome, Moment, Queue, QueueState, Settlement
 
 KINDS: Final = frozenset({"accept", "release", "return", "reject", "renew"})
 
@@ -83,7 +83,7 @@ def _described(queue: Queue, operation: Operation, event: Event, part: Any) -> N
         event=event,
         end=part["end"],
         left=tuple(part["left"]),
-        ended={offset: Ending(reason, failure_count) for offset, reason, failure_count in part["ended"]},
+        ended={offset: FinalOutcome(reason, failure_count) for offset, reason, failure_count in part["ended"]},
         ended_again=tuple(offset for offset, count in Counter(ended).items() if count > 1),
         failure_count_limit=event.meta.get("failure_count_limit"),
     )

@@ -78,7 +78,7 @@ class Job:
         return [one for one in self.settlements if one.outcome != "fail" and one.kind in kinds]
 
 
-class Ending(NamedTuple):
+class FinalOutcome(NamedTuple):
     """The final outcome of a record that was not accepted."""
 
     reason: str
@@ -95,7 +95,7 @@ class QueueState:
     event: Event
     end: int
     left: tuple[int, ...]
-    ended: dict[int, Ending]
+    ended: dict[int, FinalOutcome]
     ended_again: tuple[int, ...]
     failure_count_limit: int | None
 

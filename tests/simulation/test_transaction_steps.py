@@ -10,7 +10,7 @@ from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
 from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import Stage, StageOptions
-from logcluster.sim.scenarios.tellers import Teller
+from logcluster.sim.scenarios.transactional_actor import TransactionalActor
 
 OPTIONS = StageOptions(settings={"transactions.partitions": 1, "groups.partitions": 1})
 STEPS = [
@@ -27,14 +27,14 @@ STEPS = [
 ]
 
 
-async def transfer(teller: Teller) -> bool:
+async def transfer(actor: TransactionalActor) -> bool:
     """Read what there is, and write to two partitions; whether it was committed."""
-    is_whole = await teller.begin()
-    is_whole = is_whole and await teller.process_some("debits", timeout_ms=500) >= 0 and teller.error is None
-    is_whole = is_whole and await teller.send("debits") and await teller.send("credits")
+    is_whole = await actor.begin()
+    is_whole = is_whole and await actor.process_some("debits", timeout_ms=500) >= 0 and actor.error is None
+    is_whole = is_whole and await actor.send("debits") and await actor.send("credits")
     if is_whole:
-        return await teller.commit()
-    await teller.abort()
+        return await actor.commit()
+    await actor.abort()
     return False
 
 
@@ -47,17 +47,17 @@ def play(strike: Callable[[Stage], int]) -> list[str]:
         await stage.create_topic("credits", [1, 2, 0])
         writer = await stage.writer()
         await stage.send(writer, "orders", 2)
-        teller = Teller(stage.world, stage.ledger, "teller", source="orders")
-        await teller.open()
-        stage.expect(await transfer(teller), "script-refused", f"the first one failed: {teller.error!r}")
+        actor = TransactionalActor(stage.world, stage.ledger, "teller", source="orders")
+        await actor.open()
+        stage.expect(await transfer(actor), "script-refused", f"the first one failed: {actor.error!r}")
         await stage.send(writer, "orders", 2)
         victim = strike(stage)
-        await transfer(teller)
+        await transfer(actor)
         # Partitions and groups may hear of the end after the client.
         await stage.wait_until(lambda: stage.machine(victim).state == "down", "somebody was struck", timeout_ms=2_000)
         await stage.running(victim)
-        done = await transfer(teller) or await transfer(teller)  # the first one may learn of the strike
-        stage.expect(done, "script-refused", f"the last one failed: {teller.error!r}")
+        done = await transfer(actor) or await transfer(actor)  # the first one may learn of the strike
+        stage.expect(done, "script-refused", f"the last one failed: {actor.error!r}")
 
     scenario = Scenario(
         name="steps",

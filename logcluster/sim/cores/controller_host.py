@@ -22,7 +22,7 @@ from logcluster.model.errors import Disconnected, LogClusterError, NotController
 from logcluster.model.ids import TopicId
 from logcluster.model.invariants import InvariantViolation
 from logcluster.sim.cores.replication_options import ReplicationOptions
-from logcluster.sim.cores.result import Notebook
+from logcluster.sim.cores.result import RunRecorder
 from logcluster.sim.cores.schedule import Schedule
 
 SESSION_TIMEOUT_MS = 350
@@ -48,7 +48,7 @@ class ControllerHost:
         self,
         schedule: Schedule,
         options: ReplicationOptions,
-        book: Notebook,
+        book: RunRecorder,
         on_commit: Callable[[MetadataImage, MetadataImage], None],
     ) -> None:
         self._schedule = schedule
@@ -62,7 +62,7 @@ class ControllerHost:
             leader_rebalance_interval_ms=400 if options.elect else None,
         )
         self._random = Random(schedule.rng.getrandbits(32))
-        self._reign = 0
+        self._term = 0
         self._next_index = 1
         self._pending: deque[_Entry] = deque()
         self._fails_after_proposal: int | None = None
@@ -70,20 +70,20 @@ class ControllerHost:
         self.committed: MetadataImage = EMPTY
         self.controller: Controller | None = None
         self.topic_id: TopicId | None = None
-        self.begin_reign()
+        self.begin_term()
 
-    # -- reigns --------------------------------------------------------------------------------------------------
+    # -- terms ---------------------------------------------------------------------------------------------------
 
-    def begin_reign(self) -> None:
+    def begin_term(self) -> None:
         """A new active controller over committed state."""
-        self._reign += 1
+        self._term += 1
         self._next_index = self.committed.offset + 2  # the new term's first entry is the quorum's own
         self.controller = Controller(
             self.committed, config=self._config, random=self._random, now_ms=self._schedule.now_ms
         )
-        self._schedule.at(40, self._turn, self._reign)
+        self._schedule.at(40, self._turn, self._term)
 
-    def end_reign(self, *, kept_entries: int) -> None:
+    def end_term(self, *, kept_entries: int) -> None:
         """The active controller is gone: the first `kept_entries` uncommitted ones survive, the others do not."""
         self.controller = None
         for entry in list(self._pending)[:kept_entries]:
@@ -97,12 +97,12 @@ class ControllerHost:
                 answer(Disconnected("the active controller changed"))
 
     def fail_over(self, downtime_ms: int) -> None:
-        """One reign ends; another begins after `downtime_ms`."""
+        """One term ends; another begins after `downtime_ms`."""
         if self.controller is None:
             return
         lost = self._schedule.chance(self._options.uncommitted_lost)
-        self.end_reign(kept_entries=self._schedule.below(len(self._pending)) if lost else len(self._pending))
-        self._schedule.at(downtime_ms, self.begin_reign)
+        self.end_term(kept_entries=self._schedule.below(len(self._pending)) if lost else len(self._pending))
+        self._schedule.at(downtime_ms, self.begin_term)
         self._book.probe("core.controller.failover")
 
     def fail_over_soon(self, downtime_ms: int) -> None:
@@ -113,13 +113,13 @@ class ControllerHost:
         """No more failovers."""
         self._fails_after_proposal = None
 
-    def _turn(self, reign: int) -> None:
+    def _turn(self, term: int) -> None:
         """What the passing of time asks for."""
-        if reign != self._reign or self.controller is None:
+        if term != self._term or self.controller is None:
             return
         for request in self.controller.due(self._schedule.now_ms):
             self.submit(request, _ignore)
-        self._schedule.at(40, self._turn, reign)
+        self._schedule.at(40, self._turn, term)
 
     # -- requests ------------------------------------------------------------------------------------------------
 
@@ -144,12 +144,12 @@ class ControllerHost:
             # The next step, once this one is committed; a controller that ends before leaves it to the next one.
             more = result.more
             result = replace(result, more=None)
-            answer = partial(self._go_on, self._reign, more, answer)
+            answer = partial(self._go_on, self._term, more, answer)
         if result.records:
             self._next_index += 1
-            controller.replay(result.records, index=index, term=self._reign)
+            controller.replay(result.records, index=index, term=self._term)
             self._pending.append(_Entry(controller.image, [(answer, result.response)]))
-            self._schedule.at(1 + self._schedule.below(self._options.delay_ms_max), self._commit, self._reign)
+            self._schedule.at(1 + self._schedule.below(self._options.delay_ms_max), self._commit, self._term)
             if self._fails_after_proposal is not None:
                 self._schedule.at(0, self.fail_over, self._fails_after_proposal)
                 self._fails_after_proposal = None
@@ -158,15 +158,15 @@ class ControllerHost:
         else:
             answer(result.response)
 
-    def _go_on(self, reign: int, request: Request, answer: Answer, response: Response | LogClusterError) -> None:
-        if isinstance(response, LogClusterError) or reign != self._reign:
+    def _go_on(self, term: int, request: Request, answer: Answer, response: Response | LogClusterError) -> None:
+        if isinstance(response, LogClusterError) or term != self._term:
             answer(Disconnected("the active controller changed"))
         else:
             self._schedule.at(0, self.submit, request, answer)
 
-    def _commit(self, reign: int) -> None:
+    def _commit(self, term: int) -> None:
         """One entry more is committed, the oldest first."""
-        if reign == self._reign and self._pending:
+        if term == self._term and self._pending:
             self._apply(self._pending.popleft())
 
     def _apply(self, entry: _Entry) -> None:

@@ -44,7 +44,7 @@ from logcluster.core.raft.messages import (
 from logcluster.core.raft.node import RaftNode
 from logcluster.sim.cores.raft_disk import RaftDisk
 from logcluster.sim.cores.raft_member import RaftMember
-from logcluster.sim.cores.result import Notebook
+from logcluster.sim.cores.result import RunRecorder
 
 RAFT_FINDINGS: Final = (
     "election-safety",
@@ -74,7 +74,7 @@ def encode_state(index: int, digest: int) -> bytes:
 class RaftChecks:
     """The global state of one Raft run, and the checks against it."""
 
-    def __init__(self, book: Notebook, disks: dict[tuple[int, bytes], RaftDisk]) -> None:
+    def __init__(self, book: RunRecorder, disks: dict[tuple[int, bytes], RaftDisk]) -> None:
         self._book = book
         self._disks = disks
         self._leaders: dict[int, tuple[int, int]] = {}

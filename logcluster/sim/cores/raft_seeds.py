@@ -9,7 +9,7 @@ from logcluster.model.probes import observe
 from logcluster.sim.cores.raft_faults import RaftStorm
 from logcluster.sim.cores.raft_options import RaftOptions, draw_raft_options
 from logcluster.sim.cores.raft_world import RaftWorld
-from logcluster.sim.cores.result import CoreResult, Notebook
+from logcluster.sim.cores.result import CoreResult, RunRecorder
 
 RAFT_ABLATIONS: Final = {
     "vote-persistence": "election-safety",
@@ -72,7 +72,7 @@ def run_raft_seed(
     rng = Random(f"raft-{seed}")
     drawn = draw_raft_options(rng)
     options = drawn if options is None else options
-    book = Notebook(transcript)
+    book = RunRecorder(transcript)
     previous = observe(book.probe)
     try:
         world = RaftWorld(rng, options, ablations, book)

@@ -50,7 +50,7 @@ from logcluster.sim.cores.raft_checks import RaftChecks
 from logcluster.sim.cores.raft_disk import RaftDisk
 from logcluster.sim.cores.raft_member import Call, RaftMember
 from logcluster.sim.cores.raft_options import RaftOptions
-from logcluster.sim.cores.result import Notebook
+from logcluster.sim.cores.result import RunRecorder
 from logcluster.sim.cores.schedule import Schedule
 
 REQUEST_TIMEOUT_MS = 80
@@ -68,7 +68,7 @@ class RaftWorld(Schedule):
     only.
     """
 
-    def __init__(self, rng: Random, options: RaftOptions, ablations: frozenset[str], book: Notebook) -> None:
+    def __init__(self, rng: Random, options: RaftOptions, ablations: frozenset[str], book: RunRecorder) -> None:
         super().__init__(rng)
         self.options = options
         self.book = book

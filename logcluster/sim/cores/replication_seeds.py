@@ -11,7 +11,7 @@ from logcluster.sim.cores.replication_ablations import patched
 from logcluster.sim.cores.replication_faults import ReplicationStorm
 from logcluster.sim.cores.replication_options import ReplicationOptions, draw_replication_options
 from logcluster.sim.cores.replication_world import ReplicationWorld
-from logcluster.sim.cores.result import CoreResult, Notebook
+from logcluster.sim.cores.result import CoreResult, RunRecorder
 
 REPLICATION_PROBES: Final = (
     "broker.records.deleted",
@@ -75,7 +75,7 @@ def run_replication_seed(
     rng = Random(f"replication-{seed}")
     drawn = draw_replication_options(rng)
     options = drawn if options is None else options
-    book = Notebook(transcript)
+    book = RunRecorder(transcript)
     world = ReplicationWorld(rng, options, book)
     with patched(ablations), contained():
         previous = observe(book.probe)

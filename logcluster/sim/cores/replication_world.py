@@ -16,7 +16,7 @@ from logcluster.model.errors import LogClusterError, RequestTimedOut
 from logcluster.sim.cores.controller_host import ControllerHost, partition_of
 from logcluster.sim.cores.replication_checks import ReplicationChecks
 from logcluster.sim.cores.replication_options import ReplicationOptions
-from logcluster.sim.cores.result import Notebook
+from logcluster.sim.cores.result import RunRecorder
 from logcluster.sim.cores.schedule import Schedule
 from logcluster.sim.cores.sim_broker import SimBroker
 from logcluster.sim.cores.sim_producer import SimProducer
@@ -33,7 +33,7 @@ CONTROLLER_TIMEOUT_MS = 80
 class ReplicationWorld(Schedule):
     """One run of the replication simulator."""
 
-    def __init__(self, rng: Random, options: ReplicationOptions, book: Notebook) -> None:
+    def __init__(self, rng: Random, options: ReplicationOptions, book: RunRecorder) -> None:
         super().__init__(rng)
         self.options = options
         self.book = book

@@ -44,7 +44,7 @@ class CoreResult:
         return "\n".join(lines)
 
 
-class Notebook:
+class RunRecorder:
     """Collects the findings, probes and trace of a run.
 
     Args:

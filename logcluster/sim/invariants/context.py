@@ -59,7 +59,7 @@ class Watch:
         self.role: Role | None = None
         self.image: MetadataImage = EMPTY
         self.committed: MetadataImage = EMPTY
-        self.reign: ActiveTerm | None = None
+        self.active_term: ActiveTerm | None = None
         self.damaged_count = 0
         self.room = DiskSpaceLevel.PLENTY
         """What its disk had room for after its last event."""

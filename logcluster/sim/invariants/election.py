@@ -19,7 +19,7 @@ class Election:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._leaders: dict[tuple[PartitionKey, int], tuple[Watch, LeaderState]] = {}
-        self._reigns: dict[int, Watch] = {}
+        self._active_controllers: dict[int, Watch] = {}
         self.unclean: dict[PartitionKey, int] = {}
         """Newest leader epoch of each partition that an unclean election began."""
 
@@ -93,14 +93,14 @@ class Election:
 
     def begin_anew(self) -> None:
         """The quorum's history is gone with all disks: terms count from the beginning. Topics of it have other ids."""
-        self._reigns.clear()
+        self._active_controllers.clear()
 
-    def on_reign(self, watch: Watch, reign: ActiveTerm) -> None:
+    def on_active_term(self, watch: Watch, active_term: ActiveTerm) -> None:
         """split-brain: one process is the active controller of a term; it may stop and begin again within it."""
-        known = self._reigns.setdefault(reign.term, watch)
+        known = self._active_controllers.setdefault(active_term.term, watch)
         if known.process is not watch.process:
             self._context.report(
                 "split-brain",
-                ("controller", reign.term),
-                f"{watch.name} and {known.name} are both active controllers in term {reign.term}",
+                ("controller", active_term.term),
+                f"{watch.name} and {known.name} are both active controllers in term {active_term.term}",
             )

@@ -31,7 +31,7 @@ from logcluster.sim.invariants.view import (
     WorldView,
     damaged_logs,
     raft_state,
-    reign_of,
+    active_term_of,
 )
 
 
@@ -115,7 +115,7 @@ class Invariants:
             self._on_broker_image(watch)
         controller = node.controller
         if controller is not None and (
-            controller.committed is not watch.committed or reign_of(node) is not watch.reign
+            controller.committed is not watch.committed or active_term_of(node) is not watch.active_term
         ):
             self._on_controller(watch)
         watch.room = node.logs.space.room
@@ -229,11 +229,11 @@ class Invariants:
         if committed is not before:
             watch.committed = committed
             self._metadata.on_image(watch, before, committed, "controller")
-        reign = reign_of(watch.node)
-        if reign is not watch.reign:
-            watch.reign = reign
-            if reign is not None:
-                self._election.on_reign(watch, reign)
+        active_term = active_term_of(watch.node)
+        if active_term is not watch.active_term:
+            watch.active_term = active_term
+            if active_term is not None:
+                self._election.on_active_term(watch, active_term)
 
     def _look_closely(self, watch: Watch, seen: Seen, partition: Partition) -> None:
         copy = seen.copy

@@ -10,7 +10,7 @@ from logcluster.record.batch import decode_records, read_header
 from logcluster.sim.invariants.context import Context, Watch
 from logcluster.sim.invariants.history import Copy
 from logcluster.sim.invariants.stored_log import StoredLogWalk
-from logcluster.sim.invariants.view import log_failure, reign_of
+from logcluster.sim.invariants.view import log_failure, active_term_of
 
 
 class Storage:
@@ -31,9 +31,9 @@ class Storage:
         """The checks of the voter and of the active controller's state."""
         if watch.raft is not None:
             self._run(f"voter of {watch.name}", watch.raft.check)
-        reign = reign_of(watch.node)
-        if reign is not None:
-            self._run(f"controller on {watch.name}", reign.controller.check)
+        active_term = active_term_of(watch.node)
+        if active_term is not None:
+            self._run(f"controller on {watch.name}", active_term.controller.check)
 
     def _run(self, subject: str, check: Callable[[], None]) -> None:
         try:

@@ -74,8 +74,8 @@ def raft_state(node: Node) -> ReplicaState | None:
     return None if raft is None or raft._node is None else raft._node._state
 
 
-def reign_of(node: Node) -> ActiveTerm | None:
-    """The reign of the node as active controller; None when it is not."""
+def active_term_of(node: Node) -> ActiveTerm | None:
+    """Return the node's term as active controller, or None if it is not the active controller."""
     controller = node.controller
     return None if controller is None else controller._active
 

@@ -29,7 +29,7 @@ GROUP: Final = "billing"
 ONE_SHARD: Final = StageOptions(settings={"groups.partitions": 1})
 
 
-class Tool(Actor):
+class OffsetClient(Actor):
     """Commits and fetches the offset of one partition for a group without members."""
 
     _calls: CoordinatorCalls | None = None
@@ -120,12 +120,12 @@ class Member(Actor):
             self.voice.ok(poll, polled(self.ledger, records), **meta)
 
 
-async def _prepared(stage: Stage) -> tuple[Tool, int, list[int]]:
+async def _prepared(stage: Stage) -> tuple[OffsetClient, int, list[int]]:
     """A topic with records, a first commit, the tool, the coordinator and the other nodes."""
     await stage.create_topic("orders", sorted(stage.world.nodes))
     writer = await stage.writer()
     await stage.send(writer, "orders", 10)
-    tool = Tool(stage.world, stage.ledger, "tool")
+    tool = OffsetClient(stage.world, stage.ledger, "tool")
     await tool.open()
     assert await tool.commit("orders", 3)
     coordinator = stage.leader_of(GROUP_TOPIC)
@@ -144,7 +144,7 @@ async def _half_loaded(stage: Stage) -> None:
     for source, target in (others, reversed(others)):
         stage.slow_link(source, target, 60)  # so that the next leader learns that slowly too
     stage.crash(coordinator)
-    askers = [Tool(stage.world, stage.ledger, f"asker-{number}") for number in range(20)]
+    askers = [OffsetClient(stage.world, stage.ledger, f"asker-{number}") for number in range(20)]
     questions = []
     for asker in askers:
         await asker.open()
@@ -172,7 +172,7 @@ async def _answered_early(stage: Stage) -> None:
 
 async def _asked_the_old_one(stage: Stage) -> None:
     tool, coordinator, others = await _prepared(stage)
-    other = Tool(stage.world, stage.ledger, "other")
+    other = OffsetClient(stage.world, stage.ledger, "other")
     await other.open()
     stage.isolate(coordinator)
     stage.cut(coordinator, other.host)

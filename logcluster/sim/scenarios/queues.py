@@ -12,7 +12,7 @@ from logcluster.node.queues import Queues
 from logcluster.sim.scenarios.actors import Actor
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
-from logcluster.sim.workload.queueing import JobTeller
+from logcluster.sim.workload.queueing import JobRecorder
 
 GROUP: Final = "packers"
 ONE_KEEPER: Final = StageOptions(settings={"queues.partitions": 1, "queues.replication_factor": 1})
@@ -27,7 +27,7 @@ class QueueWorker(Actor):
         super().__init__(stage.world, stage.ledger, name)
         self._topic = topic
         self._ordered = ordered
-        self._teller = JobTeller(self.ledger, self.voice, GROUP, is_ordered=ordered is not None)
+        self._job_recorder = JobRecorder(self.ledger, self.voice, GROUP, is_ordered=ordered is not None)
         self._queue: Queue | None = None
         self._queue_client: Client | None = None
 
@@ -55,7 +55,7 @@ class QueueWorker(Actor):
         deliveries = await self._queue.read(1, timeout_ms=TAKE_TIMEOUT_MS)
         if not deliveries:
             raise OffScript(f"{self.name} received no record")
-        self._teller.delivered(self._queue.session_id, deliveries)
+        self._job_recorder.delivered(self._queue.session_id, deliveries)
         return deliveries[0]
 
     async def settle(
@@ -72,12 +72,12 @@ class QueueWorker(Actor):
         assert self._queue is not None, "open() must be called first"
         if blocked_ms:
             await self.process.block(blocked_ms)
-        return await self._teller.settle(self._queue.session_id, delivery, outcome, delay_ms=delay_ms)
+        return await self._job_recorder.settle(self._queue.session_id, delivery, outcome, delay_ms=delay_ms)
 
     async def accept_directly(self, delivery: Delivery, *, leader_id: int) -> None:
         """Accept the record directly at the broker; see `JobRecorder.accept_directly`."""
         assert self._queue is not None and self._queue_client is not None, "open() must be called first"
-        accept = self._teller.accept_directly(self._queue_client, self._queue.session_id, delivery, leader_id=leader_id)
+        accept = self._job_recorder.accept_directly(self._queue_client, self._queue.session_id, delivery, leader_id=leader_id)
         await self.process.spawn(accept, name="accept")
 
 

@@ -20,18 +20,18 @@ async def _large_topic(stage: Stage) -> None:
     await stage.create_topic("orders", [first, second, third])
     writer = await stage.writer()
     await stage.send(writer, "orders", 3)
-    reign = stage.controller(), _term(stage)
+    active_term = stage.controller(), _term(stage)
 
     async def create(client: Client) -> None:
-        await client.admin.create_topic("large", assignments=[[reign[0]]] * PARTITION_COUNT)
+        await client.admin.create_topic("large", assignments=[[active_term[0]]] * PARTITION_COUNT)
 
     await stage.ask(create)
     await stage.wait_until(
-        lambda: stage.log_is_there(reign[0], "large", PARTITION_COUNT - 1),
+        lambda: stage.log_is_there(active_term[0], "large", PARTITION_COUNT - 1),
         "the broker on the controller's node has every partition",
     )
     await stage.send(writer, "orders", 3)
-    stage.expect((stage.controller(), _term(stage)) == reign, "script-controller-deposed", "by the creation of a topic")
+    stage.expect((stage.controller(), _term(stage)) == active_term, "script-controller-deposed", "by the creation of a topic")
 
 
 def _term(stage: Stage) -> int:

@@ -12,19 +12,19 @@ from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.echoes import Echoes, HeardCall, channels_of
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
-from logcluster.sim.scenarios.tellers import CHAIN, Teller
+from logcluster.sim.scenarios.transactional_actor import CHAIN, TransactionalActor
 from logcluster.sim.workload.grouping import group_in_memory
 
 ONE_SHARD: Final = StageOptions(settings={"transactions.partitions": 1, "groups.partitions": 1})
 
 
-async def _teller(stage: Stage, name: str = "teller", *, timeout_ms: int = 20_000, source: str = "") -> Teller:
+async def _actor(stage: Stage, name: str = "teller", *, timeout_ms: int = 20_000, source: str = "") -> TransactionalActor:
     """An instance of one transactional id; with a source, of an id of its own."""
-    teller = Teller(
+    actor = TransactionalActor(
         stage.world, stage.ledger, name, name if source else "accounts", timeout_ms=timeout_ms, source=source
     )
-    await teller.open()
-    return teller
+    await actor.open()
+    return actor
 
 
 async def _accounts(stage: Stage) -> None:
@@ -33,17 +33,17 @@ async def _accounts(stage: Stage) -> None:
     await stage.create_topic("credits", [1, 2, 0])
 
 
-def _must(done: bool, teller: Teller) -> None:
+def _must(done: bool, actor: TransactionalActor) -> None:
     if not done:
-        raise OffScript(f"a step failed: {teller.error!r}")
+        raise OffScript(f"a step failed: {actor.error!r}")
 
 
-async def _transfer(teller: Teller) -> None:
+async def _transfer(actor: TransactionalActor) -> None:
     """A whole transaction."""
-    _must(await teller.begin(), teller)
-    _must(await teller.send("debits"), teller)
-    _must(await teller.send("credits"), teller)
-    _must(await teller.commit(), teller)
+    _must(await actor.begin(), actor)
+    _must(await actor.send("debits"), actor)
+    _must(await actor.send("credits"), actor)
+    _must(await actor.commit(), actor)
 
 
 def _last(echoes: Echoes, method: str) -> HeardCall:
@@ -71,83 +71,83 @@ async def _late_commit(stage: Stage) -> None:
     await _accounts(stage)
     echoes = Echoes()
     with echoes.listening():
-        teller = await _teller(stage)
-        await _transfer(teller)
+        actor = await _actor(stage)
+        await _transfer(actor)
         commit = _last(echoes, "EndTransaction")
-        _must(await teller.begin(), teller)
-        _must(await teller.send("debits"), teller)
+        _must(await actor.begin(), actor)
+        _must(await actor.send("debits"), actor)
         await _arrives_late(stage, echoes, commit)
         await stage.sleep(50)
-        await teller.send("credits")
-        await teller.abort()
+        await actor.send("credits")
+        await actor.abort()
 
 
 async def _prepared(stage: Stage) -> None:
     await _accounts(stage)
-    teller = await _teller(stage)
+    actor = await _actor(stage)
     for is_committed in (True, False):
-        _must(await teller.begin(prepare=True), teller)
-        _must(await teller.send("debits"), teller)
-        _must(await teller.send("credits"), teller)
-        _must(await teller.prepare_and_decide(is_committed=is_committed), teller)
+        _must(await actor.begin(prepare=True), actor)
+        _must(await actor.send("debits"), actor)
+        _must(await actor.send("credits"), actor)
+        _must(await actor.prepare_and_decide(is_committed=is_committed), actor)
 
 
 async def _late_marker(stage: Stage) -> None:
     await _accounts(stage)
     echoes = Echoes()
     with echoes.listening():
-        teller = await _teller(stage)
-        await _transfer(teller)
+        actor = await _actor(stage)
+        await _transfer(actor)
         await stage.wait_until(lambda: any(call.method == "WriteMarkers" for call in echoes.calls), "markers")
         markers = [call for call in echoes.calls if call.method == "WriteMarkers"]
-        _must(await teller.begin(), teller)
-        _must(await teller.send("debits"), teller)
-        _must(await teller.send("credits"), teller)
+        _must(await actor.begin(), actor)
+        _must(await actor.send("debits"), actor)
+        _must(await actor.send("credits"), actor)
         for marker in markers:
             await _arrives_late(stage, echoes, marker)
-        await teller.abort()
+        await actor.abort()
 
 
 async def _late_record(stage: Stage) -> None:
     await _accounts(stage)
     echoes = Echoes()
     with echoes.listening():
-        teller = await _teller(stage)
-        await _transfer(teller)
-        _must(await teller.begin(), teller)
-        _must(await teller.send("debits"), teller)
-        stage.cut(1, teller.host)  # which leads "credits"
-        sending = stage.world.driver.spawn(teller.send("credits"), name="send")
+        actor = await _actor(stage)
+        await _transfer(actor)
+        _must(await actor.begin(), actor)
+        _must(await actor.send("debits"), actor)
+        stage.cut(1, actor.host)  # which leads "credits"
+        sending = stage.world.driver.spawn(actor.send("credits"), name="send")
         await stage.sleep(100)
         record = _last(echoes, "Produce")
-        await teller.abort()
+        await actor.abort()
         await sending
-        teller.kill()
-        stage.join(1, teller.host)
+        actor.kill()
+        stage.join(1, actor.host)
         await _arrives_late(stage, echoes, record)
 
 
 async def _read_too_early(stage: Stage) -> None:
     await _accounts(stage)
-    teller = await _teller(stage)
+    actor = await _actor(stage)
     reader = await stage.reader("reader", "debits", isolation="read_committed")
-    _must(await teller.begin(), teller)
-    _must(await teller.send("debits"), teller)
+    _must(await actor.begin(), actor)
+    _must(await actor.send("debits"), actor)
     await reader.poll()
-    await teller.abort()
+    await actor.abort()
 
 
 async def _answer_lost(stage: Stage) -> None:
     await _accounts(stage)
-    teller = await _teller(stage)
-    await _transfer(teller)
+    actor = await _actor(stage)
+    await _transfer(actor)
     coordinator = stage.leader_of(TRANSACTION_TOPIC)
     assert coordinator is not None
-    _must(await teller.begin(), teller)
-    _must(await teller.send("debits"), teller)
+    _must(await actor.begin(), actor)
+    _must(await actor.send("debits"), actor)
     end = stage.replica(coordinator, TRANSACTION_TOPIC).high_watermark
-    stage.hold(coordinator, teller.host)
-    committing = stage.world.driver.spawn(teller.commit(), name="commit")
+    stage.hold(coordinator, actor.host)
+    committing = stage.world.driver.spawn(actor.commit(), name="commit")
     await stage.wait_until(
         lambda: stage.replica(coordinator, TRANSACTION_TOPIC).high_watermark > end, "the decision is committed"
     )
@@ -157,18 +157,18 @@ async def _answer_lost(stage: Stage) -> None:
 
 async def _nobody_told(stage: Stage) -> None:
     await _accounts(stage)
-    teller = await _teller(stage)
-    await _transfer(teller)
+    actor = await _actor(stage)
+    await _transfer(actor)
     coordinator = stage.leader_of(TRANSACTION_TOPIC)
     assert coordinator is not None
     away = next(name for name in ("debits", "credits") if stage.leader_of(name) != coordinator)
     leader = stage.leader_of(away)
     assert leader is not None
-    _must(await teller.begin(), teller)
-    _must(await teller.send(away), teller)
+    _must(await actor.begin(), actor)
+    _must(await actor.send(away), actor)
     stage.hold(leader, coordinator)  # it commits with the third node, and hears of no marker
     stage.hold(coordinator, leader)
-    _must(await teller.commit(), teller)
+    _must(await actor.commit(), actor)
     stage.crash(coordinator)
     stage.release(leader, coordinator)
     stage.release(coordinator, leader)
@@ -176,13 +176,13 @@ async def _nobody_told(stage: Stage) -> None:
 
 async def _nobody_ends_it(stage: Stage) -> None:
     await _accounts(stage)
-    teller = await _teller(stage, timeout_ms=1_500)
+    actor = await _actor(stage, timeout_ms=1_500)
     for _ in range(3):
-        await _transfer(teller)
-    _must(await teller.begin(), teller)
-    _must(await teller.send("debits"), teller)
+        await _transfer(actor)
+    _must(await actor.begin(), actor)
+    _must(await actor.send("debits"), actor)
     stage.crash(0)  # which leads "debits", and has told nobody yet that the transaction is open there
-    teller.kill()
+    actor.kill()
     await stage.wait_until(lambda: stage.leader_of("debits") not in (0, None), "another node is the leader")
     await stage.sleep(8_000)
 
@@ -197,7 +197,7 @@ async def _offsets_pending(stage: Stage) -> None:
     await stage.create_topic("bills", [0, 1, 2])
     writer = await stage.writer()
     await stage.send(writer, "orders", 3)
-    first = await _teller(stage, "first", source="orders")
+    first = await _actor(stage, "first", source="orders")
     _must(await first.begin(), first)
     if await first.process_some("bills") != 3:
         raise OffScript("the first member read unexpected records")
@@ -209,7 +209,7 @@ async def _offsets_pending(stage: Stage) -> None:
     stage.hold(first.host, coordinator)  # its commit is on the way
     await stage.sleep(100)
     first.process.pause()
-    taking_over = stage.world.driver.spawn(_teller(stage, "second", source="orders"), name="second")
+    taking_over = stage.world.driver.spawn(_actor(stage, "second", source="orders"), name="second")
     await stage.sleep(4_000)
     stage.release(first.host, coordinator)
     second = await taking_over
@@ -221,11 +221,11 @@ async def _offsets_pending(stage: Stage) -> None:
 
 async def _zombie(stage: Stage) -> None:
     await _accounts(stage)
-    zombie = await _teller(stage, "zombie")
+    zombie = await _actor(stage, "zombie")
     _must(await zombie.begin(), zombie)
     _must(await zombie.send("debits"), zombie)
     zombie.process.pause()
-    successor = await _teller(stage, "successor")
+    successor = await _actor(stage, "successor")
     _must(await successor.begin(), successor)
     _must(await successor.send("debits"), successor)
     zombie.process.resume()
@@ -236,29 +236,29 @@ async def _zombie(stage: Stage) -> None:
 
 async def _timeout_during_commit(stage: Stage) -> None:
     await _accounts(stage)
-    teller = await _teller(stage, timeout_ms=1_500)
-    await _transfer(teller)
+    actor = await _actor(stage, timeout_ms=1_500)
+    await _transfer(actor)
     coordinator = stage.leader_of(TRANSACTION_TOPIC)
     assert coordinator is not None
-    _must(await teller.begin(), teller)
-    _must(await teller.send("debits"), teller)
-    stage.hold(teller.host, coordinator)
-    committing = stage.world.driver.spawn(teller.commit(), name="commit")
+    _must(await actor.begin(), actor)
+    _must(await actor.send("debits"), actor)
+    stage.hold(actor.host, coordinator)
+    committing = stage.world.driver.spawn(actor.commit(), name="commit")
     await stage.sleep(2_500)
-    stage.release(teller.host, coordinator)
+    stage.release(actor.host, coordinator)
     await committing
 
 
 async def _leader_dies(stage: Stage) -> None:
     await _accounts(stage)
-    teller = await _teller(stage)
+    actor = await _actor(stage)
     reader = await stage.reader("reader", "debits", isolation="read_committed")
-    _must(await teller.begin(), teller)
-    _must(await teller.send("debits"), teller)
+    _must(await actor.begin(), actor)
+    _must(await actor.send("debits"), actor)
     stage.crash(0)
     await stage.wait_until(lambda: stage.leader_of("debits") not in (0, None), "another node is the leader")
     await reader.poll(timeout_ms=2_000)
-    await teller.abort()
+    await actor.abort()
 
 
 HALF: Final = frozenset({"G1a", "G1c-realtime", "torn-transaction", "lost-write", "unseen"})

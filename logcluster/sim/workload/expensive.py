@@ -111,7 +111,7 @@ def make_expensive(name: str, topic: str, rng: random.Random, *, timeout_ms: int
     return request
 
 
-class Burden:
+class ExpensiveRequests:
     """One client's expensive requests and their topic."""
 
     def __init__(self, ledger: Ledger, rng: random.Random, topic: str, *, timeout_ms: int) -> None:

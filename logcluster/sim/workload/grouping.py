@@ -81,7 +81,7 @@ class GroupActor(Actor):
         assert isinstance(consumer, GroupConsumer)
         assignment = consumer._assignment
         assignment.commits = WatchedCommits(assignment.commits, self._group_ledger, self.name)
-        beginnings = Beginnings(consumer)
+        beginnings = StartOffsets(consumer)
         self._watch_losses(consumer)
         try:
             async with consumer:
@@ -95,7 +95,7 @@ class GroupActor(Actor):
         self._group_ledger.note_left(self.name)
         await self.rest(process, self.rng.randint(1, options.idle_ms_max))
 
-    async def _read(self, consumer: GroupConsumer, beginnings: Beginnings, process: Process) -> None:
+    async def _read(self, consumer: GroupConsumer, beginnings: StartOffsets, process: Process) -> None:
         options = self._options
         rounds = self.rng.randint(1, options.reads_max)
         while not self.is_stopping and (rounds > 0 or self.is_hurrying) and self._may_take_part():
@@ -154,7 +154,7 @@ class GroupActor(Actor):
         self.ledger.count("group-read", "ok")
 
 
-class Beginnings:
+class StartOffsets:
     """A consumer's start offset in each assigned partition, kept until it receives a record from that partition."""
 
     def __init__(self, consumer: GroupConsumer) -> None:

@@ -28,7 +28,7 @@ from logcluster.model.errors import (
 from logcluster.record.builder import build_batch
 from logcluster.rpc.channels import ChannelPool
 from logcluster.sim.workload.actor import Actor
-from logcluster.sim.workload.expensive import Burden
+from logcluster.sim.workload.expensive import ExpensiveRequests
 from logcluster.sim.workload.garbage import make_garbage
 from logcluster.sim.workload.ledger import KeyState, Ledger, Operation, SentRecord
 from logcluster.sim.workload.options import HostileOptions
@@ -80,7 +80,7 @@ class HostileActor(Actor):
         self._time_rng = world.stream(f"{options.name}/times")
         # Streams of their own, so that the rest of a run is drawn as without them.
         self._burden_rng = world.stream(f"{options.name}/expensive")
-        self._burden = Burden(ledger, self._burden_rng, f"burden-{options.name}", timeout_ms=CALL_TIMEOUT_MS)
+        self._burden = ExpensiveRequests(ledger, self._burden_rng, f"burden-{options.name}", timeout_ms=CALL_TIMEOUT_MS)
         self._sent_count = 0
         self._remembered: deque[RememberedBatch] = deque(maxlen=REMEMBERED_MAX)
         """Survives the process: a repetition may come from the network long after its sender has died."""

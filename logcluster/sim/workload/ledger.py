@@ -15,7 +15,7 @@ from typing import Any
 from logcluster.check.history import EventType, Recorder
 from logcluster.model.errors import LogClusterError, UnknownServerError
 from logcluster.sim.findings import Finding, Source
-from logcluster.sim.workload.excuses import is_excused
+from logcluster.sim.workload.exemptions import is_exempt
 from logcluster.sim.workload.options import TopicOptions
 
 
@@ -179,7 +179,7 @@ class Ledger:
         self.counts: dict[str, int] = {}
         self.power_loss = False
         self.disk_damage = False
-        """Which faults there were; see `excuses`."""
+        """Which faults there were; see `exemptions`."""
         self.read_record_count = 0
 
     def count(self, name: str, outcome: str) -> None:
@@ -224,7 +224,7 @@ class Ledger:
         return [
             topic.name
             for topic in self.topics.values()
-            if is_excused(topic.options, power_loss=self.power_loss, disk_damage=self.disk_damage)
+            if is_exempt(topic.options, power_loss=self.power_loss, disk_damage=self.disk_damage)
         ]
 
     def key_state(self, topic: str, partition: int) -> KeyState:

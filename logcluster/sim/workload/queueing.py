@@ -53,7 +53,7 @@ class QueueBook:
     is_configured: bool = False
 
 
-class JobTeller:
+class JobRecorder:
     """Records a worker's deliveries and settlements in the history.
 
     Args:
@@ -157,7 +157,7 @@ class QueueActor(Actor):
         """Nothing fails any more, and nobody idles."""
 
     def begin(self) -> None:
-        self._teller = JobTeller(self.ledger, self.speaker(), QUEUE_GROUP, is_ordered=self._book.options.is_ordered)
+        self._job_recorder = JobRecorder(self.ledger, self.speaker(), QUEUE_GROUP, is_ordered=self._book.options.is_ordered)
 
     async def work(self, client: Client, process: Process) -> None:
         book = self._book
@@ -184,7 +184,7 @@ class QueueActor(Actor):
             rounds -= 1
             count_max = HURRIED_RECORDS_MAX if is_last else self._options.records_per_read_max
             deliveries = await queue.read(count_max, timeout_ms=POLL_MS)
-            self._teller.delivered(queue.session_id, deliveries)
+            self._job_recorder.delivered(queue.session_id, deliveries)
             for delivery in deliveries:
                 scope.spawn(self._handle(queue.session_id, delivery, process), name=f"job-{delivery.offset}")
             while scope.task_count >= count_max:
@@ -202,11 +202,11 @@ class QueueActor(Actor):
             if outcome == "keep":
                 return
             delay_ms = self.rng.choice(RELEASE_DELAYS_MS) if outcome == "release" else None
-            if not await self._teller.settle(session, delivery, outcome, delay_ms=delay_ms) or outcome != "renew":
+            if not await self._job_recorder.settle(session, delivery, outcome, delay_ms=delay_ms) or outcome != "renew":
                 return
 
 
-class LetterActor(Actor):
+class DeadLetterActor(Actor):
     """Reads the dead letters of the queue, once."""
 
     def __init__(self, world: World, ledger: Ledger, rng: random.Random, name: str) -> None:

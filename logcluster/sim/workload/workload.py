@@ -25,7 +25,7 @@ from logcluster.sim.workload.administering import AdministeringActor, QuotaLifti
 from logcluster.sim.workload.consuming import ConsumingActor
 from logcluster.sim.workload.crowding import CrowdingActor
 from logcluster.sim.workload.echoing import EchoingActor
-from logcluster.sim.workload.excuses import without_topics
+from logcluster.sim.workload.exemptions import without_topics
 from logcluster.sim.workload.final import DrainingActor, ProbingActor
 from logcluster.sim.workload.group_ledger import GroupLedger
 from logcluster.sim.workload.grouping import GroupActor
@@ -42,7 +42,7 @@ from logcluster.sim.workload.ledger import Ledger, Speaker
 from logcluster.sim.workload.offset_watching import OffsetWatchingActor
 from logcluster.sim.workload.options import GroupMemberOptions, TransactionOptions, WorkloadOptions
 from logcluster.sim.workload.producing import ProducingActor
-from logcluster.sim.workload.queueing import LetterActor, QueueActor, QueueBook, QueueEnd
+from logcluster.sim.workload.queueing import DeadLetterActor, QueueActor, QueueBook, QueueEnd
 from logcluster.sim.workload.scheduling import ScheduleReadingActor, Schedules, SchedulingActor, judge
 from logcluster.sim.workload.transacting import ChainProgress, LinkActor, TransferringActor
 
@@ -468,7 +468,7 @@ class Workload:
             while end.left() and self.world.now_ms < deadline_ms:
                 end.retry_late()
                 await self.world.sleep_ms(WAIT_INTERVAL_MS)
-            reader = LetterActor(self.world, self.ledger, self._stream("workload/letters"), "letters")
+            reader = DeadLetterActor(self.world, self.ledger, self._stream("workload/letters"), "letters")
             reader.start()
             await self._wait(reader, timeout_ms)
             reader.kill("the time limit for reading dead letters expired")

@@ -13,7 +13,7 @@ from logcluster.sim.cores.raft_disk import RaftDisk
 from logcluster.sim.cores.raft_faults import RaftStorm
 from logcluster.sim.cores.raft_options import RaftOptions
 from logcluster.sim.cores.raft_world import RaftWorld, directory_of
-from logcluster.sim.cores.result import Notebook
+from logcluster.sim.cores.result import RunRecorder
 
 CALM_MS = 1_500
 RESETS = {"leader-completeness", "committed-changed", "election-safety", "state-machine-safety"}
@@ -70,9 +70,9 @@ def draw_options(rng: Random) -> RaftOptions:
     )
 
 
-def storm(seed: int, *, ablations: frozenset[str] = frozenset()) -> tuple[Notebook, DiskStorm]:
+def storm(seed: int, *, ablations: frozenset[str] = frozenset()) -> tuple[RunRecorder, DiskStorm]:
     rng = Random(f"founding-{seed}")
-    book = Notebook(None)
+    book = RunRecorder(None)
     world = RaftWorld(rng, draw_options(rng), ablations, book)
     disks = DiskStorm(world, survivor_id=1 + rng.randrange(world.options.voter_count))
     disks.play()

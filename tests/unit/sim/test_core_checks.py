@@ -22,7 +22,7 @@ from logcluster.sim.cores.raft_disk import RaftDisk
 from logcluster.sim.cores.raft_member import RaftMember
 from logcluster.sim.cores.replication_options import ReplicationOptions
 from logcluster.sim.cores.replication_world import ReplicationWorld
-from logcluster.sim.cores.result import Notebook
+from logcluster.sim.cores.result import RunRecorder
 from logcluster.sim.cores.schedule import Schedule
 from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.checkpoints import PartitionMetadata
@@ -42,8 +42,8 @@ def write(*entries: Entry, **words: object) -> Persist:
 
 
 @pytest.fixture
-def book() -> Notebook:
-    return Notebook()
+def book() -> RunRecorder:
+    return RunRecorder()
 
 
 @pytest.fixture
@@ -59,7 +59,7 @@ def node(**facts: object) -> SimpleNamespace:
 
 
 class TestRaftChecks:
-    def test_entries_applied_in_order_are_fine(self, book: Notebook, member: RaftMember) -> None:
+    def test_entries_applied_in_order_are_fine(self, book: RunRecorder, member: RaftMember) -> None:
         checks = RaftChecks(book, {})
         checks.on_apply(member, entry(1))
         checks.on_apply(member, entry(2))
@@ -67,11 +67,11 @@ class TestRaftChecks:
         assert not book.findings
         assert (member.applied, member.commit_seen) == (2, 2)
 
-    def test_a_skipped_entry(self, book: Notebook, member: RaftMember) -> None:
+    def test_a_skipped_entry(self, book: RunRecorder, member: RaftMember) -> None:
         RaftChecks(book, {}).on_apply(member, entry(2))
         assert list(book.findings) == ["apply-order"]
 
-    def test_a_snapshot_stands_for_what_it_replaces(self, book: Notebook, member: RaftMember) -> None:
+    def test_a_snapshot_stands_for_what_it_replaces(self, book: RunRecorder, member: RaftMember) -> None:
         checks = RaftChecks(book, {})
         checks.on_apply(member, entry(1))
         other = RaftMember(config=member.config)
@@ -83,13 +83,13 @@ class TestRaftChecks:
         checks.on_apply_snapshot(third, Snapshot(index=1, term=1, voters=(), payload=encode_state(1, 77)))
         assert list(book.findings) == ["state-machine-safety"]
 
-    def test_a_term_that_goes_back(self, book: Notebook, member: RaftMember) -> None:
+    def test_a_term_that_goes_back(self, book: RunRecorder, member: RaftMember) -> None:
         checks = RaftChecks(book, {})
         checks.after_step(member, node(term=3))
         checks.after_step(member, node(term=2))
         assert list(book.findings) == ["term-regressed"]
 
-    def test_a_disk_that_forgot_its_term(self, book: Notebook, member: RaftMember) -> None:
+    def test_a_disk_that_forgot_its_term(self, book: RunRecorder, member: RaftMember) -> None:
         checks = RaftChecks(book, {})
         member.disk_term_seen = 1
         checks.check_start(member)
@@ -98,14 +98,14 @@ class TestRaftChecks:
         checks.check_start(member)
         assert list(book.findings) == ["term-regressed"]
 
-    def test_a_commit_that_goes_back(self, book: Notebook, member: RaftMember) -> None:
+    def test_a_commit_that_goes_back(self, book: RunRecorder, member: RaftMember) -> None:
         checks = RaftChecks(book, {})
         checks.after_step(member, node(commit_index=2))
         checks.after_step(member, node(commit_index=1))
         assert list(book.findings) == ["commit-regressed"]
 
     def test_a_slow_winner_of_an_old_term_may_lack_what_was_committed_later(
-        self, book: Notebook, member: RaftMember
+        self, book: RunRecorder, member: RaftMember
     ) -> None:
         checks = RaftChecks(book, {})
         checks.after_step(member, node(term=5, commit_index=2))
@@ -166,10 +166,10 @@ def open_log(disk: SimulatedDisk) -> PartitionLog:
 
 class TestReplicationChecks:
     @pytest.fixture
-    def world(self, book: Notebook) -> ReplicationWorld:
+    def world(self, book: RunRecorder) -> ReplicationWorld:
         return ReplicationWorld(Random(1), ReplicationOptions(), book)
 
-    def test_two_leaders_in_one_epoch(self, world: ReplicationWorld, book: Notebook) -> None:
+    def test_two_leaders_in_one_epoch(self, world: ReplicationWorld, book: RunRecorder) -> None:
         leader = SimpleNamespace(leader_epoch=3, is_recovering=False)
         world.checks.on_new_leader(world.brokers[1], leader)
         world.checks.on_new_leader(world.brokers[1], leader)
@@ -177,7 +177,7 @@ class TestReplicationChecks:
         world.checks.on_new_leader(world.brokers[2], leader)
         assert list(book.findings) == ["two-leaders"]
 
-    def test_a_high_watermark_that_goes_back(self, world: ReplicationWorld, book: Notebook) -> None:
+    def test_a_high_watermark_that_goes_back(self, world: ReplicationWorld, book: RunRecorder) -> None:
         broker = world.brokers[1]
         log = open_log(broker.disk)
         for number in range(3):
@@ -191,7 +191,7 @@ class TestReplicationChecks:
         world.checks.on_exposed(broker, leader, 2)
         assert list(book.findings) == ["high-watermark-regressed"]
 
-    def test_a_producer_state_that_missed_a_batch(self, world: ReplicationWorld, book: Notebook) -> None:
+    def test_a_producer_state_that_missed_a_batch(self, world: ReplicationWorld, book: RunRecorder) -> None:
         producer_id = world.producer_ids[0]
         log = open_log(SimulatedDisk())
         log.append(written(0, producer_id=producer_id))
@@ -203,7 +203,7 @@ class TestReplicationChecks:
         world.checks.check_producers(broker)
         assert list(book.findings) == ["producer-state"]
 
-    def test_order_of_a_producer(self, world: ReplicationWorld, book: Notebook) -> None:
+    def test_order_of_a_producer(self, world: ReplicationWorld, book: RunRecorder) -> None:
         log = [batch(0, 2, sequence=0, value=1), batch(2, producer_id=-1, value=9), batch(3, sequence=2, value=2)]
         world.checks.check_order(log)
         assert not book.findings

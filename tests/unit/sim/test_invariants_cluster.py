@@ -24,7 +24,7 @@ from logcluster.core.raft.roles import Leader
 from logcluster.model.errors import CorruptLog
 from logcluster.sim.invariants import INVARIANTS
 from logcluster.sim.invariants.metadata import Metadata
-from logcluster.sim.invariants.view import hosted_partitions, reign_of
+from logcluster.sim.invariants.view import hosted_partitions, active_term_of
 from logcluster.sim.simulated_node import SimulatedNode
 from logcluster.storage.raft_store import RaftStore
 
@@ -232,11 +232,11 @@ def test_two_voters_that_lead_in_one_term() -> None:
 
 def test_two_active_controllers_in_one_term() -> None:
     async def act(scene: Scene) -> None:
-        reign = reign_of(scene.node(scene.controller))
-        assert reign is not None
+        active_term = active_term_of(scene.node(scene.controller))
+        assert active_term is not None
         driver = scene.node(scene.standbys[0]).controller
         assert driver is not None
-        driver._active = ActiveTerm(reign.controller, term=reign.term, first_index=1)
+        driver._active = ActiveTerm(active_term.controller, term=active_term.term, first_index=1)
         scene.look(scene.standbys[0])
 
     assert found(act) == ["split-brain"]

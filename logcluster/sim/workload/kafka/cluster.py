@@ -49,7 +49,7 @@ AGES: Final[Mapping[str, Mapping[str, int]]] = MappingProxyType(
 """Versions that clients of some age speak."""
 
 
-class Place(NamedTuple):
+class PartitionLeader(NamedTuple):
     """The leader of a partition."""
 
     broker_id: int
@@ -84,7 +84,7 @@ class Cluster:
         self._on_fault = on_fault
         self._connections: dict[tuple[Endpoint, str], KafkaConnection] = {}
         self._brokers: dict[int, Endpoint] = {}
-        self._places: dict[tuple[str, int], Place] = {}
+        self._leaders: dict[tuple[str, int], PartitionLeader] = {}
         self._coordinators: dict[tuple[int, str], int] = {}
         self.topic_names: dict[Any, str] = {}
 
@@ -157,7 +157,7 @@ class Cluster:
         for connection in self._connections.values():
             connection.close()
 
-    # -- places ---------------------------------------------------------------------------------------------------
+    # -- leaders --------------------------------------------------------------------------------------------------
 
     async def refresh(self, topics: Iterable[str]) -> None:
         """Ask where the partitions of these topics are.
@@ -171,13 +171,13 @@ class Cluster:
         self._brokers = {broker.node_id: Endpoint(broker.host, broker.port) for broker in answer.brokers}
         for topic in answer.topics:
             if topic.error_code:
-                self._places = {key: place for key, place in self._places.items() if key[0] != topic.name}
+                self._leaders = {key: leader for key, leader in self._leaders.items() if key[0] != topic.name}
                 continue
             topic_id = topic.topic_id or NO_ID
             self.topic_names[topic_id] = topic.name
             for partition in topic.partitions:
-                place = Place(partition.leader_id, partition.leader_epoch, topic_id)
-                self._places[topic.name, partition.partition_index] = place
+                leader = PartitionLeader(partition.leader_id, partition.leader_epoch, topic_id)
+                self._leaders[topic.name, partition.partition_index] = leader
 
     def topic_id(self, topic: str) -> Any:
         """Of a topic that `refresh` was asked about; none in old versions of the protocol."""
@@ -185,27 +185,27 @@ class Cluster:
 
     def partitions(self, topic: str) -> list[int]:
         """As far as known."""
-        return sorted(index for name, index in self._places if name == topic)
+        return sorted(index for name, index in self._leaders if name == topic)
 
     def forget(self, topic: str, partition: int) -> None:
         """The leader is another one than was known."""
-        self._places.pop((topic, partition), None)
+        self._leaders.pop((topic, partition), None)
 
-    async def leader(self, topic: str, partition: int) -> tuple[KafkaConnection, Place]:
+    async def leader(self, topic: str, partition: int) -> tuple[KafkaConnection, PartitionLeader]:
         """A connection to the leader of a partition.
 
         Raises:
             ConnectionEnded, Refused: it is not known, or cannot be reached; look again later.
         """
-        place = self._places.get((topic, partition))
-        if place is None:
+        leader = self._leaders.get((topic, partition))
+        if leader is None:
             await self.refresh([topic])
-            place = self._places.get((topic, partition))
-        if place is None or place.broker_id < 0:
+            leader = self._leaders.get((topic, partition))
+        if leader is None or leader.broker_id < 0:
             self.forget(topic, partition)
             raise Refused(LEADER_NOT_AVAILABLE, f"{topic}-{partition}")
         try:
-            return await self.broker(place.broker_id), place
+            return await self.broker(leader.broker_id), leader
         except ConnectionEnded:
             self.forget(topic, partition)
             raise

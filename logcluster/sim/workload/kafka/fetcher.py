@@ -11,7 +11,7 @@ from aiokafka.record.default_records import DefaultRecordBatch
 from kafka.protocol.consumer import FetchRequest, ListOffsetsRequest
 
 from logcluster.client.records import ConsumerRecord
-from logcluster.sim.workload.kafka.cluster import Cluster, Place
+from logcluster.sim.workload.kafka.cluster import Cluster, PartitionLeader
 from logcluster.sim.workload.kafka.connection import ConnectionEnded, KafkaConnection, Refused
 
 Partition = tuple[str, int]
@@ -35,9 +35,9 @@ async def list_offset(cluster: Cluster, partition: Partition, point: int, *, iso
         ConnectionEnded, Refused: its leader did not say.
     """
     topic, index = partition
-    connection, place = await cluster.leader(topic, index)
+    connection, leader = await cluster.leader(topic, index)
     part = ListOffsetsRequest.ListOffsetsTopic.ListOffsetsPartition(
-        partition_index=index, current_leader_epoch=place.leader_epoch, timestamp=point
+        partition_index=index, current_leader_epoch=leader.leader_epoch, timestamp=point
     )
     asked = ListOffsetsRequest.ListOffsetsTopic(name=topic, partitions=[part])
     request = ListOffsetsRequest(replica_id=-1, isolation_level=isolation, topics=[asked])
@@ -78,13 +78,13 @@ class Fetcher:
         Raises:
             Refused: an offset is out of range, or something else that no other try changes.
         """
-        by_leader: dict[KafkaConnection, list[tuple[Partition, Place]]] = {}
+        by_leader: dict[KafkaConnection, list[tuple[Partition, PartitionLeader]]] = {}
         for partition in self.positions:
             try:
-                connection, place = await self._cluster.leader(*partition)
+                connection, leader = await self._cluster.leader(*partition)
             except (ConnectionEnded, Refused):
                 continue
-            by_leader.setdefault(connection, []).append((partition, place))
+            by_leader.setdefault(connection, []).append((partition, leader))
         answers = [self._ask(connection, wanted) for connection, wanted in by_leader.items()]
         records: list[ConsumerRecord] = []
         is_failing = not answers
@@ -104,17 +104,17 @@ class Fetcher:
             await self._cluster.process.clock.sleep_ms(BACKOFF_MS)
         return records
 
-    def _ask(self, connection: KafkaConnection, wanted: list[tuple[Partition, Place]]) -> asyncio.Future[Any]:
+    def _ask(self, connection: KafkaConnection, wanted: list[tuple[Partition, PartitionLeader]]) -> asyncio.Future[Any]:
         topics: dict[tuple[str, Any], list[Any]] = {}
-        for (topic, index), place in wanted:
+        for (topic, index), leader in wanted:
             part = FetchRequest.FetchTopic.FetchPartition(
                 partition=index,
-                current_leader_epoch=place.leader_epoch,
+                current_leader_epoch=leader.leader_epoch,
                 fetch_offset=self.positions[topic, index],
                 last_fetched_epoch=self._epochs[topic, index],
                 partition_max_bytes=self._partition_size_bytes_max,
             )
-            topics.setdefault((topic, place.topic_id), []).append(part)
+            topics.setdefault((topic, leader.topic_id), []).append(part)
         request = FetchRequest(
             replica_id=-1,
             max_wait_ms=self._max_wait_ms,

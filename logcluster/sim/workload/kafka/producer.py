@@ -17,7 +17,7 @@ from logcluster.model.errors import LogClusterError
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.workload.kafka.cluster import Cluster, Place
+from logcluster.sim.workload.kafka.cluster import Cluster, PartitionLeader
 from logcluster.sim.workload.kafka.connection import ConnectionEnded, KafkaConnection, Refused
 
 ACKS_ALL: Final = -1
@@ -118,7 +118,7 @@ class KafkaProducer:
         self._compression = compression
         self._batch_size_bytes = batch_size_bytes
         self._delivery_timeout_ms = delivery_timeout_ms
-        self._lines: dict[tuple[str, int], _Line] = {}
+        self._lines: dict[tuple[str, int], _PartitionQueue] = {}
         self._scope = TaskScope("kafka-producer")
 
     async def __aenter__(self) -> KafkaProducer:
@@ -141,7 +141,7 @@ class KafkaProducer:
         """Take a record; the future gives its offset, -1 where nobody knows it any more, or NotWritten or InDoubt."""
         line = self._lines.get((topic, partition))
         if line is None:
-            line = self._lines[topic, partition] = _Line(self, topic, partition)
+            line = self._lines[topic, partition] = _PartitionQueue(self, topic, partition)
             self._scope.spawn(line.run(), name=f"{topic}-{partition}")
         offset: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         if self.failure is not None:
@@ -177,7 +177,7 @@ class KafkaProducer:
             line.changed.set()
 
 
-class _Line:
+class _PartitionQueue:
     """The ordered batches of one partition."""
 
     def __init__(self, producer: KafkaProducer, topic: str, partition: int) -> None:
@@ -198,11 +198,11 @@ class _Line:
                 await self.changed.wait()
                 continue
             try:
-                connection, place = await producer.cluster.leader(self._topic, self._partition)
+                connection, leader = await producer.cluster.leader(self._topic, self._partition)
             except (ConnectionEnded, Refused):
                 pass
             else:
-                await self._stream(connection, place)
+                await self._stream(connection, leader)
                 if not self.batches:
                     continue
                 producer.cluster.forget(self._topic, self._partition)
@@ -219,7 +219,7 @@ class _Line:
             else:
                 self.batches.popleft().failed(NotWritten("the delivery timeout expired"))
 
-    async def _stream(self, connection: KafkaConnection, place: Place) -> None:
+    async def _stream(self, connection: KafkaConnection, leader: PartitionLeader) -> None:
         """Keep requests on their way until one fails, or nothing is left; then all have come back."""
         self.batches = deque(batch for batch in self.batches if not batch.is_done)
         on_their_way: deque[tuple[Batch, asyncio.Future[Any]]] = deque()
@@ -234,14 +234,14 @@ class _Line:
                 return
             if not is_failing:
                 for batch in list(self.batches)[len(on_their_way) : self._producer.in_flight_max]:
-                    on_their_way.append((batch, self._send(batch, connection, place)))
+                    on_their_way.append((batch, self._send(batch, connection, leader)))
             if not on_their_way:
                 return
             self.changed.clear()
             if not on_their_way[0][1].done():
                 await self.changed.wait()
 
-    def _send(self, batch: Batch, connection: KafkaConnection, place: Place) -> asyncio.Future[Any]:
+    def _send(self, batch: Batch, connection: KafkaConnection, leader: PartitionLeader) -> asyncio.Future[Any]:
         if batch.sequence < 0:
             identity = self._producer.identity
             batch.sequence = self.next_sequence
@@ -254,7 +254,7 @@ class _Line:
             )
         batch.tries += 1
         part = ProduceRequest.TopicProduceData.PartitionProduceData(index=self._partition, records=batch.content)
-        topic = ProduceRequest.TopicProduceData(name=self._topic, topic_id=place.topic_id, partition_data=[part])
+        topic = ProduceRequest.TopicProduceData(name=self._topic, topic_id=leader.topic_id, partition_data=[part])
         request = ProduceRequest(
             transactional_id=self._producer.transactional_id,
             acks=ACKS_ALL,

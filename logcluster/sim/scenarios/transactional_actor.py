@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 CHAIN: Final = "chain"
 
 
-class Teller(Actor):
+class TransactionalActor(Actor):
     """One scripted instance of a transactional id.
 
     Args:

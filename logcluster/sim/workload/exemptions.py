@@ -17,7 +17,7 @@ from logcluster.sim.workload.options import TopicOptions
 SAFE_MIN_ISR = 2
 
 
-def is_excused(topic: TopicOptions, *, power_loss: bool, disk_damage: bool) -> bool:
+def is_exempt(topic: TopicOptions, *, power_loss: bool, disk_damage: bool) -> bool:
     """Whether the topic promises nothing any more.
 
     Args:

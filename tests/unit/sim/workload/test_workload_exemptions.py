@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from logcluster.check.history import Event, Recorder
-from logcluster.sim.workload.excuses import is_excused, without_topics
+from logcluster.sim.workload.exemptions import is_exempt, without_topics
 from logcluster.sim.workload.options import TopicOptions
 
 
@@ -22,7 +22,7 @@ from logcluster.sim.workload.options import TopicOptions
 )
 def test_excuses(*, is_durable: bool, min_isr: int, power_loss: bool, disk_damage: bool, expected: bool) -> None:
     topic = TopicOptions(name="t", partitions=1, min_isr=min_isr, is_durable=is_durable, config={})
-    assert is_excused(topic, power_loss=power_loss, disk_damage=disk_damage) is expected
+    assert is_exempt(topic, power_loss=power_loss, disk_damage=disk_damage) is expected
 
 
 def history() -> list[Event]:
