@@ -21,6 +21,176 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type VoterChange int32
+
+const (
+	VoterChange_VOTER_CHANGE_UNSPECIFIED VoterChange = 0
+	// Adds the node as a voter.
+	VoterChange_VOTER_CHANGE_ADD VoterChange = 1
+	// Removes a voter. The voter may be offline.
+	VoterChange_VOTER_CHANGE_REMOVE VoterChange = 2
+	// Restores a voter that lost its disk. The node votes with its current disk from then on.
+	VoterChange_VOTER_CHANGE_REPLACE VoterChange = 3
+)
+
+// Enum value maps for VoterChange.
+var (
+	VoterChange_name = map[int32]string{
+		0: "VOTER_CHANGE_UNSPECIFIED",
+		1: "VOTER_CHANGE_ADD",
+		2: "VOTER_CHANGE_REMOVE",
+		3: "VOTER_CHANGE_REPLACE",
+	}
+	VoterChange_value = map[string]int32{
+		"VOTER_CHANGE_UNSPECIFIED": 0,
+		"VOTER_CHANGE_ADD":         1,
+		"VOTER_CHANGE_REMOVE":      2,
+		"VOTER_CHANGE_REPLACE":     3,
+	}
+)
+
+func (x VoterChange) Enum() *VoterChange {
+	p := new(VoterChange)
+	*p = x
+	return p
+}
+
+func (x VoterChange) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (VoterChange) Descriptor() protoreflect.EnumDescriptor {
+	return file_logcluster_v1_admin_proto_enumTypes[0].Descriptor()
+}
+
+func (VoterChange) Type() protoreflect.EnumType {
+	return &file_logcluster_v1_admin_proto_enumTypes[0]
+}
+
+func (x VoterChange) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use VoterChange.Descriptor instead.
+func (VoterChange) EnumDescriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{0}
+}
+
+type ChangeVoterRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Change VoterChange            `protobuf:"varint,1,opt,name=change,proto3,enum=logcluster.v1.VoterChange" json:"change,omitempty"`
+	NodeId int32                  `protobuf:"varint,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// The address at which other voters reach the node's lane listener. If empty, the node's known
+	// address is used.
+	Host          string `protobuf:"bytes,3,opt,name=host,proto3" json:"host,omitempty"`
+	Port          int32  `protobuf:"varint,4,opt,name=port,proto3" json:"port,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeVoterRequest) Reset() {
+	*x = ChangeVoterRequest{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeVoterRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeVoterRequest) ProtoMessage() {}
+
+func (x *ChangeVoterRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeVoterRequest.ProtoReflect.Descriptor instead.
+func (*ChangeVoterRequest) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ChangeVoterRequest) GetChange() VoterChange {
+	if x != nil {
+		return x.Change
+	}
+	return VoterChange_VOTER_CHANGE_UNSPECIFIED
+}
+
+func (x *ChangeVoterRequest) GetNodeId() int32 {
+	if x != nil {
+		return x.NodeId
+	}
+	return 0
+}
+
+func (x *ChangeVoterRequest) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *ChangeVoterRequest) GetPort() int32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+type ChangeVoterResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False while the new voter is still catching up.
+	Done          bool `protobuf:"varint,1,opt,name=done,proto3" json:"done,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeVoterResponse) Reset() {
+	*x = ChangeVoterResponse{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeVoterResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeVoterResponse) ProtoMessage() {}
+
+func (x *ChangeVoterResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeVoterResponse.ProtoReflect.Descriptor instead.
+func (*ChangeVoterResponse) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ChangeVoterResponse) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
 type CreateTopicsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topics        []*NewTopic            `protobuf:"bytes,1,rep,name=topics,proto3" json:"topics,omitempty"`
@@ -31,7 +201,7 @@ type CreateTopicsRequest struct {
 
 func (x *CreateTopicsRequest) Reset() {
 	*x = CreateTopicsRequest{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[0]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -43,7 +213,7 @@ func (x *CreateTopicsRequest) String() string {
 func (*CreateTopicsRequest) ProtoMessage() {}
 
 func (x *CreateTopicsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[0]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -56,7 +226,7 @@ func (x *CreateTopicsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTopicsRequest.ProtoReflect.Descriptor instead.
 func (*CreateTopicsRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{0}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *CreateTopicsRequest) GetTopics() []*NewTopic {
@@ -76,12 +246,12 @@ func (x *CreateTopicsRequest) GetValidateOnly() bool {
 type NewTopic struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// 0: the cluster's default.
+	// 0 selects the cluster's default.
 	Partitions int32 `protobuf:"varint,2,opt,name=partitions,proto3" json:"partitions,omitempty"`
-	// 0: the cluster's default.
+	// 0 selects the cluster's default.
 	ReplicationFactor int32             `protobuf:"varint,3,opt,name=replication_factor,json=replicationFactor,proto3" json:"replication_factor,omitempty"`
 	Config            map[string]string `protobuf:"bytes,4,rep,name=config,proto3" json:"config,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Instead of partitions and replication_factor: the replicas of each partition.
+	// The replicas of each partition. An alternative to `partitions` and `replication_factor`.
 	Assignments   []*ReplicaAssignment `protobuf:"bytes,5,rep,name=assignments,proto3" json:"assignments,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -89,7 +259,7 @@ type NewTopic struct {
 
 func (x *NewTopic) Reset() {
 	*x = NewTopic{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[1]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -101,7 +271,7 @@ func (x *NewTopic) String() string {
 func (*NewTopic) ProtoMessage() {}
 
 func (x *NewTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[1]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -114,7 +284,7 @@ func (x *NewTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewTopic.ProtoReflect.Descriptor instead.
 func (*NewTopic) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{1}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *NewTopic) GetName() string {
@@ -161,7 +331,7 @@ type ReplicaAssignment struct {
 
 func (x *ReplicaAssignment) Reset() {
 	*x = ReplicaAssignment{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[2]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -173,7 +343,7 @@ func (x *ReplicaAssignment) String() string {
 func (*ReplicaAssignment) ProtoMessage() {}
 
 func (x *ReplicaAssignment) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[2]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -186,7 +356,7 @@ func (x *ReplicaAssignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaAssignment.ProtoReflect.Descriptor instead.
 func (*ReplicaAssignment) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{2}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ReplicaAssignment) GetBrokerIds() []int32 {
@@ -205,7 +375,7 @@ type CreateTopicsResponse struct {
 
 func (x *CreateTopicsResponse) Reset() {
 	*x = CreateTopicsResponse{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[3]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -217,7 +387,7 @@ func (x *CreateTopicsResponse) String() string {
 func (*CreateTopicsResponse) ProtoMessage() {}
 
 func (x *CreateTopicsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[3]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -230,7 +400,7 @@ func (x *CreateTopicsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTopicsResponse.ProtoReflect.Descriptor instead.
 func (*CreateTopicsResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{3}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CreateTopicsResponse) GetTopics() []*TopicResult {
@@ -253,7 +423,7 @@ type TopicResult struct {
 
 func (x *TopicResult) Reset() {
 	*x = TopicResult{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[4]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -265,7 +435,7 @@ func (x *TopicResult) String() string {
 func (*TopicResult) ProtoMessage() {}
 
 func (x *TopicResult) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[4]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -278,7 +448,7 @@ func (x *TopicResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicResult.ProtoReflect.Descriptor instead.
 func (*TopicResult) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{4}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *TopicResult) GetName() string {
@@ -317,16 +487,18 @@ func (x *TopicResult) GetError() *ErrorDetail {
 }
 
 type DeleteTopicsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Names         []string               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
-	ValidateOnly  bool                   `protobuf:"varint,2,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Names        []string               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	ValidateOnly bool                   `protobuf:"varint,2,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	// Expected topic IDs, by name. A topic that was recreated with a different ID is not deleted.
+	TopicIds      map[string][]byte `protobuf:"bytes,3,rep,name=topic_ids,json=topicIds,proto3" json:"topic_ids,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteTopicsRequest) Reset() {
 	*x = DeleteTopicsRequest{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[5]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -338,7 +510,7 @@ func (x *DeleteTopicsRequest) String() string {
 func (*DeleteTopicsRequest) ProtoMessage() {}
 
 func (x *DeleteTopicsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[5]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -351,7 +523,7 @@ func (x *DeleteTopicsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopicsRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTopicsRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{5}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DeleteTopicsRequest) GetNames() []string {
@@ -368,6 +540,13 @@ func (x *DeleteTopicsRequest) GetValidateOnly() bool {
 	return false
 }
 
+func (x *DeleteTopicsRequest) GetTopicIds() map[string][]byte {
+	if x != nil {
+		return x.TopicIds
+	}
+	return nil
+}
+
 type DeleteTopicsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topics        []*TopicResult         `protobuf:"bytes,1,rep,name=topics,proto3" json:"topics,omitempty"`
@@ -377,7 +556,7 @@ type DeleteTopicsResponse struct {
 
 func (x *DeleteTopicsResponse) Reset() {
 	*x = DeleteTopicsResponse{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[6]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -389,7 +568,7 @@ func (x *DeleteTopicsResponse) String() string {
 func (*DeleteTopicsResponse) ProtoMessage() {}
 
 func (x *DeleteTopicsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[6]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -402,7 +581,7 @@ func (x *DeleteTopicsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTopicsResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTopicsResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{6}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DeleteTopicsResponse) GetTopics() []*TopicResult {
@@ -415,7 +594,7 @@ func (x *DeleteTopicsResponse) GetTopics() []*TopicResult {
 type CreatePartitionsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Topic string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
-	// The new total.
+	// The new total number of partitions.
 	Partitions    int32                `protobuf:"varint,2,opt,name=partitions,proto3" json:"partitions,omitempty"`
 	Assignments   []*ReplicaAssignment `protobuf:"bytes,3,rep,name=assignments,proto3" json:"assignments,omitempty"`
 	ValidateOnly  bool                 `protobuf:"varint,4,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
@@ -425,7 +604,7 @@ type CreatePartitionsRequest struct {
 
 func (x *CreatePartitionsRequest) Reset() {
 	*x = CreatePartitionsRequest{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[7]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -437,7 +616,7 @@ func (x *CreatePartitionsRequest) String() string {
 func (*CreatePartitionsRequest) ProtoMessage() {}
 
 func (x *CreatePartitionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[7]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -450,7 +629,7 @@ func (x *CreatePartitionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePartitionsRequest.ProtoReflect.Descriptor instead.
 func (*CreatePartitionsRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{7}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CreatePartitionsRequest) GetTopic() string {
@@ -490,7 +669,7 @@ type CreatePartitionsResponse struct {
 
 func (x *CreatePartitionsResponse) Reset() {
 	*x = CreatePartitionsResponse{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[8]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -502,7 +681,7 @@ func (x *CreatePartitionsResponse) String() string {
 func (*CreatePartitionsResponse) ProtoMessage() {}
 
 func (x *CreatePartitionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[8]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -515,7 +694,7 @@ func (x *CreatePartitionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePartitionsResponse.ProtoReflect.Descriptor instead.
 func (*CreatePartitionsResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CreatePartitionsResponse) GetTopic() *TopicResult {
@@ -529,7 +708,7 @@ type AlterTopicConfigRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Topic string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
 	Set   map[string]string      `protobuf:"bytes,2,rep,name=set,proto3" json:"set,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Back to the default.
+	// Settings to reset to their defaults.
 	Unset         []string `protobuf:"bytes,3,rep,name=unset,proto3" json:"unset,omitempty"`
 	ValidateOnly  bool     `protobuf:"varint,4,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -538,7 +717,7 @@ type AlterTopicConfigRequest struct {
 
 func (x *AlterTopicConfigRequest) Reset() {
 	*x = AlterTopicConfigRequest{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[9]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -550,7 +729,7 @@ func (x *AlterTopicConfigRequest) String() string {
 func (*AlterTopicConfigRequest) ProtoMessage() {}
 
 func (x *AlterTopicConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[9]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -563,7 +742,7 @@ func (x *AlterTopicConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterTopicConfigRequest.ProtoReflect.Descriptor instead.
 func (*AlterTopicConfigRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *AlterTopicConfigRequest) GetTopic() string {
@@ -602,7 +781,7 @@ type AlterTopicConfigResponse struct {
 
 func (x *AlterTopicConfigResponse) Reset() {
 	*x = AlterTopicConfigResponse{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[10]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -614,7 +793,7 @@ func (x *AlterTopicConfigResponse) String() string {
 func (*AlterTopicConfigResponse) ProtoMessage() {}
 
 func (x *AlterTopicConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[10]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -627,7 +806,7 @@ func (x *AlterTopicConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterTopicConfigResponse.ProtoReflect.Descriptor instead.
 func (*AlterTopicConfigResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 type DescribeTopicConfigRequest struct {
@@ -639,7 +818,7 @@ type DescribeTopicConfigRequest struct {
 
 func (x *DescribeTopicConfigRequest) Reset() {
 	*x = DescribeTopicConfigRequest{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[11]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -651,7 +830,7 @@ func (x *DescribeTopicConfigRequest) String() string {
 func (*DescribeTopicConfigRequest) ProtoMessage() {}
 
 func (x *DescribeTopicConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[11]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -664,7 +843,7 @@ func (x *DescribeTopicConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeTopicConfigRequest.ProtoReflect.Descriptor instead.
 func (*DescribeTopicConfigRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DescribeTopicConfigRequest) GetTopic() string {
@@ -683,7 +862,7 @@ type DescribeTopicConfigResponse struct {
 
 func (x *DescribeTopicConfigResponse) Reset() {
 	*x = DescribeTopicConfigResponse{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[12]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -695,7 +874,7 @@ func (x *DescribeTopicConfigResponse) String() string {
 func (*DescribeTopicConfigResponse) ProtoMessage() {}
 
 func (x *DescribeTopicConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[12]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -708,10 +887,203 @@ func (x *DescribeTopicConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeTopicConfigResponse.ProtoReflect.Descriptor instead.
 func (*DescribeTopicConfigResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DescribeTopicConfigResponse) GetEntries() []*ConfigEntry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+type AlterGroupConfigRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Group string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	Set   map[string]string      `protobuf:"bytes,2,rep,name=set,proto3" json:"set,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Settings to reset to their defaults.
+	Unset         []string `protobuf:"bytes,3,rep,name=unset,proto3" json:"unset,omitempty"`
+	ValidateOnly  bool     `protobuf:"varint,4,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AlterGroupConfigRequest) Reset() {
+	*x = AlterGroupConfigRequest{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AlterGroupConfigRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AlterGroupConfigRequest) ProtoMessage() {}
+
+func (x *AlterGroupConfigRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AlterGroupConfigRequest.ProtoReflect.Descriptor instead.
+func (*AlterGroupConfigRequest) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *AlterGroupConfigRequest) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *AlterGroupConfigRequest) GetSet() map[string]string {
+	if x != nil {
+		return x.Set
+	}
+	return nil
+}
+
+func (x *AlterGroupConfigRequest) GetUnset() []string {
+	if x != nil {
+		return x.Unset
+	}
+	return nil
+}
+
+func (x *AlterGroupConfigRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+type AlterGroupConfigResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AlterGroupConfigResponse) Reset() {
+	*x = AlterGroupConfigResponse{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AlterGroupConfigResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AlterGroupConfigResponse) ProtoMessage() {}
+
+func (x *AlterGroupConfigResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AlterGroupConfigResponse.ProtoReflect.Descriptor instead.
+func (*AlterGroupConfigResponse) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{16}
+}
+
+type DescribeGroupConfigRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DescribeGroupConfigRequest) Reset() {
+	*x = DescribeGroupConfigRequest{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DescribeGroupConfigRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DescribeGroupConfigRequest) ProtoMessage() {}
+
+func (x *DescribeGroupConfigRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DescribeGroupConfigRequest.ProtoReflect.Descriptor instead.
+func (*DescribeGroupConfigRequest) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *DescribeGroupConfigRequest) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+type DescribeGroupConfigResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Entries       []*ConfigEntry         `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DescribeGroupConfigResponse) Reset() {
+	*x = DescribeGroupConfigResponse{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DescribeGroupConfigResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DescribeGroupConfigResponse) ProtoMessage() {}
+
+func (x *DescribeGroupConfigResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DescribeGroupConfigResponse.ProtoReflect.Descriptor instead.
+func (*DescribeGroupConfigResponse) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *DescribeGroupConfigResponse) GetEntries() []*ConfigEntry {
 	if x != nil {
 		return x.Entries
 	}
@@ -731,7 +1103,7 @@ type ConfigEntry struct {
 
 func (x *ConfigEntry) Reset() {
 	*x = ConfigEntry{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[13]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -743,7 +1115,7 @@ func (x *ConfigEntry) String() string {
 func (*ConfigEntry) ProtoMessage() {}
 
 func (x *ConfigEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[13]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -756,7 +1128,7 @@ func (x *ConfigEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigEntry.ProtoReflect.Descriptor instead.
 func (*ConfigEntry) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ConfigEntry) GetKey() string {
@@ -796,7 +1168,7 @@ func (x *ConfigEntry) GetDescription() string {
 
 type ElectLeadersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: every partition whose preferred leader is not the leader.
+	// If empty, selects every partition that is not led by its preferred leader.
 	Partitions    []*ElectPartition `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
 	Unclean       bool              `protobuf:"varint,2,opt,name=unclean,proto3" json:"unclean,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -805,7 +1177,7 @@ type ElectLeadersRequest struct {
 
 func (x *ElectLeadersRequest) Reset() {
 	*x = ElectLeadersRequest{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[14]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -817,7 +1189,7 @@ func (x *ElectLeadersRequest) String() string {
 func (*ElectLeadersRequest) ProtoMessage() {}
 
 func (x *ElectLeadersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[14]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -830,7 +1202,7 @@ func (x *ElectLeadersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ElectLeadersRequest.ProtoReflect.Descriptor instead.
 func (*ElectLeadersRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ElectLeadersRequest) GetPartitions() []*ElectPartition {
@@ -857,7 +1229,7 @@ type ElectPartition struct {
 
 func (x *ElectPartition) Reset() {
 	*x = ElectPartition{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[15]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -869,7 +1241,7 @@ func (x *ElectPartition) String() string {
 func (*ElectPartition) ProtoMessage() {}
 
 func (x *ElectPartition) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[15]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -882,7 +1254,7 @@ func (x *ElectPartition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ElectPartition.ProtoReflect.Descriptor instead.
 func (*ElectPartition) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ElectPartition) GetTopic() string {
@@ -908,7 +1280,7 @@ type ElectLeadersResponse struct {
 
 func (x *ElectLeadersResponse) Reset() {
 	*x = ElectLeadersResponse{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[16]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -920,7 +1292,7 @@ func (x *ElectLeadersResponse) String() string {
 func (*ElectLeadersResponse) ProtoMessage() {}
 
 func (x *ElectLeadersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[16]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -933,7 +1305,7 @@ func (x *ElectLeadersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ElectLeadersResponse.ProtoReflect.Descriptor instead.
 func (*ElectLeadersResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ElectLeadersResponse) GetPartitions() []*ElectResult {
@@ -955,7 +1327,7 @@ type ElectResult struct {
 
 func (x *ElectResult) Reset() {
 	*x = ElectResult{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[17]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -967,7 +1339,7 @@ func (x *ElectResult) String() string {
 func (*ElectResult) ProtoMessage() {}
 
 func (x *ElectResult) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[17]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -980,7 +1352,7 @@ func (x *ElectResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ElectResult.ProtoReflect.Descriptor instead.
 func (*ElectResult) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ElectResult) GetTopic() string {
@@ -1020,7 +1392,7 @@ type DeleteRecordsRequest struct {
 
 func (x *DeleteRecordsRequest) Reset() {
 	*x = DeleteRecordsRequest{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[18]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1032,7 +1404,7 @@ func (x *DeleteRecordsRequest) String() string {
 func (*DeleteRecordsRequest) ProtoMessage() {}
 
 func (x *DeleteRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[18]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1045,7 +1417,7 @@ func (x *DeleteRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRecordsRequest.ProtoReflect.Descriptor instead.
 func (*DeleteRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DeleteRecordsRequest) GetPartitions() []*DeleteRecordsPartition {
@@ -1059,7 +1431,7 @@ type DeleteRecordsPartition struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Topic     string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
 	Partition int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
-	// Records below it are deleted; -1: all committed records.
+	// Records below this offset are deleted. -1 deletes all committed records.
 	BeforeOffset  int64 `protobuf:"varint,3,opt,name=before_offset,json=beforeOffset,proto3" json:"before_offset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1067,7 +1439,7 @@ type DeleteRecordsPartition struct {
 
 func (x *DeleteRecordsPartition) Reset() {
 	*x = DeleteRecordsPartition{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[19]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1079,7 +1451,7 @@ func (x *DeleteRecordsPartition) String() string {
 func (*DeleteRecordsPartition) ProtoMessage() {}
 
 func (x *DeleteRecordsPartition) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[19]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1092,7 +1464,7 @@ func (x *DeleteRecordsPartition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRecordsPartition.ProtoReflect.Descriptor instead.
 func (*DeleteRecordsPartition) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DeleteRecordsPartition) GetTopic() string {
@@ -1125,7 +1497,7 @@ type DeleteRecordsResponse struct {
 
 func (x *DeleteRecordsResponse) Reset() {
 	*x = DeleteRecordsResponse{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[20]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1137,7 +1509,7 @@ func (x *DeleteRecordsResponse) String() string {
 func (*DeleteRecordsResponse) ProtoMessage() {}
 
 func (x *DeleteRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[20]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1150,7 +1522,7 @@ func (x *DeleteRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRecordsResponse.ProtoReflect.Descriptor instead.
 func (*DeleteRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *DeleteRecordsResponse) GetPartitions() []*DeleteRecordsResult {
@@ -1172,7 +1544,7 @@ type DeleteRecordsResult struct {
 
 func (x *DeleteRecordsResult) Reset() {
 	*x = DeleteRecordsResult{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[21]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1184,7 +1556,7 @@ func (x *DeleteRecordsResult) String() string {
 func (*DeleteRecordsResult) ProtoMessage() {}
 
 func (x *DeleteRecordsResult) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[21]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1197,7 +1569,7 @@ func (x *DeleteRecordsResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRecordsResult.ProtoReflect.Descriptor instead.
 func (*DeleteRecordsResult) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DeleteRecordsResult) GetTopic() string {
@@ -1230,7 +1602,7 @@ func (x *DeleteRecordsResult) GetError() *ErrorDetail {
 
 type DescribeReplicasRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: all.
+	// If empty, selects all topics.
 	Topics        []string `protobuf:"bytes,1,rep,name=topics,proto3" json:"topics,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1238,7 +1610,7 @@ type DescribeReplicasRequest struct {
 
 func (x *DescribeReplicasRequest) Reset() {
 	*x = DescribeReplicasRequest{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[22]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1250,7 +1622,7 @@ func (x *DescribeReplicasRequest) String() string {
 func (*DescribeReplicasRequest) ProtoMessage() {}
 
 func (x *DescribeReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[22]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1263,7 +1635,7 @@ func (x *DescribeReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeReplicasRequest.ProtoReflect.Descriptor instead.
 func (*DescribeReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DescribeReplicasRequest) GetTopics() []string {
@@ -1277,7 +1649,8 @@ type DescribeReplicasResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	BrokerId int32                  `protobuf:"varint,1,opt,name=broker_id,json=brokerId,proto3" json:"broker_id,omitempty"`
 	Replicas []*ReplicaStatus       `protobuf:"bytes,2,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	// Topic ids found on disk that the metadata does not know; never deleted by themselves.
+	// IDs of topics that are on disk but not in the cluster metadata. They are never deleted
+	// automatically.
 	StrayDirectories []string `protobuf:"bytes,3,rep,name=stray_directories,json=strayDirectories,proto3" json:"stray_directories,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -1285,7 +1658,7 @@ type DescribeReplicasResponse struct {
 
 func (x *DescribeReplicasResponse) Reset() {
 	*x = DescribeReplicasResponse{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[23]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1297,7 +1670,7 @@ func (x *DescribeReplicasResponse) String() string {
 func (*DescribeReplicasResponse) ProtoMessage() {}
 
 func (x *DescribeReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[23]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1310,7 +1683,7 @@ func (x *DescribeReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeReplicasResponse.ProtoReflect.Descriptor instead.
 func (*DescribeReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DescribeReplicasResponse) GetBrokerId() int32 {
@@ -1346,7 +1719,7 @@ type ReplicaStatus struct {
 	FlushedOffset  int64                  `protobuf:"varint,8,opt,name=flushed_offset,json=flushedOffset,proto3" json:"flushed_offset,omitempty"`
 	HighWatermark  int64                  `protobuf:"varint,9,opt,name=high_watermark,json=highWatermark,proto3" json:"high_watermark,omitempty"`
 	SizeBytes      int64                  `protobuf:"varint,10,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
-	// "online", "offline" (quarantined: damaged), "failed" (disk).
+	// "online", "offline" (the log is damaged) or "failed" (the disk has failed).
 	State         string            `protobuf:"bytes,11,opt,name=state,proto3" json:"state,omitempty"`
 	Followers     []*FollowerStatus `protobuf:"bytes,12,rep,name=followers,proto3" json:"followers,omitempty"`
 	ProducerCount int32             `protobuf:"varint,13,opt,name=producer_count,json=producerCount,proto3" json:"producer_count,omitempty"`
@@ -1356,7 +1729,7 @@ type ReplicaStatus struct {
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[24]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1368,7 +1741,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[24]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1381,7 +1754,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReplicaStatus) GetTopic() string {
@@ -1487,7 +1860,7 @@ type FollowerStatus struct {
 
 func (x *FollowerStatus) Reset() {
 	*x = FollowerStatus{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[25]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1499,7 +1872,7 @@ func (x *FollowerStatus) String() string {
 func (*FollowerStatus) ProtoMessage() {}
 
 func (x *FollowerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[25]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1512,7 +1885,7 @@ func (x *FollowerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowerStatus.ProtoReflect.Descriptor instead.
 func (*FollowerStatus) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *FollowerStatus) GetBrokerId() int32 {
@@ -1546,15 +1919,18 @@ func (x *FollowerStatus) GetInSync() bool {
 type DrainBrokerRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	BrokerId int32                  `protobuf:"varint,1,opt,name=broker_id,json=brokerId,proto3" json:"broker_id,omitempty"`
-	// False takes a drain back.
-	Drain         bool `protobuf:"varint,2,opt,name=drain,proto3" json:"drain,omitempty"`
+	// False cancels the drain.
+	Drain bool `protobuf:"varint,2,opt,name=drain,proto3" json:"drain,omitempty"`
+	// Ends the drain when the broker next registers. A request with this flag does not change or
+	// cancel a drain that was started without it.
+	UntilRestart  bool `protobuf:"varint,3,opt,name=until_restart,json=untilRestart,proto3" json:"until_restart,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DrainBrokerRequest) Reset() {
 	*x = DrainBrokerRequest{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[26]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1566,7 +1942,7 @@ func (x *DrainBrokerRequest) String() string {
 func (*DrainBrokerRequest) ProtoMessage() {}
 
 func (x *DrainBrokerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[26]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1579,7 +1955,7 @@ func (x *DrainBrokerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrokerRequest.ProtoReflect.Descriptor instead.
 func (*DrainBrokerRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DrainBrokerRequest) GetBrokerId() int32 {
@@ -1596,9 +1972,16 @@ func (x *DrainBrokerRequest) GetDrain() bool {
 	return false
 }
 
+func (x *DrainBrokerRequest) GetUntilRestart() bool {
+	if x != nil {
+		return x.UntilRestart
+	}
+	return false
+}
+
 type DrainBrokerResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Partitions that the broker still leads.
+	// The number of partitions that the broker still leads.
 	LeadersRemaining int32 `protobuf:"varint,1,opt,name=leaders_remaining,json=leadersRemaining,proto3" json:"leaders_remaining,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -1606,7 +1989,7 @@ type DrainBrokerResponse struct {
 
 func (x *DrainBrokerResponse) Reset() {
 	*x = DrainBrokerResponse{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[27]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1618,7 +2001,7 @@ func (x *DrainBrokerResponse) String() string {
 func (*DrainBrokerResponse) ProtoMessage() {}
 
 func (x *DrainBrokerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[27]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1631,7 +2014,7 @@ func (x *DrainBrokerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrokerResponse.ProtoReflect.Descriptor instead.
 func (*DrainBrokerResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DrainBrokerResponse) GetLeadersRemaining() int32 {
@@ -1650,7 +2033,7 @@ type UnregisterBrokerRequest struct {
 
 func (x *UnregisterBrokerRequest) Reset() {
 	*x = UnregisterBrokerRequest{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[28]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1662,7 +2045,7 @@ func (x *UnregisterBrokerRequest) String() string {
 func (*UnregisterBrokerRequest) ProtoMessage() {}
 
 func (x *UnregisterBrokerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[28]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1675,7 +2058,7 @@ func (x *UnregisterBrokerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnregisterBrokerRequest.ProtoReflect.Descriptor instead.
 func (*UnregisterBrokerRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UnregisterBrokerRequest) GetBrokerId() int32 {
@@ -1693,7 +2076,7 @@ type UnregisterBrokerResponse struct {
 
 func (x *UnregisterBrokerResponse) Reset() {
 	*x = UnregisterBrokerResponse{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[29]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1705,7 +2088,7 @@ func (x *UnregisterBrokerResponse) String() string {
 func (*UnregisterBrokerResponse) ProtoMessage() {}
 
 func (x *UnregisterBrokerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[29]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1718,14 +2101,215 @@ func (x *UnregisterBrokerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnregisterBrokerResponse.ProtoReflect.Descriptor instead.
 func (*UnregisterBrokerResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{35}
+}
+
+type UpgradeClusterRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ValidateOnly  bool                   `protobuf:"varint,1,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpgradeClusterRequest) Reset() {
+	*x = UpgradeClusterRequest{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpgradeClusterRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpgradeClusterRequest) ProtoMessage() {}
+
+func (x *UpgradeClusterRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpgradeClusterRequest.ProtoReflect.Descriptor instead.
+func (*UpgradeClusterRequest) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *UpgradeClusterRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+type UpgradeClusterResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The level before the request.
+	FeatureLevel int32 `protobuf:"varint,1,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	// The level after the request. With `validate_only`, the level that would result.
+	FeatureLevelNext int32 `protobuf:"varint,2,opt,name=feature_level_next,json=featureLevelNext,proto3" json:"feature_level_next,omitempty"`
+	// The highest level that the active controller supports.
+	FeatureLevelMax int32               `protobuf:"varint,3,opt,name=feature_level_max,json=featureLevelMax,proto3" json:"feature_level_max,omitempty"`
+	Nodes           []*NodeFeatureLevel `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// A human-readable reason why the level cannot be raised now. Empty if it can be raised or is
+	// already current.
+	Hindrance     string `protobuf:"bytes,5,opt,name=hindrance,proto3" json:"hindrance,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpgradeClusterResponse) Reset() {
+	*x = UpgradeClusterResponse{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpgradeClusterResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpgradeClusterResponse) ProtoMessage() {}
+
+func (x *UpgradeClusterResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpgradeClusterResponse.ProtoReflect.Descriptor instead.
+func (*UpgradeClusterResponse) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *UpgradeClusterResponse) GetFeatureLevel() int32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
+}
+
+func (x *UpgradeClusterResponse) GetFeatureLevelNext() int32 {
+	if x != nil {
+		return x.FeatureLevelNext
+	}
+	return 0
+}
+
+func (x *UpgradeClusterResponse) GetFeatureLevelMax() int32 {
+	if x != nil {
+		return x.FeatureLevelMax
+	}
+	return 0
+}
+
+func (x *UpgradeClusterResponse) GetNodes() []*NodeFeatureLevel {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *UpgradeClusterResponse) GetHindrance() string {
+	if x != nil {
+		return x.Hindrance
+	}
+	return ""
+}
+
+type NodeFeatureLevel struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	NodeId   int32                  `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	IsBroker bool                   `protobuf:"varint,2,opt,name=is_broker,json=isBroker,proto3" json:"is_broker,omitempty"`
+	IsVoter  bool                   `protobuf:"varint,3,opt,name=is_voter,json=isVoter,proto3" json:"is_voter,omitempty"`
+	// The highest level that the node supports. Absent while the node is offline.
+	FeatureLevelMax *int32 `protobuf:"varint,4,opt,name=feature_level_max,json=featureLevelMax,proto3,oneof" json:"feature_level_max,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *NodeFeatureLevel) Reset() {
+	*x = NodeFeatureLevel{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeFeatureLevel) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeFeatureLevel) ProtoMessage() {}
+
+func (x *NodeFeatureLevel) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeFeatureLevel.ProtoReflect.Descriptor instead.
+func (*NodeFeatureLevel) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *NodeFeatureLevel) GetNodeId() int32 {
+	if x != nil {
+		return x.NodeId
+	}
+	return 0
+}
+
+func (x *NodeFeatureLevel) GetIsBroker() bool {
+	if x != nil {
+		return x.IsBroker
+	}
+	return false
+}
+
+func (x *NodeFeatureLevel) GetIsVoter() bool {
+	if x != nil {
+		return x.IsVoter
+	}
+	return false
+}
+
+func (x *NodeFeatureLevel) GetFeatureLevelMax() int32 {
+	if x != nil && x.FeatureLevelMax != nil {
+		return *x.FeatureLevelMax
+	}
+	return 0
 }
 
 var File_logcluster_v1_admin_proto protoreflect.FileDescriptor
 
 const file_logcluster_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x19logcluster/v1/admin.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/errors.proto\"k\n" +
+	"\x19logcluster/v1/admin.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/errors.proto\"\x89\x01\n" +
+	"\x12ChangeVoterRequest\x122\n" +
+	"\x06change\x18\x01 \x01(\x0e2\x1a.logcluster.v1.VoterChangeR\x06change\x12\x17\n" +
+	"\anode_id\x18\x02 \x01(\x05R\x06nodeId\x12\x12\n" +
+	"\x04host\x18\x03 \x01(\tR\x04host\x12\x12\n" +
+	"\x04port\x18\x04 \x01(\x05R\x04port\")\n" +
+	"\x13ChangeVoterResponse\x12\x12\n" +
+	"\x04done\x18\x01 \x01(\bR\x04done\"k\n" +
 	"\x13CreateTopicsRequest\x12/\n" +
 	"\x06topics\x18\x01 \x03(\v2\x17.logcluster.v1.NewTopicR\x06topics\x12#\n" +
 	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\"\xa9\x02\n" +
@@ -1752,10 +2336,14 @@ const file_logcluster_v1_admin_proto_rawDesc = "" +
 	"partitions\x18\x03 \x01(\x05R\n" +
 	"partitions\x12-\n" +
 	"\x12replication_factor\x18\x04 \x01(\x05R\x11replicationFactor\x120\n" +
-	"\x05error\x18\x05 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\"P\n" +
+	"\x05error\x18\x05 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\"\xdc\x01\n" +
 	"\x13DeleteTopicsRequest\x12\x14\n" +
 	"\x05names\x18\x01 \x03(\tR\x05names\x12#\n" +
-	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\"J\n" +
+	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\x12M\n" +
+	"\ttopic_ids\x18\x03 \x03(\v20.logcluster.v1.DeleteTopicsRequest.TopicIdsEntryR\btopicIds\x1a;\n" +
+	"\rTopicIdsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"J\n" +
 	"\x14DeleteTopicsResponse\x122\n" +
 	"\x06topics\x18\x01 \x03(\v2\x1a.logcluster.v1.TopicResultR\x06topics\"\xb8\x01\n" +
 	"\x17CreatePartitionsRequest\x12\x14\n" +
@@ -1779,6 +2367,19 @@ const file_logcluster_v1_admin_proto_rawDesc = "" +
 	"\x1aDescribeTopicConfigRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\"S\n" +
 	"\x1bDescribeTopicConfigResponse\x124\n" +
+	"\aentries\x18\x01 \x03(\v2\x1a.logcluster.v1.ConfigEntryR\aentries\"\xe5\x01\n" +
+	"\x17AlterGroupConfigRequest\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\x12A\n" +
+	"\x03set\x18\x02 \x03(\v2/.logcluster.v1.AlterGroupConfigRequest.SetEntryR\x03set\x12\x14\n" +
+	"\x05unset\x18\x03 \x03(\tR\x05unset\x12#\n" +
+	"\rvalidate_only\x18\x04 \x01(\bR\fvalidateOnly\x1a6\n" +
+	"\bSetEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x1a\n" +
+	"\x18AlterGroupConfigResponse\"2\n" +
+	"\x1aDescribeGroupConfigRequest\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\"S\n" +
+	"\x1bDescribeGroupConfigResponse\x124\n" +
 	"\aentries\x18\x01 \x03(\v2\x1a.logcluster.v1.ConfigEntryR\aentries\"\x9b\x01\n" +
 	"\vConfigEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -1849,26 +2450,51 @@ const file_logcluster_v1_admin_proto_rawDesc = "" +
 	"\tbroker_id\x18\x01 \x01(\x05R\bbrokerId\x12$\n" +
 	"\x0elog_end_offset\x18\x02 \x01(\x03R\flogEndOffset\x12\x15\n" +
 	"\x06lag_ms\x18\x03 \x01(\x03R\x05lagMs\x12\x17\n" +
-	"\ain_sync\x18\x04 \x01(\bR\x06inSync\"G\n" +
+	"\ain_sync\x18\x04 \x01(\bR\x06inSync\"l\n" +
 	"\x12DrainBrokerRequest\x12\x1b\n" +
 	"\tbroker_id\x18\x01 \x01(\x05R\bbrokerId\x12\x14\n" +
-	"\x05drain\x18\x02 \x01(\bR\x05drain\"B\n" +
+	"\x05drain\x18\x02 \x01(\bR\x05drain\x12#\n" +
+	"\runtil_restart\x18\x03 \x01(\bR\funtilRestart\"B\n" +
 	"\x13DrainBrokerResponse\x12+\n" +
 	"\x11leaders_remaining\x18\x01 \x01(\x05R\x10leadersRemaining\"6\n" +
 	"\x17UnregisterBrokerRequest\x12\x1b\n" +
 	"\tbroker_id\x18\x01 \x01(\x05R\bbrokerId\"\x1a\n" +
-	"\x18UnregisterBrokerResponse2\xcd\a\n" +
+	"\x18UnregisterBrokerResponse\"<\n" +
+	"\x15UpgradeClusterRequest\x12#\n" +
+	"\rvalidate_only\x18\x01 \x01(\bR\fvalidateOnly\"\xec\x01\n" +
+	"\x16UpgradeClusterResponse\x12#\n" +
+	"\rfeature_level\x18\x01 \x01(\x05R\ffeatureLevel\x12,\n" +
+	"\x12feature_level_next\x18\x02 \x01(\x05R\x10featureLevelNext\x12*\n" +
+	"\x11feature_level_max\x18\x03 \x01(\x05R\x0ffeatureLevelMax\x125\n" +
+	"\x05nodes\x18\x04 \x03(\v2\x1f.logcluster.v1.NodeFeatureLevelR\x05nodes\x12\x1c\n" +
+	"\thindrance\x18\x05 \x01(\tR\thindrance\"\xaa\x01\n" +
+	"\x10NodeFeatureLevel\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\x05R\x06nodeId\x12\x1b\n" +
+	"\tis_broker\x18\x02 \x01(\bR\bisBroker\x12\x19\n" +
+	"\bis_voter\x18\x03 \x01(\bR\aisVoter\x12/\n" +
+	"\x11feature_level_max\x18\x04 \x01(\x05H\x00R\x0ffeatureLevelMax\x88\x01\x01B\x14\n" +
+	"\x12_feature_level_max*t\n" +
+	"\vVoterChange\x12\x1c\n" +
+	"\x18VOTER_CHANGE_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10VOTER_CHANGE_ADD\x10\x01\x12\x17\n" +
+	"\x13VOTER_CHANGE_REMOVE\x10\x02\x12\x18\n" +
+	"\x14VOTER_CHANGE_REPLACE\x10\x032\xd5\n" +
+	"\n" +
 	"\fAdminService\x12W\n" +
 	"\fCreateTopics\x12\".logcluster.v1.CreateTopicsRequest\x1a#.logcluster.v1.CreateTopicsResponse\x12W\n" +
 	"\fDeleteTopics\x12\".logcluster.v1.DeleteTopicsRequest\x1a#.logcluster.v1.DeleteTopicsResponse\x12c\n" +
 	"\x10CreatePartitions\x12&.logcluster.v1.CreatePartitionsRequest\x1a'.logcluster.v1.CreatePartitionsResponse\x12c\n" +
 	"\x10AlterTopicConfig\x12&.logcluster.v1.AlterTopicConfigRequest\x1a'.logcluster.v1.AlterTopicConfigResponse\x12l\n" +
-	"\x13DescribeTopicConfig\x12).logcluster.v1.DescribeTopicConfigRequest\x1a*.logcluster.v1.DescribeTopicConfigResponse\x12W\n" +
+	"\x13DescribeTopicConfig\x12).logcluster.v1.DescribeTopicConfigRequest\x1a*.logcluster.v1.DescribeTopicConfigResponse\x12c\n" +
+	"\x10AlterGroupConfig\x12&.logcluster.v1.AlterGroupConfigRequest\x1a'.logcluster.v1.AlterGroupConfigResponse\x12l\n" +
+	"\x13DescribeGroupConfig\x12).logcluster.v1.DescribeGroupConfigRequest\x1a*.logcluster.v1.DescribeGroupConfigResponse\x12W\n" +
 	"\fElectLeaders\x12\".logcluster.v1.ElectLeadersRequest\x1a#.logcluster.v1.ElectLeadersResponse\x12Z\n" +
 	"\rDeleteRecords\x12#.logcluster.v1.DeleteRecordsRequest\x1a$.logcluster.v1.DeleteRecordsResponse\x12c\n" +
 	"\x10DescribeReplicas\x12&.logcluster.v1.DescribeReplicasRequest\x1a'.logcluster.v1.DescribeReplicasResponse\x12T\n" +
 	"\vDrainBroker\x12!.logcluster.v1.DrainBrokerRequest\x1a\".logcluster.v1.DrainBrokerResponse\x12c\n" +
-	"\x10UnregisterBroker\x12&.logcluster.v1.UnregisterBrokerRequest\x1a'.logcluster.v1.UnregisterBrokerResponseb\x06proto3"
+	"\x10UnregisterBroker\x12&.logcluster.v1.UnregisterBrokerRequest\x1a'.logcluster.v1.UnregisterBrokerResponse\x12]\n" +
+	"\x0eUpgradeCluster\x12$.logcluster.v1.UpgradeClusterRequest\x1a%.logcluster.v1.UpgradeClusterResponse\x12T\n" +
+	"\vChangeVoter\x12!.logcluster.v1.ChangeVoterRequest\x1a\".logcluster.v1.ChangeVoterResponseb\x06proto3"
 
 var (
 	file_logcluster_v1_admin_proto_rawDescOnce sync.Once
@@ -1882,86 +2508,112 @@ func file_logcluster_v1_admin_proto_rawDescGZIP() []byte {
 	return file_logcluster_v1_admin_proto_rawDescData
 }
 
-var file_logcluster_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_logcluster_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_logcluster_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_logcluster_v1_admin_proto_goTypes = []any{
-	(*CreateTopicsRequest)(nil),         // 0: logcluster.v1.CreateTopicsRequest
-	(*NewTopic)(nil),                    // 1: logcluster.v1.NewTopic
-	(*ReplicaAssignment)(nil),           // 2: logcluster.v1.ReplicaAssignment
-	(*CreateTopicsResponse)(nil),        // 3: logcluster.v1.CreateTopicsResponse
-	(*TopicResult)(nil),                 // 4: logcluster.v1.TopicResult
-	(*DeleteTopicsRequest)(nil),         // 5: logcluster.v1.DeleteTopicsRequest
-	(*DeleteTopicsResponse)(nil),        // 6: logcluster.v1.DeleteTopicsResponse
-	(*CreatePartitionsRequest)(nil),     // 7: logcluster.v1.CreatePartitionsRequest
-	(*CreatePartitionsResponse)(nil),    // 8: logcluster.v1.CreatePartitionsResponse
-	(*AlterTopicConfigRequest)(nil),     // 9: logcluster.v1.AlterTopicConfigRequest
-	(*AlterTopicConfigResponse)(nil),    // 10: logcluster.v1.AlterTopicConfigResponse
-	(*DescribeTopicConfigRequest)(nil),  // 11: logcluster.v1.DescribeTopicConfigRequest
-	(*DescribeTopicConfigResponse)(nil), // 12: logcluster.v1.DescribeTopicConfigResponse
-	(*ConfigEntry)(nil),                 // 13: logcluster.v1.ConfigEntry
-	(*ElectLeadersRequest)(nil),         // 14: logcluster.v1.ElectLeadersRequest
-	(*ElectPartition)(nil),              // 15: logcluster.v1.ElectPartition
-	(*ElectLeadersResponse)(nil),        // 16: logcluster.v1.ElectLeadersResponse
-	(*ElectResult)(nil),                 // 17: logcluster.v1.ElectResult
-	(*DeleteRecordsRequest)(nil),        // 18: logcluster.v1.DeleteRecordsRequest
-	(*DeleteRecordsPartition)(nil),      // 19: logcluster.v1.DeleteRecordsPartition
-	(*DeleteRecordsResponse)(nil),       // 20: logcluster.v1.DeleteRecordsResponse
-	(*DeleteRecordsResult)(nil),         // 21: logcluster.v1.DeleteRecordsResult
-	(*DescribeReplicasRequest)(nil),     // 22: logcluster.v1.DescribeReplicasRequest
-	(*DescribeReplicasResponse)(nil),    // 23: logcluster.v1.DescribeReplicasResponse
-	(*ReplicaStatus)(nil),               // 24: logcluster.v1.ReplicaStatus
-	(*FollowerStatus)(nil),              // 25: logcluster.v1.FollowerStatus
-	(*DrainBrokerRequest)(nil),          // 26: logcluster.v1.DrainBrokerRequest
-	(*DrainBrokerResponse)(nil),         // 27: logcluster.v1.DrainBrokerResponse
-	(*UnregisterBrokerRequest)(nil),     // 28: logcluster.v1.UnregisterBrokerRequest
-	(*UnregisterBrokerResponse)(nil),    // 29: logcluster.v1.UnregisterBrokerResponse
-	nil,                                 // 30: logcluster.v1.NewTopic.ConfigEntry
-	nil,                                 // 31: logcluster.v1.AlterTopicConfigRequest.SetEntry
-	(*ErrorDetail)(nil),                 // 32: logcluster.v1.ErrorDetail
+	(VoterChange)(0),                    // 0: logcluster.v1.VoterChange
+	(*ChangeVoterRequest)(nil),          // 1: logcluster.v1.ChangeVoterRequest
+	(*ChangeVoterResponse)(nil),         // 2: logcluster.v1.ChangeVoterResponse
+	(*CreateTopicsRequest)(nil),         // 3: logcluster.v1.CreateTopicsRequest
+	(*NewTopic)(nil),                    // 4: logcluster.v1.NewTopic
+	(*ReplicaAssignment)(nil),           // 5: logcluster.v1.ReplicaAssignment
+	(*CreateTopicsResponse)(nil),        // 6: logcluster.v1.CreateTopicsResponse
+	(*TopicResult)(nil),                 // 7: logcluster.v1.TopicResult
+	(*DeleteTopicsRequest)(nil),         // 8: logcluster.v1.DeleteTopicsRequest
+	(*DeleteTopicsResponse)(nil),        // 9: logcluster.v1.DeleteTopicsResponse
+	(*CreatePartitionsRequest)(nil),     // 10: logcluster.v1.CreatePartitionsRequest
+	(*CreatePartitionsResponse)(nil),    // 11: logcluster.v1.CreatePartitionsResponse
+	(*AlterTopicConfigRequest)(nil),     // 12: logcluster.v1.AlterTopicConfigRequest
+	(*AlterTopicConfigResponse)(nil),    // 13: logcluster.v1.AlterTopicConfigResponse
+	(*DescribeTopicConfigRequest)(nil),  // 14: logcluster.v1.DescribeTopicConfigRequest
+	(*DescribeTopicConfigResponse)(nil), // 15: logcluster.v1.DescribeTopicConfigResponse
+	(*AlterGroupConfigRequest)(nil),     // 16: logcluster.v1.AlterGroupConfigRequest
+	(*AlterGroupConfigResponse)(nil),    // 17: logcluster.v1.AlterGroupConfigResponse
+	(*DescribeGroupConfigRequest)(nil),  // 18: logcluster.v1.DescribeGroupConfigRequest
+	(*DescribeGroupConfigResponse)(nil), // 19: logcluster.v1.DescribeGroupConfigResponse
+	(*ConfigEntry)(nil),                 // 20: logcluster.v1.ConfigEntry
+	(*ElectLeadersRequest)(nil),         // 21: logcluster.v1.ElectLeadersRequest
+	(*ElectPartition)(nil),              // 22: logcluster.v1.ElectPartition
+	(*ElectLeadersResponse)(nil),        // 23: logcluster.v1.ElectLeadersResponse
+	(*ElectResult)(nil),                 // 24: logcluster.v1.ElectResult
+	(*DeleteRecordsRequest)(nil),        // 25: logcluster.v1.DeleteRecordsRequest
+	(*DeleteRecordsPartition)(nil),      // 26: logcluster.v1.DeleteRecordsPartition
+	(*DeleteRecordsResponse)(nil),       // 27: logcluster.v1.DeleteRecordsResponse
+	(*DeleteRecordsResult)(nil),         // 28: logcluster.v1.DeleteRecordsResult
+	(*DescribeReplicasRequest)(nil),     // 29: logcluster.v1.DescribeReplicasRequest
+	(*DescribeReplicasResponse)(nil),    // 30: logcluster.v1.DescribeReplicasResponse
+	(*ReplicaStatus)(nil),               // 31: logcluster.v1.ReplicaStatus
+	(*FollowerStatus)(nil),              // 32: logcluster.v1.FollowerStatus
+	(*DrainBrokerRequest)(nil),          // 33: logcluster.v1.DrainBrokerRequest
+	(*DrainBrokerResponse)(nil),         // 34: logcluster.v1.DrainBrokerResponse
+	(*UnregisterBrokerRequest)(nil),     // 35: logcluster.v1.UnregisterBrokerRequest
+	(*UnregisterBrokerResponse)(nil),    // 36: logcluster.v1.UnregisterBrokerResponse
+	(*UpgradeClusterRequest)(nil),       // 37: logcluster.v1.UpgradeClusterRequest
+	(*UpgradeClusterResponse)(nil),      // 38: logcluster.v1.UpgradeClusterResponse
+	(*NodeFeatureLevel)(nil),            // 39: logcluster.v1.NodeFeatureLevel
+	nil,                                 // 40: logcluster.v1.NewTopic.ConfigEntry
+	nil,                                 // 41: logcluster.v1.DeleteTopicsRequest.TopicIdsEntry
+	nil,                                 // 42: logcluster.v1.AlterTopicConfigRequest.SetEntry
+	nil,                                 // 43: logcluster.v1.AlterGroupConfigRequest.SetEntry
+	(*ErrorDetail)(nil),                 // 44: logcluster.v1.ErrorDetail
 }
 var file_logcluster_v1_admin_proto_depIdxs = []int32{
-	1,  // 0: logcluster.v1.CreateTopicsRequest.topics:type_name -> logcluster.v1.NewTopic
-	30, // 1: logcluster.v1.NewTopic.config:type_name -> logcluster.v1.NewTopic.ConfigEntry
-	2,  // 2: logcluster.v1.NewTopic.assignments:type_name -> logcluster.v1.ReplicaAssignment
-	4,  // 3: logcluster.v1.CreateTopicsResponse.topics:type_name -> logcluster.v1.TopicResult
-	32, // 4: logcluster.v1.TopicResult.error:type_name -> logcluster.v1.ErrorDetail
-	4,  // 5: logcluster.v1.DeleteTopicsResponse.topics:type_name -> logcluster.v1.TopicResult
-	2,  // 6: logcluster.v1.CreatePartitionsRequest.assignments:type_name -> logcluster.v1.ReplicaAssignment
-	4,  // 7: logcluster.v1.CreatePartitionsResponse.topic:type_name -> logcluster.v1.TopicResult
-	31, // 8: logcluster.v1.AlterTopicConfigRequest.set:type_name -> logcluster.v1.AlterTopicConfigRequest.SetEntry
-	13, // 9: logcluster.v1.DescribeTopicConfigResponse.entries:type_name -> logcluster.v1.ConfigEntry
-	15, // 10: logcluster.v1.ElectLeadersRequest.partitions:type_name -> logcluster.v1.ElectPartition
-	17, // 11: logcluster.v1.ElectLeadersResponse.partitions:type_name -> logcluster.v1.ElectResult
-	32, // 12: logcluster.v1.ElectResult.error:type_name -> logcluster.v1.ErrorDetail
-	19, // 13: logcluster.v1.DeleteRecordsRequest.partitions:type_name -> logcluster.v1.DeleteRecordsPartition
-	21, // 14: logcluster.v1.DeleteRecordsResponse.partitions:type_name -> logcluster.v1.DeleteRecordsResult
-	32, // 15: logcluster.v1.DeleteRecordsResult.error:type_name -> logcluster.v1.ErrorDetail
-	24, // 16: logcluster.v1.DescribeReplicasResponse.replicas:type_name -> logcluster.v1.ReplicaStatus
-	25, // 17: logcluster.v1.ReplicaStatus.followers:type_name -> logcluster.v1.FollowerStatus
-	0,  // 18: logcluster.v1.AdminService.CreateTopics:input_type -> logcluster.v1.CreateTopicsRequest
-	5,  // 19: logcluster.v1.AdminService.DeleteTopics:input_type -> logcluster.v1.DeleteTopicsRequest
-	7,  // 20: logcluster.v1.AdminService.CreatePartitions:input_type -> logcluster.v1.CreatePartitionsRequest
-	9,  // 21: logcluster.v1.AdminService.AlterTopicConfig:input_type -> logcluster.v1.AlterTopicConfigRequest
-	11, // 22: logcluster.v1.AdminService.DescribeTopicConfig:input_type -> logcluster.v1.DescribeTopicConfigRequest
-	14, // 23: logcluster.v1.AdminService.ElectLeaders:input_type -> logcluster.v1.ElectLeadersRequest
-	18, // 24: logcluster.v1.AdminService.DeleteRecords:input_type -> logcluster.v1.DeleteRecordsRequest
-	22, // 25: logcluster.v1.AdminService.DescribeReplicas:input_type -> logcluster.v1.DescribeReplicasRequest
-	26, // 26: logcluster.v1.AdminService.DrainBroker:input_type -> logcluster.v1.DrainBrokerRequest
-	28, // 27: logcluster.v1.AdminService.UnregisterBroker:input_type -> logcluster.v1.UnregisterBrokerRequest
-	3,  // 28: logcluster.v1.AdminService.CreateTopics:output_type -> logcluster.v1.CreateTopicsResponse
-	6,  // 29: logcluster.v1.AdminService.DeleteTopics:output_type -> logcluster.v1.DeleteTopicsResponse
-	8,  // 30: logcluster.v1.AdminService.CreatePartitions:output_type -> logcluster.v1.CreatePartitionsResponse
-	10, // 31: logcluster.v1.AdminService.AlterTopicConfig:output_type -> logcluster.v1.AlterTopicConfigResponse
-	12, // 32: logcluster.v1.AdminService.DescribeTopicConfig:output_type -> logcluster.v1.DescribeTopicConfigResponse
-	16, // 33: logcluster.v1.AdminService.ElectLeaders:output_type -> logcluster.v1.ElectLeadersResponse
-	20, // 34: logcluster.v1.AdminService.DeleteRecords:output_type -> logcluster.v1.DeleteRecordsResponse
-	23, // 35: logcluster.v1.AdminService.DescribeReplicas:output_type -> logcluster.v1.DescribeReplicasResponse
-	27, // 36: logcluster.v1.AdminService.DrainBroker:output_type -> logcluster.v1.DrainBrokerResponse
-	29, // 37: logcluster.v1.AdminService.UnregisterBroker:output_type -> logcluster.v1.UnregisterBrokerResponse
-	28, // [28:38] is the sub-list for method output_type
-	18, // [18:28] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	0,  // 0: logcluster.v1.ChangeVoterRequest.change:type_name -> logcluster.v1.VoterChange
+	4,  // 1: logcluster.v1.CreateTopicsRequest.topics:type_name -> logcluster.v1.NewTopic
+	40, // 2: logcluster.v1.NewTopic.config:type_name -> logcluster.v1.NewTopic.ConfigEntry
+	5,  // 3: logcluster.v1.NewTopic.assignments:type_name -> logcluster.v1.ReplicaAssignment
+	7,  // 4: logcluster.v1.CreateTopicsResponse.topics:type_name -> logcluster.v1.TopicResult
+	44, // 5: logcluster.v1.TopicResult.error:type_name -> logcluster.v1.ErrorDetail
+	41, // 6: logcluster.v1.DeleteTopicsRequest.topic_ids:type_name -> logcluster.v1.DeleteTopicsRequest.TopicIdsEntry
+	7,  // 7: logcluster.v1.DeleteTopicsResponse.topics:type_name -> logcluster.v1.TopicResult
+	5,  // 8: logcluster.v1.CreatePartitionsRequest.assignments:type_name -> logcluster.v1.ReplicaAssignment
+	7,  // 9: logcluster.v1.CreatePartitionsResponse.topic:type_name -> logcluster.v1.TopicResult
+	42, // 10: logcluster.v1.AlterTopicConfigRequest.set:type_name -> logcluster.v1.AlterTopicConfigRequest.SetEntry
+	20, // 11: logcluster.v1.DescribeTopicConfigResponse.entries:type_name -> logcluster.v1.ConfigEntry
+	43, // 12: logcluster.v1.AlterGroupConfigRequest.set:type_name -> logcluster.v1.AlterGroupConfigRequest.SetEntry
+	20, // 13: logcluster.v1.DescribeGroupConfigResponse.entries:type_name -> logcluster.v1.ConfigEntry
+	22, // 14: logcluster.v1.ElectLeadersRequest.partitions:type_name -> logcluster.v1.ElectPartition
+	24, // 15: logcluster.v1.ElectLeadersResponse.partitions:type_name -> logcluster.v1.ElectResult
+	44, // 16: logcluster.v1.ElectResult.error:type_name -> logcluster.v1.ErrorDetail
+	26, // 17: logcluster.v1.DeleteRecordsRequest.partitions:type_name -> logcluster.v1.DeleteRecordsPartition
+	28, // 18: logcluster.v1.DeleteRecordsResponse.partitions:type_name -> logcluster.v1.DeleteRecordsResult
+	44, // 19: logcluster.v1.DeleteRecordsResult.error:type_name -> logcluster.v1.ErrorDetail
+	31, // 20: logcluster.v1.DescribeReplicasResponse.replicas:type_name -> logcluster.v1.ReplicaStatus
+	32, // 21: logcluster.v1.ReplicaStatus.followers:type_name -> logcluster.v1.FollowerStatus
+	39, // 22: logcluster.v1.UpgradeClusterResponse.nodes:type_name -> logcluster.v1.NodeFeatureLevel
+	3,  // 23: logcluster.v1.AdminService.CreateTopics:input_type -> logcluster.v1.CreateTopicsRequest
+	8,  // 24: logcluster.v1.AdminService.DeleteTopics:input_type -> logcluster.v1.DeleteTopicsRequest
+	10, // 25: logcluster.v1.AdminService.CreatePartitions:input_type -> logcluster.v1.CreatePartitionsRequest
+	12, // 26: logcluster.v1.AdminService.AlterTopicConfig:input_type -> logcluster.v1.AlterTopicConfigRequest
+	14, // 27: logcluster.v1.AdminService.DescribeTopicConfig:input_type -> logcluster.v1.DescribeTopicConfigRequest
+	16, // 28: logcluster.v1.AdminService.AlterGroupConfig:input_type -> logcluster.v1.AlterGroupConfigRequest
+	18, // 29: logcluster.v1.AdminService.DescribeGroupConfig:input_type -> logcluster.v1.DescribeGroupConfigRequest
+	21, // 30: logcluster.v1.AdminService.ElectLeaders:input_type -> logcluster.v1.ElectLeadersRequest
+	25, // 31: logcluster.v1.AdminService.DeleteRecords:input_type -> logcluster.v1.DeleteRecordsRequest
+	29, // 32: logcluster.v1.AdminService.DescribeReplicas:input_type -> logcluster.v1.DescribeReplicasRequest
+	33, // 33: logcluster.v1.AdminService.DrainBroker:input_type -> logcluster.v1.DrainBrokerRequest
+	35, // 34: logcluster.v1.AdminService.UnregisterBroker:input_type -> logcluster.v1.UnregisterBrokerRequest
+	37, // 35: logcluster.v1.AdminService.UpgradeCluster:input_type -> logcluster.v1.UpgradeClusterRequest
+	1,  // 36: logcluster.v1.AdminService.ChangeVoter:input_type -> logcluster.v1.ChangeVoterRequest
+	6,  // 37: logcluster.v1.AdminService.CreateTopics:output_type -> logcluster.v1.CreateTopicsResponse
+	9,  // 38: logcluster.v1.AdminService.DeleteTopics:output_type -> logcluster.v1.DeleteTopicsResponse
+	11, // 39: logcluster.v1.AdminService.CreatePartitions:output_type -> logcluster.v1.CreatePartitionsResponse
+	13, // 40: logcluster.v1.AdminService.AlterTopicConfig:output_type -> logcluster.v1.AlterTopicConfigResponse
+	15, // 41: logcluster.v1.AdminService.DescribeTopicConfig:output_type -> logcluster.v1.DescribeTopicConfigResponse
+	17, // 42: logcluster.v1.AdminService.AlterGroupConfig:output_type -> logcluster.v1.AlterGroupConfigResponse
+	19, // 43: logcluster.v1.AdminService.DescribeGroupConfig:output_type -> logcluster.v1.DescribeGroupConfigResponse
+	23, // 44: logcluster.v1.AdminService.ElectLeaders:output_type -> logcluster.v1.ElectLeadersResponse
+	27, // 45: logcluster.v1.AdminService.DeleteRecords:output_type -> logcluster.v1.DeleteRecordsResponse
+	30, // 46: logcluster.v1.AdminService.DescribeReplicas:output_type -> logcluster.v1.DescribeReplicasResponse
+	34, // 47: logcluster.v1.AdminService.DrainBroker:output_type -> logcluster.v1.DrainBrokerResponse
+	36, // 48: logcluster.v1.AdminService.UnregisterBroker:output_type -> logcluster.v1.UnregisterBrokerResponse
+	38, // 49: logcluster.v1.AdminService.UpgradeCluster:output_type -> logcluster.v1.UpgradeClusterResponse
+	2,  // 50: logcluster.v1.AdminService.ChangeVoter:output_type -> logcluster.v1.ChangeVoterResponse
+	37, // [37:51] is the sub-list for method output_type
+	23, // [23:37] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_admin_proto_init() }
@@ -1970,19 +2622,21 @@ func file_logcluster_v1_admin_proto_init() {
 		return
 	}
 	file_logcluster_v1_errors_proto_init()
-	file_logcluster_v1_admin_proto_msgTypes[17].OneofWrappers = []any{}
+	file_logcluster_v1_admin_proto_msgTypes[23].OneofWrappers = []any{}
+	file_logcluster_v1_admin_proto_msgTypes[38].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logcluster_v1_admin_proto_rawDesc), len(file_logcluster_v1_admin_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   32,
+			NumEnums:      1,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_logcluster_v1_admin_proto_goTypes,
 		DependencyIndexes: file_logcluster_v1_admin_proto_depIdxs,
+		EnumInfos:         file_logcluster_v1_admin_proto_enumTypes,
 		MessageInfos:      file_logcluster_v1_admin_proto_msgTypes,
 	}.Build()
 	File_logcluster_v1_admin_proto = out.File

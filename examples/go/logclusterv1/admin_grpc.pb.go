@@ -24,35 +24,51 @@ const (
 	AdminService_CreatePartitions_FullMethodName    = "/logcluster.v1.AdminService/CreatePartitions"
 	AdminService_AlterTopicConfig_FullMethodName    = "/logcluster.v1.AdminService/AlterTopicConfig"
 	AdminService_DescribeTopicConfig_FullMethodName = "/logcluster.v1.AdminService/DescribeTopicConfig"
+	AdminService_AlterGroupConfig_FullMethodName    = "/logcluster.v1.AdminService/AlterGroupConfig"
+	AdminService_DescribeGroupConfig_FullMethodName = "/logcluster.v1.AdminService/DescribeGroupConfig"
 	AdminService_ElectLeaders_FullMethodName        = "/logcluster.v1.AdminService/ElectLeaders"
 	AdminService_DeleteRecords_FullMethodName       = "/logcluster.v1.AdminService/DeleteRecords"
 	AdminService_DescribeReplicas_FullMethodName    = "/logcluster.v1.AdminService/DescribeReplicas"
 	AdminService_DrainBroker_FullMethodName         = "/logcluster.v1.AdminService/DrainBroker"
 	AdminService_UnregisterBroker_FullMethodName    = "/logcluster.v1.AdminService/UnregisterBroker"
+	AdminService_UpgradeCluster_FullMethodName      = "/logcluster.v1.AdminService/UpgradeCluster"
+	AdminService_ChangeVoter_FullMethodName         = "/logcluster.v1.AdminService/ChangeVoter"
 )
 
 // AdminServiceClient is the client API for AdminService service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Changing the cluster. Any broker takes the call and passes it to the active controller.
+// Administers the cluster. Any broker accepts these calls and forwards changes to the active
+// controller.
 type AdminServiceClient interface {
 	CreateTopics(ctx context.Context, in *CreateTopicsRequest, opts ...grpc.CallOption) (*CreateTopicsResponse, error)
 	DeleteTopics(ctx context.Context, in *DeleteTopicsRequest, opts ...grpc.CallOption) (*DeleteTopicsResponse, error)
-	// More partitions for a topic; the count never shrinks.
+	// Adds partitions to a topic. The partition count cannot be reduced.
 	CreatePartitions(ctx context.Context, in *CreatePartitionsRequest, opts ...grpc.CallOption) (*CreatePartitionsResponse, error)
 	AlterTopicConfig(ctx context.Context, in *AlterTopicConfigRequest, opts ...grpc.CallOption) (*AlterTopicConfigResponse, error)
 	DescribeTopicConfig(ctx context.Context, in *DescribeTopicConfigRequest, opts ...grpc.CallOption) (*DescribeTopicConfigResponse, error)
-	// Give leadership to the first replica of the assignment, or, unclean, to any live one.
+	// Changes a group's settings, such as how its queues deliver records and handle failures.
+	AlterGroupConfig(ctx context.Context, in *AlterGroupConfigRequest, opts ...grpc.CallOption) (*AlterGroupConfigResponse, error)
+	DescribeGroupConfig(ctx context.Context, in *DescribeGroupConfigRequest, opts ...grpc.CallOption) (*DescribeGroupConfigResponse, error)
+	// Moves leadership to the preferred (first) replica. An unclean election may choose any live
+	// replica.
 	ElectLeaders(ctx context.Context, in *ElectLeadersRequest, opts ...grpc.CallOption) (*ElectLeadersResponse, error)
-	// Delete all records below an offset.
+	// Deletes all records below an offset.
 	DeleteRecords(ctx context.Context, in *DeleteRecordsRequest, opts ...grpc.CallOption) (*DeleteRecordsResponse, error)
-	// Sizes and offsets of the replicas one broker hosts; answered by the broker asked.
+	// Returns the sizes and offsets of the replicas on the broker that receives the call.
 	DescribeReplicas(ctx context.Context, in *DescribeReplicasRequest, opts ...grpc.CallOption) (*DescribeReplicasResponse, error)
-	// Move all leaderships away from a broker and keep new ones off it, or take that back.
+	// Moves all leaderships off a broker and prevents new ones, or cancels such a drain.
 	DrainBroker(ctx context.Context, in *DrainBrokerRequest, opts ...grpc.CallOption) (*DrainBrokerResponse, error)
-	// Forget a broker that is gone for good; refused while it hosts replicas or is alive.
+	// Permanently removes a broker from the cluster. Fails if the broker is alive or hosts replicas.
 	UnregisterBroker(ctx context.Context, in *UnregisterBrokerRequest, opts ...grpc.CallOption) (*UnregisterBrokerResponse, error)
+	// Raises the cluster's feature level to the highest that all nodes support. This cannot be
+	// undone. Fails if a node is offline or does not support a higher level.
+	UpgradeCluster(ctx context.Context, in *UpgradeClusterRequest, opts ...grpc.CallOption) (*UpgradeClusterResponse, error)
+	// Adds, removes or replaces one voter of the metadata quorum. The call may return before the
+	// change is complete. Repeat the request to check progress; this also resumes the change after a
+	// controller failover.
+	ChangeVoter(ctx context.Context, in *ChangeVoterRequest, opts ...grpc.CallOption) (*ChangeVoterResponse, error)
 }
 
 type adminServiceClient struct {
@@ -113,6 +129,26 @@ func (c *adminServiceClient) DescribeTopicConfig(ctx context.Context, in *Descri
 	return out, nil
 }
 
+func (c *adminServiceClient) AlterGroupConfig(ctx context.Context, in *AlterGroupConfigRequest, opts ...grpc.CallOption) (*AlterGroupConfigResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AlterGroupConfigResponse)
+	err := c.cc.Invoke(ctx, AdminService_AlterGroupConfig_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) DescribeGroupConfig(ctx context.Context, in *DescribeGroupConfigRequest, opts ...grpc.CallOption) (*DescribeGroupConfigResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DescribeGroupConfigResponse)
+	err := c.cc.Invoke(ctx, AdminService_DescribeGroupConfig_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminServiceClient) ElectLeaders(ctx context.Context, in *ElectLeadersRequest, opts ...grpc.CallOption) (*ElectLeadersResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ElectLeadersResponse)
@@ -163,28 +199,60 @@ func (c *adminServiceClient) UnregisterBroker(ctx context.Context, in *Unregiste
 	return out, nil
 }
 
+func (c *adminServiceClient) UpgradeCluster(ctx context.Context, in *UpgradeClusterRequest, opts ...grpc.CallOption) (*UpgradeClusterResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UpgradeClusterResponse)
+	err := c.cc.Invoke(ctx, AdminService_UpgradeCluster_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) ChangeVoter(ctx context.Context, in *ChangeVoterRequest, opts ...grpc.CallOption) (*ChangeVoterResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ChangeVoterResponse)
+	err := c.cc.Invoke(ctx, AdminService_ChangeVoter_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AdminServiceServer is the server API for AdminService service.
 // All implementations must embed UnimplementedAdminServiceServer
 // for forward compatibility.
 //
-// Changing the cluster. Any broker takes the call and passes it to the active controller.
+// Administers the cluster. Any broker accepts these calls and forwards changes to the active
+// controller.
 type AdminServiceServer interface {
 	CreateTopics(context.Context, *CreateTopicsRequest) (*CreateTopicsResponse, error)
 	DeleteTopics(context.Context, *DeleteTopicsRequest) (*DeleteTopicsResponse, error)
-	// More partitions for a topic; the count never shrinks.
+	// Adds partitions to a topic. The partition count cannot be reduced.
 	CreatePartitions(context.Context, *CreatePartitionsRequest) (*CreatePartitionsResponse, error)
 	AlterTopicConfig(context.Context, *AlterTopicConfigRequest) (*AlterTopicConfigResponse, error)
 	DescribeTopicConfig(context.Context, *DescribeTopicConfigRequest) (*DescribeTopicConfigResponse, error)
-	// Give leadership to the first replica of the assignment, or, unclean, to any live one.
+	// Changes a group's settings, such as how its queues deliver records and handle failures.
+	AlterGroupConfig(context.Context, *AlterGroupConfigRequest) (*AlterGroupConfigResponse, error)
+	DescribeGroupConfig(context.Context, *DescribeGroupConfigRequest) (*DescribeGroupConfigResponse, error)
+	// Moves leadership to the preferred (first) replica. An unclean election may choose any live
+	// replica.
 	ElectLeaders(context.Context, *ElectLeadersRequest) (*ElectLeadersResponse, error)
-	// Delete all records below an offset.
+	// Deletes all records below an offset.
 	DeleteRecords(context.Context, *DeleteRecordsRequest) (*DeleteRecordsResponse, error)
-	// Sizes and offsets of the replicas one broker hosts; answered by the broker asked.
+	// Returns the sizes and offsets of the replicas on the broker that receives the call.
 	DescribeReplicas(context.Context, *DescribeReplicasRequest) (*DescribeReplicasResponse, error)
-	// Move all leaderships away from a broker and keep new ones off it, or take that back.
+	// Moves all leaderships off a broker and prevents new ones, or cancels such a drain.
 	DrainBroker(context.Context, *DrainBrokerRequest) (*DrainBrokerResponse, error)
-	// Forget a broker that is gone for good; refused while it hosts replicas or is alive.
+	// Permanently removes a broker from the cluster. Fails if the broker is alive or hosts replicas.
 	UnregisterBroker(context.Context, *UnregisterBrokerRequest) (*UnregisterBrokerResponse, error)
+	// Raises the cluster's feature level to the highest that all nodes support. This cannot be
+	// undone. Fails if a node is offline or does not support a higher level.
+	UpgradeCluster(context.Context, *UpgradeClusterRequest) (*UpgradeClusterResponse, error)
+	// Adds, removes or replaces one voter of the metadata quorum. The call may return before the
+	// change is complete. Repeat the request to check progress; this also resumes the change after a
+	// controller failover.
+	ChangeVoter(context.Context, *ChangeVoterRequest) (*ChangeVoterResponse, error)
 	mustEmbedUnimplementedAdminServiceServer()
 }
 
@@ -210,6 +278,12 @@ func (UnimplementedAdminServiceServer) AlterTopicConfig(context.Context, *AlterT
 func (UnimplementedAdminServiceServer) DescribeTopicConfig(context.Context, *DescribeTopicConfigRequest) (*DescribeTopicConfigResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DescribeTopicConfig not implemented")
 }
+func (UnimplementedAdminServiceServer) AlterGroupConfig(context.Context, *AlterGroupConfigRequest) (*AlterGroupConfigResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AlterGroupConfig not implemented")
+}
+func (UnimplementedAdminServiceServer) DescribeGroupConfig(context.Context, *DescribeGroupConfigRequest) (*DescribeGroupConfigResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DescribeGroupConfig not implemented")
+}
 func (UnimplementedAdminServiceServer) ElectLeaders(context.Context, *ElectLeadersRequest) (*ElectLeadersResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ElectLeaders not implemented")
 }
@@ -224,6 +298,12 @@ func (UnimplementedAdminServiceServer) DrainBroker(context.Context, *DrainBroker
 }
 func (UnimplementedAdminServiceServer) UnregisterBroker(context.Context, *UnregisterBrokerRequest) (*UnregisterBrokerResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UnregisterBroker not implemented")
+}
+func (UnimplementedAdminServiceServer) UpgradeCluster(context.Context, *UpgradeClusterRequest) (*UpgradeClusterResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method UpgradeCluster not implemented")
+}
+func (UnimplementedAdminServiceServer) ChangeVoter(context.Context, *ChangeVoterRequest) (*ChangeVoterResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ChangeVoter not implemented")
 }
 func (UnimplementedAdminServiceServer) mustEmbedUnimplementedAdminServiceServer() {}
 func (UnimplementedAdminServiceServer) testEmbeddedByValue()                      {}
@@ -336,6 +416,42 @@ func _AdminService_DescribeTopicConfig_Handler(srv interface{}, ctx context.Cont
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AdminService_AlterGroupConfig_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AlterGroupConfigRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).AlterGroupConfig(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_AlterGroupConfig_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).AlterGroupConfig(ctx, req.(*AlterGroupConfigRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_DescribeGroupConfig_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DescribeGroupConfigRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).DescribeGroupConfig(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_DescribeGroupConfig_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).DescribeGroupConfig(ctx, req.(*DescribeGroupConfigRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AdminService_ElectLeaders_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ElectLeadersRequest)
 	if err := dec(in); err != nil {
@@ -426,6 +542,42 @@ func _AdminService_UnregisterBroker_Handler(srv interface{}, ctx context.Context
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AdminService_UpgradeCluster_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UpgradeClusterRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).UpgradeCluster(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_UpgradeCluster_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).UpgradeCluster(ctx, req.(*UpgradeClusterRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_ChangeVoter_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ChangeVoterRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).ChangeVoter(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_ChangeVoter_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).ChangeVoter(ctx, req.(*ChangeVoterRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // AdminService_ServiceDesc is the grpc.ServiceDesc for AdminService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -454,6 +606,14 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _AdminService_DescribeTopicConfig_Handler,
 		},
 		{
+			MethodName: "AlterGroupConfig",
+			Handler:    _AdminService_AlterGroupConfig_Handler,
+		},
+		{
+			MethodName: "DescribeGroupConfig",
+			Handler:    _AdminService_DescribeGroupConfig_Handler,
+		},
+		{
 			MethodName: "ElectLeaders",
 			Handler:    _AdminService_ElectLeaders_Handler,
 		},
@@ -472,6 +632,14 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "UnregisterBroker",
 			Handler:    _AdminService_UnregisterBroker_Handler,
+		},
+		{
+			MethodName: "UpgradeCluster",
+			Handler:    _AdminService_UpgradeCluster_Handler,
+		},
+		{
+			MethodName: "ChangeVoter",
+			Handler:    _AdminService_ChangeVoter_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -26,11 +26,11 @@ type Acks int32
 const (
 	// The same as ACKS_ALL.
 	Acks_ACKS_UNSPECIFIED Acks = 0
-	// Answer before anything is known; for data that may be lost.
+	// The broker responds without waiting for the result. Records may be lost.
 	Acks_ACKS_NONE Acks = 1
-	// Answer when the leader has appended.
+	// The broker responds when the leader has appended the records.
 	Acks_ACKS_LEADER Acks = 2
-	// Answer when every in-sync replica has it (on disk, with flush.mode=sync).
+	// The broker responds when all in-sync replicas have the records (on disk, with flush.mode=sync).
 	Acks_ACKS_ALL Acks = 3
 )
 
@@ -80,10 +80,10 @@ func (Acks) EnumDescriptor() ([]byte, []int) {
 type Isolation int32
 
 const (
-	// The same as ISOLATION_READ_UNCOMMITTED: up to the high watermark.
+	// The same as ISOLATION_READ_UNCOMMITTED, which reads up to the high watermark.
 	Isolation_ISOLATION_UNSPECIFIED      Isolation = 0
 	Isolation_ISOLATION_READ_UNCOMMITTED Isolation = 1
-	// Up to the last stable offset, with the aborted transactions named.
+	// Reads up to the last stable offset. The response lists the aborted transactions.
 	Isolation_ISOLATION_READ_COMMITTED Isolation = 2
 )
 
@@ -134,7 +134,7 @@ const (
 	// The same as FETCH_FORMAT_BATCHES.
 	FetchFormat_FETCH_FORMAT_UNSPECIFIED FetchFormat = 0
 	FetchFormat_FETCH_FORMAT_BATCHES     FetchFormat = 1
-	// The broker unpacks the batches into typed records.
+	// The broker decodes the batches into Record messages.
 	FetchFormat_FETCH_FORMAT_RECORDS FetchFormat = 2
 )
 
@@ -183,11 +183,11 @@ type OffsetPosition int32
 
 const (
 	OffsetPosition_OFFSET_POSITION_UNSPECIFIED OffsetPosition = 0
-	// First offset that can be read.
+	// The first readable offset.
 	OffsetPosition_OFFSET_POSITION_EARLIEST OffsetPosition = 1
-	// The high watermark: the next offset to be read.
+	// The high watermark: the offset after the last committed record.
 	OffsetPosition_OFFSET_POSITION_LATEST OffsetPosition = 2
-	// Offset of the record with the largest timestamp.
+	// The offset of the record with the highest timestamp.
 	OffsetPosition_OFFSET_POSITION_MAX_TIMESTAMP OffsetPosition = 3
 )
 
@@ -237,9 +237,14 @@ func (OffsetPosition) EnumDescriptor() ([]byte, []int) {
 type ProduceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Acks  Acks                   `protobuf:"varint,1,opt,name=acks,proto3,enum=logcluster.v1.Acks" json:"acks,omitempty"`
-	// How long the broker may wait for the replicas. 0: the default of 30 s.
-	TimeoutMs     int32               `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
-	Partitions    []*PartitionProduce `protobuf:"bytes,3,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	// How long the broker may wait for the replicas. 0 selects the default of 30 s.
+	TimeoutMs  int32               `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	Partitions []*PartitionProduce `protobuf:"bytes,3,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	// Required for transactional batches. The broker adds the partitions to this ID's transaction.
+	TransactionalId string `protobuf:"bytes,4,opt,name=transactional_id,json=transactionalId,proto3" json:"transactional_id,omitempty"`
+	// Set this if the client pauses for the `throttle_ms` of each response. Otherwise, the broker
+	// delays the response by that time when the client exceeds its quota.
+	SlowsDown     bool `protobuf:"varint,5,opt,name=slows_down,json=slowsDown,proto3" json:"slows_down,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -295,17 +300,34 @@ func (x *ProduceRequest) GetPartitions() []*PartitionProduce {
 	return nil
 }
 
+func (x *ProduceRequest) GetTransactionalId() string {
+	if x != nil {
+		return x.TransactionalId
+	}
+	return ""
+}
+
+func (x *ProduceRequest) GetSlowsDown() bool {
+	if x != nil {
+		return x.SlowsDown
+	}
+	return false
+}
+
 type PartitionProduce struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Topic     string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
 	Partition int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
-	// The epoch the sender believes in; absent: not checked.
+	// The leader epoch that the client expects. Not checked if absent.
 	LeaderEpoch *int32 `protobuf:"varint,3,opt,name=leader_epoch,json=leaderEpoch,proto3,oneof" json:"leader_epoch,omitempty"`
 	// Types that are valid to be assigned to Payload:
 	//
 	//	*PartitionProduce_Batch
 	//	*PartitionProduce_Records
-	Payload       isPartitionProduce_Payload `protobuf_oneof:"payload"`
+	Payload isPartitionProduce_Payload `protobuf_oneof:"payload"`
+	// The topic ID that the client expects. If the topic was recreated with a different ID, the
+	// partition fails with UnknownTopicId. Not checked if absent or empty.
+	TopicId       []byte `protobuf:"bytes,6,opt,name=topic_id,json=topicId,proto3,oneof" json:"topic_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -386,17 +408,25 @@ func (x *PartitionProduce) GetRecords() *RecordList {
 	return nil
 }
 
+func (x *PartitionProduce) GetTopicId() []byte {
+	if x != nil {
+		return x.TopicId
+	}
+	return nil
+}
+
 type isPartitionProduce_Payload interface {
 	isPartitionProduce_Payload()
 }
 
 type PartitionProduce_Batch struct {
-	// One Kafka v2 record batch, with its CRC.
+	// One Kafka v2 record batch, including its CRC. The limits are 1,000,000 records, 1,000 headers
+	// per record, and 64 MiB uncompressed.
 	Batch []byte `protobuf:"bytes,4,opt,name=batch,proto3,oneof"`
 }
 
 type PartitionProduce_Records struct {
-	// Or records, which the broker packs into a batch.
+	// Individual records, which the broker encodes as a batch.
 	Records *RecordList `protobuf:"bytes,5,opt,name=records,proto3,oneof"`
 }
 
@@ -406,9 +436,10 @@ func (*PartitionProduce_Records) isPartitionProduce_Payload() {}
 
 type ProduceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of the request.
-	Partitions    []*PartitionAck `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
-	ThrottleMs    int32           `protobuf:"varint,2,opt,name=throttle_ms,json=throttleMs,proto3" json:"throttle_ms,omitempty"`
+	// In request order.
+	Partitions []*PartitionAck `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	// If nonzero, the client has exceeded its quota and must not produce for this long.
+	ThrottleMs    int32 `protobuf:"varint,2,opt,name=throttle_ms,json=throttleMs,proto3" json:"throttle_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -461,13 +492,13 @@ type PartitionAck struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Topic     string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
 	Partition int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
-	// Offset of the first record of the batch; of the original one for a duplicate.
+	// The offset of the batch's first record. For a duplicate, the offset of the original batch.
 	BaseOffset int64 `protobuf:"varint,3,opt,name=base_offset,json=baseOffset,proto3" json:"base_offset,omitempty"`
-	// Broker's clock, when the topic stamps at append; otherwise -1.
+	// The broker's time if the topic uses log append timestamps, otherwise -1.
 	LogAppendTimeMs int64        `protobuf:"varint,4,opt,name=log_append_time_ms,json=logAppendTimeMs,proto3" json:"log_append_time_ms,omitempty"`
 	LogStartOffset  int64        `protobuf:"varint,5,opt,name=log_start_offset,json=logStartOffset,proto3" json:"log_start_offset,omitempty"`
 	Error           *ErrorDetail `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
-	// With a NotLeaderOrFollower or epoch error: who leads now, as far as known.
+	// The current leader, if known. Set with NotLeaderOrFollower and leader epoch errors.
 	Leader        *LeaderHint `protobuf:"bytes,7,opt,name=leader,proto3" json:"leader,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -608,7 +639,10 @@ type FetchRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	MaxWaitMs int32                  `protobuf:"varint,1,opt,name=max_wait_ms,json=maxWaitMs,proto3" json:"max_wait_ms,omitempty"`
 	MinBytes  int32                  `protobuf:"varint,2,opt,name=min_bytes,json=minBytes,proto3" json:"min_bytes,omitempty"`
-	// Over all partitions. 0: the broker's default.
+	// The size limit of the whole response. Record messages count at their uncompressed size. 0
+	// selects slightly less than 4 MiB. Set a higher value only if the client accepts larger
+	// messages. Data that cannot fit into any response causes a MessageTooLarge error that states its
+	// size.
 	MaxBytes      int32             `protobuf:"varint,3,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	Isolation     Isolation         `protobuf:"varint,4,opt,name=isolation,proto3,enum=logcluster.v1.Isolation" json:"isolation,omitempty"`
 	Format        FetchFormat       `protobuf:"varint,5,opt,name=format,proto3,enum=logcluster.v1.FetchFormat" json:"format,omitempty"`
@@ -703,10 +737,13 @@ type FetchPartition struct {
 	Partition   int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
 	FetchOffset int64                  `protobuf:"varint,3,opt,name=fetch_offset,json=fetchOffset,proto3" json:"fetch_offset,omitempty"`
 	LeaderEpoch *int32                 `protobuf:"varint,4,opt,name=leader_epoch,json=leaderEpoch,proto3,oneof" json:"leader_epoch,omitempty"`
-	// Epoch of the last record read, to notice that the log was truncated below it.
+	// The leader epoch of the last record read. The leader uses it to detect truncation.
 	LastFetchedEpoch *int32 `protobuf:"varint,5,opt,name=last_fetched_epoch,json=lastFetchedEpoch,proto3,oneof" json:"last_fetched_epoch,omitempty"`
-	// 0: the broker's default. The first batch is returned even when it is larger.
-	MaxBytes      int32 `protobuf:"varint,6,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	// 0 selects 1 MiB. The first batch or Record is returned even if it exceeds this limit, provided
+	// that it fits into the response.
+	MaxBytes int32 `protobuf:"varint,6,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	// As in PartitionProduce.
+	TopicId       []byte `protobuf:"bytes,7,opt,name=topic_id,json=topicId,proto3,oneof" json:"topic_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -783,11 +820,21 @@ func (x *FetchPartition) GetMaxBytes() int32 {
 	return 0
 }
 
+func (x *FetchPartition) GetTopicId() []byte {
+	if x != nil {
+		return x.TopicId
+	}
+	return nil
+}
+
 type FetchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of the request, only partitions with something to tell.
-	Partitions    []*PartitionFetch `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
-	ThrottleMs    int32             `protobuf:"varint,2,opt,name=throttle_ms,json=throttleMs,proto3" json:"throttle_ms,omitempty"`
+	// The partitions that have something to report, in request order. When the response is full, the
+	// remaining partitions are omitted; list them first in the next request.
+	Partitions []*PartitionFetch `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	// If nonzero, the client has exceeded its quota and must not fetch for this long. An earlier
+	// fetch is delayed and returns no records.
+	ThrottleMs    int32 `protobuf:"varint,2,opt,name=throttle_ms,json=throttleMs,proto3" json:"throttle_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -843,16 +890,17 @@ type PartitionFetch struct {
 	HighWatermark    int64                  `protobuf:"varint,3,opt,name=high_watermark,json=highWatermark,proto3" json:"high_watermark,omitempty"`
 	LastStableOffset int64                  `protobuf:"varint,4,opt,name=last_stable_offset,json=lastStableOffset,proto3" json:"last_stable_offset,omitempty"`
 	LogStartOffset   int64                  `protobuf:"varint,5,opt,name=log_start_offset,json=logStartOffset,proto3" json:"log_start_offset,omitempty"`
-	// Whole record batches; the first may begin before fetch_offset.
+	// Complete record batches. The first may start before `fetch_offset`.
 	Batches             []byte                `protobuf:"bytes,6,opt,name=batches,proto3" json:"batches,omitempty"`
 	Records             []*Record             `protobuf:"bytes,7,rep,name=records,proto3" json:"records,omitempty"`
 	AbortedTransactions []*AbortedTransaction `protobuf:"bytes,8,rep,name=aborted_transactions,json=abortedTransactions,proto3" json:"aborted_transactions,omitempty"`
 	Error               *ErrorDetail          `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`
 	Leader              *LeaderHint           `protobuf:"bytes,10,opt,name=leader,proto3" json:"leader,omitempty"`
-	// Set when the reader's history differs from the leader's from here on.
+	// Set if the consumer's history diverges from the leader's log, starting at this point.
 	DivergingEpoch       *EpochEndOffset `protobuf:"bytes,11,opt,name=diverging_epoch,json=divergingEpoch,proto3" json:"diverging_epoch,omitempty"`
 	PreferredReadReplica int32           `protobuf:"varint,12,opt,name=preferred_read_replica,json=preferredReadReplica,proto3" json:"preferred_read_replica,omitempty"`
-	// Where to go on reading; may lie beyond the last record returned when control records were skipped.
+	// The `fetch_offset` for the next request. It may be inside a batch, or beyond the last returned
+	// record if control records were skipped.
 	NextOffset    int64 `protobuf:"varint,13,opt,name=next_offset,json=nextOffset,proto3" json:"next_offset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1144,7 +1192,9 @@ type ListOffsetsPartition struct {
 	//
 	//	*ListOffsetsPartition_Position
 	//	*ListOffsetsPartition_TimestampMs
-	Query         isListOffsetsPartition_Query `protobuf_oneof:"query"`
+	Query isListOffsetsPartition_Query `protobuf_oneof:"query"`
+	// As in PartitionProduce.
+	TopicId       []byte `protobuf:"bytes,6,opt,name=topic_id,json=topicId,proto3,oneof" json:"topic_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1225,6 +1275,13 @@ func (x *ListOffsetsPartition) GetTimestampMs() int64 {
 	return 0
 }
 
+func (x *ListOffsetsPartition) GetTopicId() []byte {
+	if x != nil {
+		return x.TopicId
+	}
+	return nil
+}
+
 type isListOffsetsPartition_Query interface {
 	isListOffsetsPartition_Query()
 }
@@ -1234,7 +1291,7 @@ type ListOffsetsPartition_Position struct {
 }
 
 type ListOffsetsPartition_TimestampMs struct {
-	// The first record whose timestamp is at or after this time.
+	// Selects the first record whose timestamp is at or after this time.
 	TimestampMs int64 `protobuf:"varint,5,opt,name=timestamp_ms,json=timestampMs,proto3,oneof"`
 }
 
@@ -1290,7 +1347,7 @@ type PartitionOffset struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Topic     string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
 	Partition int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
-	// Absent when no record matches.
+	// Absent if no record matches.
 	Offset        *int64       `protobuf:"varint,3,opt,name=offset,proto3,oneof" json:"offset,omitempty"`
 	TimestampMs   *int64       `protobuf:"varint,4,opt,name=timestamp_ms,json=timestampMs,proto3,oneof" json:"timestamp_ms,omitempty"`
 	LeaderEpoch   *int32       `protobuf:"varint,5,opt,name=leader_epoch,json=leaderEpoch,proto3,oneof" json:"leader_epoch,omitempty"`
@@ -1429,8 +1486,10 @@ type EpochEndOffsetQuery struct {
 	Partition          int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
 	CurrentLeaderEpoch *int32                 `protobuf:"varint,3,opt,name=current_leader_epoch,json=currentLeaderEpoch,proto3,oneof" json:"current_leader_epoch,omitempty"`
 	LeaderEpoch        int32                  `protobuf:"varint,4,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// As in PartitionProduce.
+	TopicId       []byte `protobuf:"bytes,5,opt,name=topic_id,json=topicId,proto3,oneof" json:"topic_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EpochEndOffsetQuery) Reset() {
@@ -1489,6 +1548,13 @@ func (x *EpochEndOffsetQuery) GetLeaderEpoch() int32 {
 		return x.LeaderEpoch
 	}
 	return 0
+}
+
+func (x *EpochEndOffsetQuery) GetTopicId() []byte {
+	if x != nil {
+		return x.TopicId
+	}
+	return nil
 }
 
 type GetEpochEndOffsetsResponse struct {
@@ -1605,7 +1671,7 @@ func (x *PartitionEpochEndOffset) GetError() *ErrorDetail {
 
 type InitProducerIdRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty for a producer that is only idempotent.
+	// Empty for an idempotent producer that does not use transactions.
 	TransactionalId      string `protobuf:"bytes,1,opt,name=transactional_id,json=transactionalId,proto3" json:"transactional_id,omitempty"`
 	TransactionTimeoutMs int32  `protobuf:"varint,2,opt,name=transaction_timeout_ms,json=transactionTimeoutMs,proto3" json:"transaction_timeout_ms,omitempty"`
 	unknownFields        protoimpl.UnknownFields
@@ -1712,22 +1778,27 @@ var File_logcluster_v1_data_proto protoreflect.FileDescriptor
 
 const file_logcluster_v1_data_proto_rawDesc = "" +
 	"\n" +
-	"\x18logcluster/v1/data.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/errors.proto\x1a\x1alogcluster/v1/record.proto\"\x99\x01\n" +
+	"\x18logcluster/v1/data.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/errors.proto\x1a\x1alogcluster/v1/record.proto\"\xe3\x01\n" +
 	"\x0eProduceRequest\x12'\n" +
 	"\x04acks\x18\x01 \x01(\x0e2\x13.logcluster.v1.AcksR\x04acks\x12\x1d\n" +
 	"\n" +
 	"timeout_ms\x18\x02 \x01(\x05R\ttimeoutMs\x12?\n" +
 	"\n" +
 	"partitions\x18\x03 \x03(\v2\x1f.logcluster.v1.PartitionProduceR\n" +
-	"partitions\"\xd9\x01\n" +
+	"partitions\x12)\n" +
+	"\x10transactional_id\x18\x04 \x01(\tR\x0ftransactionalId\x12\x1d\n" +
+	"\n" +
+	"slows_down\x18\x05 \x01(\bR\tslowsDown\"\x86\x02\n" +
 	"\x10PartitionProduce\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12&\n" +
 	"\fleader_epoch\x18\x03 \x01(\x05H\x01R\vleaderEpoch\x88\x01\x01\x12\x16\n" +
 	"\x05batch\x18\x04 \x01(\fH\x00R\x05batch\x125\n" +
-	"\arecords\x18\x05 \x01(\v2\x19.logcluster.v1.RecordListH\x00R\arecordsB\t\n" +
+	"\arecords\x18\x05 \x01(\v2\x19.logcluster.v1.RecordListH\x00R\arecords\x12\x1e\n" +
+	"\btopic_id\x18\x06 \x01(\fH\x02R\atopicId\x88\x01\x01B\t\n" +
 	"\apayloadB\x0f\n" +
-	"\r_leader_epoch\"o\n" +
+	"\r_leader_epochB\v\n" +
+	"\t_topic_id\"o\n" +
 	"\x0fProduceResponse\x12;\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2\x1b.logcluster.v1.PartitionAckR\n" +
@@ -1756,16 +1827,18 @@ const file_logcluster_v1_data_proto_rawDesc = "" +
 	"\arack_id\x18\x06 \x01(\tR\x06rackId\x12=\n" +
 	"\n" +
 	"partitions\x18\a \x03(\v2\x1d.logcluster.v1.FetchPartitionR\n" +
-	"partitions\"\x87\x02\n" +
+	"partitions\"\xb4\x02\n" +
 	"\x0eFetchPartition\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12!\n" +
 	"\ffetch_offset\x18\x03 \x01(\x03R\vfetchOffset\x12&\n" +
 	"\fleader_epoch\x18\x04 \x01(\x05H\x00R\vleaderEpoch\x88\x01\x01\x121\n" +
 	"\x12last_fetched_epoch\x18\x05 \x01(\x05H\x01R\x10lastFetchedEpoch\x88\x01\x01\x12\x1b\n" +
-	"\tmax_bytes\x18\x06 \x01(\x05R\bmaxBytesB\x0f\n" +
+	"\tmax_bytes\x18\x06 \x01(\x05R\bmaxBytes\x12\x1e\n" +
+	"\btopic_id\x18\a \x01(\fH\x02R\atopicId\x88\x01\x01B\x0f\n" +
 	"\r_leader_epochB\x15\n" +
-	"\x13_last_fetched_epoch\"o\n" +
+	"\x13_last_fetched_epochB\v\n" +
+	"\t_topic_id\"o\n" +
 	"\rFetchResponse\x12=\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2\x1d.logcluster.v1.PartitionFetchR\n" +
@@ -1800,15 +1873,17 @@ const file_logcluster_v1_data_proto_rawDesc = "" +
 	"\tisolation\x18\x01 \x01(\x0e2\x18.logcluster.v1.IsolationR\tisolation\x12C\n" +
 	"\n" +
 	"partitions\x18\x02 \x03(\v2#.logcluster.v1.ListOffsetsPartitionR\n" +
-	"partitions\"\xee\x01\n" +
+	"partitions\"\x9b\x02\n" +
 	"\x14ListOffsetsPartition\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12&\n" +
 	"\fleader_epoch\x18\x03 \x01(\x05H\x01R\vleaderEpoch\x88\x01\x01\x12;\n" +
 	"\bposition\x18\x04 \x01(\x0e2\x1d.logcluster.v1.OffsetPositionH\x00R\bposition\x12#\n" +
-	"\ftimestamp_ms\x18\x05 \x01(\x03H\x00R\vtimestampMsB\a\n" +
+	"\ftimestamp_ms\x18\x05 \x01(\x03H\x00R\vtimestampMs\x12\x1e\n" +
+	"\btopic_id\x18\x06 \x01(\fH\x02R\atopicId\x88\x01\x01B\a\n" +
 	"\x05queryB\x0f\n" +
-	"\r_leader_epoch\"U\n" +
+	"\r_leader_epochB\v\n" +
+	"\t_topic_id\"U\n" +
 	"\x13ListOffsetsResponse\x12>\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2\x1e.logcluster.v1.PartitionOffsetR\n" +
@@ -1827,13 +1902,15 @@ const file_logcluster_v1_data_proto_rawDesc = "" +
 	"\x19GetEpochEndOffsetsRequest\x12B\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2\".logcluster.v1.EpochEndOffsetQueryR\n" +
-	"partitions\"\xbc\x01\n" +
+	"partitions\"\xe9\x01\n" +
 	"\x13EpochEndOffsetQuery\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x125\n" +
 	"\x14current_leader_epoch\x18\x03 \x01(\x05H\x00R\x12currentLeaderEpoch\x88\x01\x01\x12!\n" +
-	"\fleader_epoch\x18\x04 \x01(\x05R\vleaderEpochB\x17\n" +
-	"\x15_current_leader_epoch\"d\n" +
+	"\fleader_epoch\x18\x04 \x01(\x05R\vleaderEpoch\x12\x1e\n" +
+	"\btopic_id\x18\x05 \x01(\fH\x01R\atopicId\x88\x01\x01B\x17\n" +
+	"\x15_current_leader_epochB\v\n" +
+	"\t_topic_id\"d\n" +
 	"\x1aGetEpochEndOffsetsResponse\x12F\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2&.logcluster.v1.PartitionEpochEndOffsetR\n" +

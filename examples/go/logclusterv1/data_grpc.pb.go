@@ -30,17 +30,19 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Writing and reading records. Ask the broker that leads the partition (MetadataService tells which).
+// Writes and reads records. Send each request to the partition's leader, which MetadataService
+// reports.
 type DataServiceClient interface {
-	// Append record batches to partitions led by this broker.
+	// Appends record batches to partitions that this broker leads.
 	Produce(ctx context.Context, in *ProduceRequest, opts ...grpc.CallOption) (*ProduceResponse, error)
-	// Read committed records; waits up to max_wait_ms until min_bytes are there.
+	// Reads committed records, waiting up to `max_wait_ms` for `min_bytes` to be available. The
+	// response stays below gRPC's default limit of 4 MiB unless `max_bytes` is larger.
 	Fetch(ctx context.Context, in *FetchRequest, opts ...grpc.CallOption) (*FetchResponse, error)
-	// Offsets of the beginning, the end, or a point in time.
+	// Returns the earliest offset, the latest offset, or the offset for a timestamp.
 	ListOffsets(ctx context.Context, in *ListOffsetsRequest, opts ...grpc.CallOption) (*ListOffsetsResponse, error)
-	// Where a leader epoch ends on the leader; used to notice truncation (KIP-320).
+	// Returns the end offset of a leader epoch, so that a consumer can detect truncation (KIP-320).
 	GetEpochEndOffsets(ctx context.Context, in *GetEpochEndOffsetsRequest, opts ...grpc.CallOption) (*GetEpochEndOffsetsResponse, error)
-	// A new producer id, for idempotent writes. Any broker answers.
+	// Allocates a producer ID for idempotent writes. Any broker can handle this call.
 	InitProducerId(ctx context.Context, in *InitProducerIdRequest, opts ...grpc.CallOption) (*InitProducerIdResponse, error)
 }
 
@@ -106,17 +108,19 @@ func (c *dataServiceClient) InitProducerId(ctx context.Context, in *InitProducer
 // All implementations must embed UnimplementedDataServiceServer
 // for forward compatibility.
 //
-// Writing and reading records. Ask the broker that leads the partition (MetadataService tells which).
+// Writes and reads records. Send each request to the partition's leader, which MetadataService
+// reports.
 type DataServiceServer interface {
-	// Append record batches to partitions led by this broker.
+	// Appends record batches to partitions that this broker leads.
 	Produce(context.Context, *ProduceRequest) (*ProduceResponse, error)
-	// Read committed records; waits up to max_wait_ms until min_bytes are there.
+	// Reads committed records, waiting up to `max_wait_ms` for `min_bytes` to be available. The
+	// response stays below gRPC's default limit of 4 MiB unless `max_bytes` is larger.
 	Fetch(context.Context, *FetchRequest) (*FetchResponse, error)
-	// Offsets of the beginning, the end, or a point in time.
+	// Returns the earliest offset, the latest offset, or the offset for a timestamp.
 	ListOffsets(context.Context, *ListOffsetsRequest) (*ListOffsetsResponse, error)
-	// Where a leader epoch ends on the leader; used to notice truncation (KIP-320).
+	// Returns the end offset of a leader epoch, so that a consumer can detect truncation (KIP-320).
 	GetEpochEndOffsets(context.Context, *GetEpochEndOffsetsRequest) (*GetEpochEndOffsetsResponse, error)
-	// A new producer id, for idempotent writes. Any broker answers.
+	// Allocates a producer ID for idempotent writes. Any broker can handle this call.
 	InitProducerId(context.Context, *InitProducerIdRequest) (*InitProducerIdResponse, error)
 	mustEmbedUnimplementedDataServiceServer()
 }

@@ -21,23 +21,23 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// What went wrong with one partition or one item of a request that speaks of several.
-// An error of the whole call travels as the call's status, with the same facts in
-// google.rpc.ErrorInfo (domain "logcluster").
+// The error of one partition or item in a request that covers several. An error that affects the
+// whole call is returned as the gRPC status, with the same details in google.rpc.ErrorInfo (domain
+// "logcluster").
 type ErrorDetail struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Kafka's number where Kafka has one; logcluster's own start at 1001.
+	// Kafka's error code if there is one. Codes specific to logcluster start at 1001.
 	Code int32 `protobuf:"varint,1,opt,name=code,proto3" json:"code,omitempty"`
-	// Stable name, for example "NotLeaderOrFollower".
+	// The stable name of the error, for example "NotLeaderOrFollower".
 	Name    string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
-	// The same request may succeed later.
+	// True if the same request may succeed later.
 	Retriable bool `protobuf:"varint,4,opt,name=retriable,proto3" json:"retriable,omitempty"`
-	// Certainly not applied. When false, the outcome is unknown.
+	// True if the request was certainly not applied. If false, the outcome is unknown.
 	Definite bool `protobuf:"varint,5,opt,name=definite,proto3" json:"definite,omitempty"`
-	// Look up the leader again before the next try.
+	// True if the client must look up the leader again before it retries.
 	RefreshMetadata bool `protobuf:"varint,6,opt,name=refresh_metadata,json=refreshMetadata,proto3" json:"refresh_metadata,omitempty"`
-	// What to do next, for people.
+	// Human-readable advice on what to do next.
 	Hint          string            `protobuf:"bytes,7,opt,name=hint,proto3" json:"hint,omitempty"`
 	Facts         map[string]string `protobuf:"bytes,8,rep,name=facts,proto3" json:"facts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields

@@ -25,7 +25,7 @@ type BrokerState int32
 
 const (
 	BrokerState_BROKER_STATE_UNSPECIFIED BrokerState = 0
-	// Registered but not (any more) trusted with partitions.
+	// The broker is registered, but may not lead partitions or be in sync.
 	BrokerState_BROKER_STATE_FENCED        BrokerState = 1
 	BrokerState_BROKER_STATE_ACTIVE        BrokerState = 2
 	BrokerState_BROKER_STATE_SHUTTING_DOWN BrokerState = 3
@@ -76,12 +76,16 @@ func (BrokerState) EnumDescriptor() ([]byte, []int) {
 
 type GetMetadataRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty with all_topics: every topic. Empty without: brokers only.
+	// If empty, the response contains all topics when `all_topics` is set, and only brokers
+	// otherwise.
 	Topics          []string `protobuf:"bytes,1,rep,name=topics,proto3" json:"topics,omitempty"`
 	AllTopics       bool     `protobuf:"varint,2,opt,name=all_topics,json=allTopics,proto3" json:"all_topics,omitempty"`
 	IncludeInternal bool     `protobuf:"varint,3,opt,name=include_internal,json=includeInternal,proto3" json:"include_internal,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Up to 1,000 partitions for which the client has no reachable leader. The broker waits up to 0.2
+	// s for all of them to have newer leaders, and returns those in `leaders`.
+	LostLeaders   []*TopicLeaders `protobuf:"bytes,4,rep,name=lost_leaders,json=lostLeaders,proto3" json:"lost_leaders,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetMetadataRequest) Reset() {
@@ -135,22 +139,112 @@ func (x *GetMetadataRequest) GetIncludeInternal() bool {
 	return false
 }
 
+func (x *GetMetadataRequest) GetLostLeaders() []*TopicLeaders {
+	if x != nil {
+		return x.LostLeaders
+	}
+	return nil
+}
+
+type TopicLeaders struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Topic string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	// Set only in responses.
+	TopicId    []byte  `protobuf:"bytes,2,opt,name=topic_id,json=topicId,proto3" json:"topic_id,omitempty"`
+	Partitions []int32 `protobuf:"varint,3,rep,packed,name=partitions,proto3" json:"partitions,omitempty"`
+	// The leader epoch of each partition, in the same order. In a request, the epoch that the client
+	// knows.
+	LeaderEpochs []int32 `protobuf:"varint,4,rep,packed,name=leader_epochs,json=leaderEpochs,proto3" json:"leader_epochs,omitempty"`
+	// Set only in responses.
+	LeaderIds     []int32 `protobuf:"varint,5,rep,packed,name=leader_ids,json=leaderIds,proto3" json:"leader_ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TopicLeaders) Reset() {
+	*x = TopicLeaders{}
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TopicLeaders) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TopicLeaders) ProtoMessage() {}
+
+func (x *TopicLeaders) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TopicLeaders.ProtoReflect.Descriptor instead.
+func (*TopicLeaders) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *TopicLeaders) GetTopic() string {
+	if x != nil {
+		return x.Topic
+	}
+	return ""
+}
+
+func (x *TopicLeaders) GetTopicId() []byte {
+	if x != nil {
+		return x.TopicId
+	}
+	return nil
+}
+
+func (x *TopicLeaders) GetPartitions() []int32 {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+func (x *TopicLeaders) GetLeaderEpochs() []int32 {
+	if x != nil {
+		return x.LeaderEpochs
+	}
+	return nil
+}
+
+func (x *TopicLeaders) GetLeaderIds() []int32 {
+	if x != nil {
+		return x.LeaderIds
+	}
+	return nil
+}
+
 type GetMetadataResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// Absent while there is no active controller.
 	ControllerId *int32 `protobuf:"varint,2,opt,name=controller_id,json=controllerId,proto3,oneof" json:"controller_id,omitempty"`
-	// Version of the answer: a later answer with a smaller offset is older.
+	// The version of this metadata. A response with a lower offset is older, even if it arrives
+	// later.
 	MetadataOffset int64     `protobuf:"varint,3,opt,name=metadata_offset,json=metadataOffset,proto3" json:"metadata_offset,omitempty"`
 	Brokers        []*Broker `protobuf:"bytes,4,rep,name=brokers,proto3" json:"brokers,omitempty"`
 	Topics         []*Topic  `protobuf:"bytes,5,rep,name=topics,proto3" json:"topics,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The partitions of `lost_leaders` that now have newer leaders.
+	Leaders       []*TopicLeaders `protobuf:"bytes,6,rep,name=leaders,proto3" json:"leaders,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetMetadataResponse) Reset() {
 	*x = GetMetadataResponse{}
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[1]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -162,7 +256,7 @@ func (x *GetMetadataResponse) String() string {
 func (*GetMetadataResponse) ProtoMessage() {}
 
 func (x *GetMetadataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[1]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -175,7 +269,7 @@ func (x *GetMetadataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMetadataResponse.ProtoReflect.Descriptor instead.
 func (*GetMetadataResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{1}
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *GetMetadataResponse) GetClusterId() string {
@@ -213,23 +307,37 @@ func (x *GetMetadataResponse) GetTopics() []*Topic {
 	return nil
 }
 
+func (x *GetMetadataResponse) GetLeaders() []*TopicLeaders {
+	if x != nil {
+		return x.Leaders
+	}
+	return nil
+}
+
 type Broker struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	BrokerId      int32                  `protobuf:"varint,1,opt,name=broker_id,json=brokerId,proto3" json:"broker_id,omitempty"`
-	Host          string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
-	GrpcPort      int32                  `protobuf:"varint,3,opt,name=grpc_port,json=grpcPort,proto3" json:"grpc_port,omitempty"`
-	LanePort      int32                  `protobuf:"varint,4,opt,name=lane_port,json=lanePort,proto3" json:"lane_port,omitempty"`
-	HttpPort      int32                  `protobuf:"varint,5,opt,name=http_port,json=httpPort,proto3" json:"http_port,omitempty"`
-	Rack          string                 `protobuf:"bytes,6,opt,name=rack,proto3" json:"rack,omitempty"`
-	BrokerEpoch   int64                  `protobuf:"varint,7,opt,name=broker_epoch,json=brokerEpoch,proto3" json:"broker_epoch,omitempty"`
-	State         BrokerState            `protobuf:"varint,8,opt,name=state,proto3,enum=logcluster.v1.BrokerState" json:"state,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	BrokerId    int32                  `protobuf:"varint,1,opt,name=broker_id,json=brokerId,proto3" json:"broker_id,omitempty"`
+	Host        string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
+	GrpcPort    int32                  `protobuf:"varint,3,opt,name=grpc_port,json=grpcPort,proto3" json:"grpc_port,omitempty"`
+	LanePort    int32                  `protobuf:"varint,4,opt,name=lane_port,json=lanePort,proto3" json:"lane_port,omitempty"`
+	HttpPort    int32                  `protobuf:"varint,5,opt,name=http_port,json=httpPort,proto3" json:"http_port,omitempty"`
+	Rack        string                 `protobuf:"bytes,6,opt,name=rack,proto3" json:"rack,omitempty"`
+	BrokerEpoch int64                  `protobuf:"varint,7,opt,name=broker_epoch,json=brokerEpoch,proto3" json:"broker_epoch,omitempty"`
+	State       BrokerState            `protobuf:"varint,8,opt,name=state,proto3,enum=logcluster.v1.BrokerState" json:"state,omitempty"`
+	// True if the broker rejects records from producers because its disk is full.
+	DiskFull bool `protobuf:"varint,9,opt,name=disk_full,json=diskFull,proto3" json:"disk_full,omitempty"`
+	// The port for Kafka clients, or 0 if the Kafka listener is disabled.
+	KafkaPort int32 `protobuf:"varint,10,opt,name=kafka_port,json=kafkaPort,proto3" json:"kafka_port,omitempty"`
+	// The machine that runs the broker. Brokers on one machine fail together, so the replicas of a
+	// partition are placed on different machines where possible.
+	Machine       string `protobuf:"bytes,11,opt,name=machine,proto3" json:"machine,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Broker) Reset() {
 	*x = Broker{}
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[2]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -241,7 +349,7 @@ func (x *Broker) String() string {
 func (*Broker) ProtoMessage() {}
 
 func (x *Broker) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[2]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -254,7 +362,7 @@ func (x *Broker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Broker.ProtoReflect.Descriptor instead.
 func (*Broker) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{2}
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Broker) GetBrokerId() int32 {
@@ -313,6 +421,27 @@ func (x *Broker) GetState() BrokerState {
 	return BrokerState_BROKER_STATE_UNSPECIFIED
 }
 
+func (x *Broker) GetDiskFull() bool {
+	if x != nil {
+		return x.DiskFull
+	}
+	return false
+}
+
+func (x *Broker) GetKafkaPort() int32 {
+	if x != nil {
+		return x.KafkaPort
+	}
+	return 0
+}
+
+func (x *Broker) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
 type Topic struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -326,7 +455,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[3]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -338,7 +467,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[3]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -351,7 +480,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{3}
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Topic) GetName() string {
@@ -406,7 +535,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[4]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -418,7 +547,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[4]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -431,7 +560,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{4}
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Partition) GetPartition() int32 {
@@ -498,7 +627,7 @@ type DescribeQuorumRequest struct {
 
 func (x *DescribeQuorumRequest) Reset() {
 	*x = DescribeQuorumRequest{}
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[5]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -510,7 +639,7 @@ func (x *DescribeQuorumRequest) String() string {
 func (*DescribeQuorumRequest) ProtoMessage() {}
 
 func (x *DescribeQuorumRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[5]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -523,22 +652,24 @@ func (x *DescribeQuorumRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeQuorumRequest.ProtoReflect.Descriptor instead.
 func (*DescribeQuorumRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{5}
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{6}
 }
 
 type DescribeQuorumResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	LeaderId      *int32                 `protobuf:"varint,1,opt,name=leader_id,json=leaderId,proto3,oneof" json:"leader_id,omitempty"`
-	Term          int64                  `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
-	CommitIndex   int64                  `protobuf:"varint,3,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
-	Voters        []*QuorumVoter         `protobuf:"bytes,4,rep,name=voters,proto3" json:"voters,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	LeaderId    *int32                 `protobuf:"varint,1,opt,name=leader_id,json=leaderId,proto3,oneof" json:"leader_id,omitempty"`
+	Term        int64                  `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
+	CommitIndex int64                  `protobuf:"varint,3,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
+	Voters      []*QuorumVoter         `protobuf:"bytes,4,rep,name=voters,proto3" json:"voters,omitempty"`
+	// A node that is catching up to become a voter, or to replace its lost disk.
+	Joining       *QuorumVoter `protobuf:"bytes,5,opt,name=joining,proto3" json:"joining,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DescribeQuorumResponse) Reset() {
 	*x = DescribeQuorumResponse{}
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[6]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -550,7 +681,7 @@ func (x *DescribeQuorumResponse) String() string {
 func (*DescribeQuorumResponse) ProtoMessage() {}
 
 func (x *DescribeQuorumResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[6]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -563,7 +694,7 @@ func (x *DescribeQuorumResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeQuorumResponse.ProtoReflect.Descriptor instead.
 func (*DescribeQuorumResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{6}
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DescribeQuorumResponse) GetLeaderId() int32 {
@@ -594,6 +725,13 @@ func (x *DescribeQuorumResponse) GetVoters() []*QuorumVoter {
 	return nil
 }
 
+func (x *DescribeQuorumResponse) GetJoining() *QuorumVoter {
+	if x != nil {
+		return x.Joining
+	}
+	return nil
+}
+
 type QuorumVoter struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	NodeId      int32                  `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -601,15 +739,18 @@ type QuorumVoter struct {
 	Host        string                 `protobuf:"bytes,3,opt,name=host,proto3" json:"host,omitempty"`
 	Port        int32                  `protobuf:"varint,4,opt,name=port,proto3" json:"port,omitempty"`
 	MatchIndex  int64                  `protobuf:"varint,5,opt,name=match_index,json=matchIndex,proto3" json:"match_index,omitempty"`
-	// Milliseconds since the leader heard from it; absent for the leader itself.
+	// The time since the leader last heard from this voter. Absent for the leader itself.
 	LastContactMs *int64 `protobuf:"varint,6,opt,name=last_contact_ms,json=lastContactMs,proto3,oneof" json:"last_contact_ms,omitempty"`
+	// True if the node restarted with a different disk. It cannot vote until it is replaced with
+	// ChangeVoter.
+	DiskLost      bool `protobuf:"varint,7,opt,name=disk_lost,json=diskLost,proto3" json:"disk_lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QuorumVoter) Reset() {
 	*x = QuorumVoter{}
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[7]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -621,7 +762,7 @@ func (x *QuorumVoter) String() string {
 func (*QuorumVoter) ProtoMessage() {}
 
 func (x *QuorumVoter) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[7]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -634,7 +775,7 @@ func (x *QuorumVoter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuorumVoter.ProtoReflect.Descriptor instead.
 func (*QuorumVoter) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{7}
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *QuorumVoter) GetNodeId() int32 {
@@ -679,6 +820,13 @@ func (x *QuorumVoter) GetLastContactMs() int64 {
 	return 0
 }
 
+func (x *QuorumVoter) GetDiskLost() bool {
+	if x != nil {
+		return x.DiskLost
+	}
+	return false
+}
+
 type GetNodeStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -687,7 +835,7 @@ type GetNodeStatusRequest struct {
 
 func (x *GetNodeStatusRequest) Reset() {
 	*x = GetNodeStatusRequest{}
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[8]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -699,7 +847,7 @@ func (x *GetNodeStatusRequest) String() string {
 func (*GetNodeStatusRequest) ProtoMessage() {}
 
 func (x *GetNodeStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[8]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -712,14 +860,14 @@ func (x *GetNodeStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetNodeStatusRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{8}
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{9}
 }
 
 type GetNodeStatusResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	NodeId    int32                  `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	ClusterId string                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// "starting", "fenced", "active", "shutting-down", "failed".
+	// "starting", "fenced", "active", "shutting-down" or "failed".
 	State             string   `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
 	Ready             bool     `protobuf:"varint,4,opt,name=ready,proto3" json:"ready,omitempty"`
 	Reasons           []string `protobuf:"bytes,5,rep,name=reasons,proto3" json:"reasons,omitempty"`
@@ -731,15 +879,17 @@ type GetNodeStatusResponse struct {
 	ControllerId      *int32   `protobuf:"varint,11,opt,name=controller_id,json=controllerId,proto3,oneof" json:"controller_id,omitempty"`
 	MetadataOffset    int64    `protobuf:"varint,12,opt,name=metadata_offset,json=metadataOffset,proto3" json:"metadata_offset,omitempty"`
 	Pid               int64    `protobuf:"varint,13,opt,name=pid,proto3" json:"pid,omitempty"`
-	// Processor time used by this process.
-	CpuTimeMs     int64 `protobuf:"varint,14,opt,name=cpu_time_ms,json=cpuTimeMs,proto3" json:"cpu_time_ms,omitempty"`
+	// The CPU time used by this process.
+	CpuTimeMs int64 `protobuf:"varint,14,opt,name=cpu_time_ms,json=cpuTimeMs,proto3" json:"cpu_time_ms,omitempty"`
+	// The Python interpreter, for example "CPython 3.13.2, optimised".
+	Interpreter   string `protobuf:"bytes,15,opt,name=interpreter,proto3" json:"interpreter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetNodeStatusResponse) Reset() {
 	*x = GetNodeStatusResponse{}
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[9]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -751,7 +901,7 @@ func (x *GetNodeStatusResponse) String() string {
 func (*GetNodeStatusResponse) ProtoMessage() {}
 
 func (x *GetNodeStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[9]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -764,7 +914,7 @@ func (x *GetNodeStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetNodeStatusResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{9}
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetNodeStatusResponse) GetNodeId() int32 {
@@ -865,24 +1015,42 @@ func (x *GetNodeStatusResponse) GetCpuTimeMs() int64 {
 	return 0
 }
 
+func (x *GetNodeStatusResponse) GetInterpreter() string {
+	if x != nil {
+		return x.Interpreter
+	}
+	return ""
+}
+
 var File_logcluster_v1_metadata_proto protoreflect.FileDescriptor
 
 const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\n" +
-	"\x1clogcluster/v1/metadata.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/errors.proto\"v\n" +
+	"\x1clogcluster/v1/metadata.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/errors.proto\"\xb6\x01\n" +
 	"\x12GetMetadataRequest\x12\x16\n" +
 	"\x06topics\x18\x01 \x03(\tR\x06topics\x12\x1d\n" +
 	"\n" +
 	"all_topics\x18\x02 \x01(\bR\tallTopics\x12)\n" +
-	"\x10include_internal\x18\x03 \x01(\bR\x0fincludeInternal\"\xf8\x01\n" +
+	"\x10include_internal\x18\x03 \x01(\bR\x0fincludeInternal\x12>\n" +
+	"\flost_leaders\x18\x04 \x03(\v2\x1b.logcluster.v1.TopicLeadersR\vlostLeaders\"\xa3\x01\n" +
+	"\fTopicLeaders\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x19\n" +
+	"\btopic_id\x18\x02 \x01(\fR\atopicId\x12\x1e\n" +
+	"\n" +
+	"partitions\x18\x03 \x03(\x05R\n" +
+	"partitions\x12#\n" +
+	"\rleader_epochs\x18\x04 \x03(\x05R\fleaderEpochs\x12\x1d\n" +
+	"\n" +
+	"leader_ids\x18\x05 \x03(\x05R\tleaderIds\"\xaf\x02\n" +
 	"\x13GetMetadataResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12(\n" +
 	"\rcontroller_id\x18\x02 \x01(\x05H\x00R\fcontrollerId\x88\x01\x01\x12'\n" +
 	"\x0fmetadata_offset\x18\x03 \x01(\x03R\x0emetadataOffset\x12/\n" +
 	"\abrokers\x18\x04 \x03(\v2\x15.logcluster.v1.BrokerR\abrokers\x12,\n" +
-	"\x06topics\x18\x05 \x03(\v2\x14.logcluster.v1.TopicR\x06topicsB\x10\n" +
-	"\x0e_controller_id\"\xf9\x01\n" +
+	"\x06topics\x18\x05 \x03(\v2\x14.logcluster.v1.TopicR\x06topics\x125\n" +
+	"\aleaders\x18\x06 \x03(\v2\x1b.logcluster.v1.TopicLeadersR\aleadersB\x10\n" +
+	"\x0e_controller_id\"\xcf\x02\n" +
 	"\x06Broker\x12\x1b\n" +
 	"\tbroker_id\x18\x01 \x01(\x05R\bbrokerId\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x1b\n" +
@@ -891,7 +1059,12 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\thttp_port\x18\x05 \x01(\x05R\bhttpPort\x12\x12\n" +
 	"\x04rack\x18\x06 \x01(\tR\x04rack\x12!\n" +
 	"\fbroker_epoch\x18\a \x01(\x03R\vbrokerEpoch\x120\n" +
-	"\x05state\x18\b \x01(\x0e2\x1a.logcluster.v1.BrokerStateR\x05state\"\xbe\x01\n" +
+	"\x05state\x18\b \x01(\x0e2\x1a.logcluster.v1.BrokerStateR\x05state\x12\x1b\n" +
+	"\tdisk_full\x18\t \x01(\bR\bdiskFull\x12\x1d\n" +
+	"\n" +
+	"kafka_port\x18\n" +
+	" \x01(\x05R\tkafkaPort\x12\x18\n" +
+	"\amachine\x18\v \x01(\tR\amachine\"\xbe\x01\n" +
 	"\x05Topic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\btopic_id\x18\x02 \x01(\fR\atopicId\x12\x1a\n" +
@@ -911,14 +1084,15 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\x10offline_replicas\x18\b \x03(\x05R\x0fofflineReplicasB\f\n" +
 	"\n" +
 	"_leader_id\"\x17\n" +
-	"\x15DescribeQuorumRequest\"\xb3\x01\n" +
+	"\x15DescribeQuorumRequest\"\xe9\x01\n" +
 	"\x16DescribeQuorumResponse\x12 \n" +
 	"\tleader_id\x18\x01 \x01(\x05H\x00R\bleaderId\x88\x01\x01\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x03R\x04term\x12!\n" +
 	"\fcommit_index\x18\x03 \x01(\x03R\vcommitIndex\x122\n" +
-	"\x06voters\x18\x04 \x03(\v2\x1a.logcluster.v1.QuorumVoterR\x06votersB\f\n" +
+	"\x06voters\x18\x04 \x03(\v2\x1a.logcluster.v1.QuorumVoterR\x06voters\x124\n" +
+	"\ajoining\x18\x05 \x01(\v2\x1a.logcluster.v1.QuorumVoterR\ajoiningB\f\n" +
 	"\n" +
-	"_leader_id\"\xd3\x01\n" +
+	"_leader_id\"\xf0\x01\n" +
 	"\vQuorumVoter\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x05R\x06nodeId\x12!\n" +
 	"\fdirectory_id\x18\x02 \x01(\fR\vdirectoryId\x12\x12\n" +
@@ -926,9 +1100,10 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\x04port\x18\x04 \x01(\x05R\x04port\x12\x1f\n" +
 	"\vmatch_index\x18\x05 \x01(\x03R\n" +
 	"matchIndex\x12+\n" +
-	"\x0flast_contact_ms\x18\x06 \x01(\x03H\x00R\rlastContactMs\x88\x01\x01B\x12\n" +
+	"\x0flast_contact_ms\x18\x06 \x01(\x03H\x00R\rlastContactMs\x88\x01\x01\x12\x1b\n" +
+	"\tdisk_lost\x18\a \x01(\bR\bdiskLostB\x12\n" +
 	"\x10_last_contact_ms\"\x16\n" +
-	"\x14GetNodeStatusRequest\"\xdf\x03\n" +
+	"\x14GetNodeStatusRequest\"\x81\x04\n" +
 	"\x15GetNodeStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x05R\x06nodeId\x12\x1d\n" +
 	"\n" +
@@ -945,7 +1120,8 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\rcontroller_id\x18\v \x01(\x05H\x00R\fcontrollerId\x88\x01\x01\x12'\n" +
 	"\x0fmetadata_offset\x18\f \x01(\x03R\x0emetadataOffset\x12\x10\n" +
 	"\x03pid\x18\r \x01(\x03R\x03pid\x12\x1e\n" +
-	"\vcpu_time_ms\x18\x0e \x01(\x03R\tcpuTimeMsB\x10\n" +
+	"\vcpu_time_ms\x18\x0e \x01(\x03R\tcpuTimeMs\x12 \n" +
+	"\vinterpreter\x18\x0f \x01(\tR\vinterpreterB\x10\n" +
 	"\x0e_controller_id*}\n" +
 	"\vBrokerState\x12\x1c\n" +
 	"\x18BROKER_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
@@ -970,39 +1146,43 @@ func file_logcluster_v1_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_logcluster_v1_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_logcluster_v1_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_logcluster_v1_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_logcluster_v1_metadata_proto_goTypes = []any{
 	(BrokerState)(0),               // 0: logcluster.v1.BrokerState
 	(*GetMetadataRequest)(nil),     // 1: logcluster.v1.GetMetadataRequest
-	(*GetMetadataResponse)(nil),    // 2: logcluster.v1.GetMetadataResponse
-	(*Broker)(nil),                 // 3: logcluster.v1.Broker
-	(*Topic)(nil),                  // 4: logcluster.v1.Topic
-	(*Partition)(nil),              // 5: logcluster.v1.Partition
-	(*DescribeQuorumRequest)(nil),  // 6: logcluster.v1.DescribeQuorumRequest
-	(*DescribeQuorumResponse)(nil), // 7: logcluster.v1.DescribeQuorumResponse
-	(*QuorumVoter)(nil),            // 8: logcluster.v1.QuorumVoter
-	(*GetNodeStatusRequest)(nil),   // 9: logcluster.v1.GetNodeStatusRequest
-	(*GetNodeStatusResponse)(nil),  // 10: logcluster.v1.GetNodeStatusResponse
-	(*ErrorDetail)(nil),            // 11: logcluster.v1.ErrorDetail
+	(*TopicLeaders)(nil),           // 2: logcluster.v1.TopicLeaders
+	(*GetMetadataResponse)(nil),    // 3: logcluster.v1.GetMetadataResponse
+	(*Broker)(nil),                 // 4: logcluster.v1.Broker
+	(*Topic)(nil),                  // 5: logcluster.v1.Topic
+	(*Partition)(nil),              // 6: logcluster.v1.Partition
+	(*DescribeQuorumRequest)(nil),  // 7: logcluster.v1.DescribeQuorumRequest
+	(*DescribeQuorumResponse)(nil), // 8: logcluster.v1.DescribeQuorumResponse
+	(*QuorumVoter)(nil),            // 9: logcluster.v1.QuorumVoter
+	(*GetNodeStatusRequest)(nil),   // 10: logcluster.v1.GetNodeStatusRequest
+	(*GetNodeStatusResponse)(nil),  // 11: logcluster.v1.GetNodeStatusResponse
+	(*ErrorDetail)(nil),            // 12: logcluster.v1.ErrorDetail
 }
 var file_logcluster_v1_metadata_proto_depIdxs = []int32{
-	3,  // 0: logcluster.v1.GetMetadataResponse.brokers:type_name -> logcluster.v1.Broker
-	4,  // 1: logcluster.v1.GetMetadataResponse.topics:type_name -> logcluster.v1.Topic
-	0,  // 2: logcluster.v1.Broker.state:type_name -> logcluster.v1.BrokerState
-	5,  // 3: logcluster.v1.Topic.partitions:type_name -> logcluster.v1.Partition
-	11, // 4: logcluster.v1.Topic.error:type_name -> logcluster.v1.ErrorDetail
-	8,  // 5: logcluster.v1.DescribeQuorumResponse.voters:type_name -> logcluster.v1.QuorumVoter
-	1,  // 6: logcluster.v1.MetadataService.GetMetadata:input_type -> logcluster.v1.GetMetadataRequest
-	6,  // 7: logcluster.v1.MetadataService.DescribeQuorum:input_type -> logcluster.v1.DescribeQuorumRequest
-	9,  // 8: logcluster.v1.MetadataService.GetNodeStatus:input_type -> logcluster.v1.GetNodeStatusRequest
-	2,  // 9: logcluster.v1.MetadataService.GetMetadata:output_type -> logcluster.v1.GetMetadataResponse
-	7,  // 10: logcluster.v1.MetadataService.DescribeQuorum:output_type -> logcluster.v1.DescribeQuorumResponse
-	10, // 11: logcluster.v1.MetadataService.GetNodeStatus:output_type -> logcluster.v1.GetNodeStatusResponse
-	9,  // [9:12] is the sub-list for method output_type
-	6,  // [6:9] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	2,  // 0: logcluster.v1.GetMetadataRequest.lost_leaders:type_name -> logcluster.v1.TopicLeaders
+	4,  // 1: logcluster.v1.GetMetadataResponse.brokers:type_name -> logcluster.v1.Broker
+	5,  // 2: logcluster.v1.GetMetadataResponse.topics:type_name -> logcluster.v1.Topic
+	2,  // 3: logcluster.v1.GetMetadataResponse.leaders:type_name -> logcluster.v1.TopicLeaders
+	0,  // 4: logcluster.v1.Broker.state:type_name -> logcluster.v1.BrokerState
+	6,  // 5: logcluster.v1.Topic.partitions:type_name -> logcluster.v1.Partition
+	12, // 6: logcluster.v1.Topic.error:type_name -> logcluster.v1.ErrorDetail
+	9,  // 7: logcluster.v1.DescribeQuorumResponse.voters:type_name -> logcluster.v1.QuorumVoter
+	9,  // 8: logcluster.v1.DescribeQuorumResponse.joining:type_name -> logcluster.v1.QuorumVoter
+	1,  // 9: logcluster.v1.MetadataService.GetMetadata:input_type -> logcluster.v1.GetMetadataRequest
+	7,  // 10: logcluster.v1.MetadataService.DescribeQuorum:input_type -> logcluster.v1.DescribeQuorumRequest
+	10, // 11: logcluster.v1.MetadataService.GetNodeStatus:input_type -> logcluster.v1.GetNodeStatusRequest
+	3,  // 12: logcluster.v1.MetadataService.GetMetadata:output_type -> logcluster.v1.GetMetadataResponse
+	8,  // 13: logcluster.v1.MetadataService.DescribeQuorum:output_type -> logcluster.v1.DescribeQuorumResponse
+	11, // 14: logcluster.v1.MetadataService.GetNodeStatus:output_type -> logcluster.v1.GetNodeStatusResponse
+	12, // [12:15] is the sub-list for method output_type
+	9,  // [9:12] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_metadata_proto_init() }
@@ -1011,18 +1191,18 @@ func file_logcluster_v1_metadata_proto_init() {
 		return
 	}
 	file_logcluster_v1_errors_proto_init()
-	file_logcluster_v1_metadata_proto_msgTypes[1].OneofWrappers = []any{}
-	file_logcluster_v1_metadata_proto_msgTypes[4].OneofWrappers = []any{}
-	file_logcluster_v1_metadata_proto_msgTypes[6].OneofWrappers = []any{}
+	file_logcluster_v1_metadata_proto_msgTypes[2].OneofWrappers = []any{}
+	file_logcluster_v1_metadata_proto_msgTypes[5].OneofWrappers = []any{}
 	file_logcluster_v1_metadata_proto_msgTypes[7].OneofWrappers = []any{}
-	file_logcluster_v1_metadata_proto_msgTypes[9].OneofWrappers = []any{}
+	file_logcluster_v1_metadata_proto_msgTypes[8].OneofWrappers = []any{}
+	file_logcluster_v1_metadata_proto_msgTypes[10].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logcluster_v1_metadata_proto_rawDesc), len(file_logcluster_v1_metadata_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

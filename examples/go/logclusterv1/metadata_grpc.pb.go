@@ -28,12 +28,12 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Who is in the cluster and who leads what. Any broker answers.
+// Describes the cluster's brokers, topics and partition leaders. Any broker can handle these calls.
 type MetadataServiceClient interface {
 	GetMetadata(ctx context.Context, in *GetMetadataRequest, opts ...grpc.CallOption) (*GetMetadataResponse, error)
-	// The metadata quorum as the active controller sees it.
+	// Returns the state of the metadata quorum as the active controller sees it.
 	DescribeQuorum(ctx context.Context, in *DescribeQuorumRequest, opts ...grpc.CallOption) (*DescribeQuorumResponse, error)
-	// Is this node ready, and if not, why.
+	// Returns whether this node is ready and, if not, the reasons.
 	GetNodeStatus(ctx context.Context, in *GetNodeStatusRequest, opts ...grpc.CallOption) (*GetNodeStatusResponse, error)
 }
 
@@ -79,12 +79,12 @@ func (c *metadataServiceClient) GetNodeStatus(ctx context.Context, in *GetNodeSt
 // All implementations must embed UnimplementedMetadataServiceServer
 // for forward compatibility.
 //
-// Who is in the cluster and who leads what. Any broker answers.
+// Describes the cluster's brokers, topics and partition leaders. Any broker can handle these calls.
 type MetadataServiceServer interface {
 	GetMetadata(context.Context, *GetMetadataRequest) (*GetMetadataResponse, error)
-	// The metadata quorum as the active controller sees it.
+	// Returns the state of the metadata quorum as the active controller sees it.
 	DescribeQuorum(context.Context, *DescribeQuorumRequest) (*DescribeQuorumResponse, error)
-	// Is this node ready, and if not, why.
+	// Returns whether this node is ready and, if not, the reasons.
 	GetNodeStatus(context.Context, *GetNodeStatusRequest) (*GetNodeStatusResponse, error)
 	mustEmbedUnimplementedMetadataServiceServer()
 }

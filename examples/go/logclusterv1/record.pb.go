@@ -21,16 +21,17 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// One record, for clients without a codec for record batches.
+// One record, for clients that do not implement the record batch format.
 type Record struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Absent and empty differ: a record without a value is a tombstone in a compacted topic.
+	// An absent key or value is different from an empty one. In a compacted topic, a record without a
+	// value is a tombstone.
 	Key     []byte    `protobuf:"bytes,1,opt,name=key,proto3,oneof" json:"key,omitempty"`
 	Value   []byte    `protobuf:"bytes,2,opt,name=value,proto3,oneof" json:"value,omitempty"`
 	Headers []*Header `protobuf:"bytes,3,rep,name=headers,proto3" json:"headers,omitempty"`
-	// Milliseconds since 1970. Absent in a produce request: the broker's clock is used.
+	// Unix time in milliseconds. If absent in a produce request, the broker's time is used.
 	TimestampMs *int64 `protobuf:"varint,4,opt,name=timestamp_ms,json=timestampMs,proto3,oneof" json:"timestamp_ms,omitempty"`
-	// Set by the broker; ignored in a produce request.
+	// Set by the broker. Ignored in a produce request.
 	Offset        int64 `protobuf:"varint,5,opt,name=offset,proto3" json:"offset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
