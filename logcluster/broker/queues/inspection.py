@@ -13,7 +13,7 @@ from logcluster.broker.queues.requeueing import requeue
 from logcluster.broker.queues.window import Portion
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.requests.partitions import NamesPartition
-from logcluster.broker.requests.typed_records import Room, Unpacker
+from logcluster.broker.requests.typed_records import ResponseSpace, Unpacker
 from logcluster.core.queues.deliveries import QueueDescription, RecordDescription, Refusal
 from logcluster.core.queues.queue_partition import Decision, QueuePartitionState
 from logcluster.model.caller import Caller
@@ -194,7 +194,7 @@ class QueueInspector:
         if not portions:
             return []
         data = b"".join([portion.encode() for portion in portions])
-        room = Room(size_bytes_max, size_bytes_max, size_bytes_max)
+        room = ResponseSpace(size_bytes_max, size_bytes_max, size_bytes_max)
         return (await self._unpacker.unpack(data, portions[0].offsets[0], room)).records
 
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from logcluster.broker.queues.group_queues import Taken
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.window import Portion
-from logcluster.broker.requests.typed_records import NoRoomLeft, Room, Unpacker
+from logcluster.broker.requests.typed_records import NoRoomLeft, ResponseSpace, Unpacker
 from logcluster.core.queues.deliveries import Acquired, Delivery
 from logcluster.model.errors import LogClusterError, MessageTooLarge
 from logcluster.model.probes import probe
@@ -109,7 +109,7 @@ class ResponseBuilder:
         batches, next_offset = _encode(portions, limits.size_bytes, size_bytes_max, is_first=is_first)
         records: Sequence[DecodedRecord] = ()
         if limits.as_records:
-            room = Room(limits.size_bytes, size_bytes_max, limits.first_size_bytes)
+            room = ResponseSpace(limits.size_bytes, size_bytes_max, limits.first_size_bytes)
             records, unpacked_to, _ = await self._unpacker.unpack(batches, acquired.offsets[0], room)
             next_offset, batches = min(next_offset, unpacked_to), b""
         count = bisect_left(acquired.offsets, next_offset)

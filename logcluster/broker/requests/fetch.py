@@ -26,7 +26,7 @@ from logcluster.broker.replication.reads import (
 )
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.partitions import PartitionFinder, find_partition
-from logcluster.broker.requests.typed_records import NoRoomLeft, Room, Unpacker
+from logcluster.broker.requests.typed_records import NoRoomLeft, ResponseSpace, Unpacker
 from logcluster.core.replication.aborted_transactions import AbortedTransaction
 from logcluster.model.caller import Caller
 from logcluster.model.epochs import EpochEnd
@@ -293,7 +293,7 @@ class FetchHandler:
         if not read.data:
             return fetched, 0
         if budget.is_of_records:
-            room = Room(size_bytes_max, budget.first_size_bytes_max, budget.first_size_bytes_max)
+            room = ResponseSpace(size_bytes_max, budget.first_size_bytes_max, budget.first_size_bytes_max)
             if not budget.is_untouched:
                 room = room._replace(rest_size_bytes=budget.room)
             unpacked = await self._unpacker.unpack(read.data, item.fetch_offset, room, aborted=fetched.aborted)

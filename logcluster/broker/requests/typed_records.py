@@ -91,7 +91,7 @@ async def end_step(turns: LoopBudget, cost: int) -> None:
     await turns.next()
 
 
-class Room(NamedTuple):
+class ResponseSpace(NamedTuple):
     """The space that one partition may use in a response."""
 
     size_bytes: int
@@ -125,7 +125,7 @@ class Unpacker:
         self._large = asyncio.Semaphore(_LARGE_AT_ONCE_MAX)
 
     async def unpack(
-        self, data: bytes, offset: int, room: Room, *, aborted: Sequence[tuple[int, int]] = ()
+        self, data: bytes, offset: int, room: ResponseSpace, *, aborted: Sequence[tuple[int, int]] = ()
     ) -> Unpacked:
         """The records of `data` from an offset on, as far as there is room, without what the system wrote for itself.
 
@@ -195,7 +195,7 @@ class _Filling:
 
     __slots__ = ("_room", "is_full", "next_offset", "records", "size_bytes")
 
-    def __init__(self, offset: int, room: Room) -> None:
+    def __init__(self, offset: int, room: ResponseSpace) -> None:
         self.records: list[DecodedRecord] = []
         self.next_offset = offset
         self.size_bytes = 0

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from logcluster.core.coordinators.schedules import coordinator as module
-from logcluster.core.coordinators.schedules.coordinator import Look, Room, ScheduleCoordinator, Terms
+from logcluster.core.coordinators.schedules.coordinator import BatchLimits, Look, ScheduleCoordinator, Terms
 from logcluster.core.coordinators.schedules.records import LAST_KEY, Counts, schedule_key
 from logcluster.model.invariants import InvariantViolation
 from logcluster.wire.schedule_records import ScheduleRecordCodec, read_end
@@ -31,7 +31,7 @@ class Play:
         self.keys = []
         self.looks, self.pages = [], []
         self.next_producer_id = 0
-        self.terms = Terms(0, Room(10_000, lambda _: True), 0)
+        self.terms = Terms(0, BatchLimits(10_000, lambda _: True), 0)
         self.load()
 
     # The runtime and the store.
@@ -106,7 +106,7 @@ class Play:
 
     def compose(self):
         self.next_producer_id += 1
-        room = Room(10_000, lambda _: True)
+        room = BatchLimits(10_000, lambda _: True)
         self.terms = Terms(self.now_ms, room, self.next_producer_id)
         flight = self.accept(self.coordinator.compose(self.entity, self.terms, 0, self.now_ms))
         if flight is not None:

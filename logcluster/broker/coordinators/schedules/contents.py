@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import partial
 
-from logcluster.core.coordinators.schedules.coordinator import FLIGHT_SIZE_BYTES_MAX, RECORD_OVERHEAD_BYTES, Room
+from logcluster.core.coordinators.schedules.coordinator import FLIGHT_SIZE_BYTES_MAX, RECORD_OVERHEAD_BYTES, BatchLimits
 from logcluster.core.coordinators.schedules.records import Flight
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.errors import InvalidRecord, InvalidTimestamp, MessageTooLarge
@@ -48,10 +48,10 @@ def encode_content(record: pb.Record, config: TopicConfig) -> bytes:
     return content
 
 
-def room_of(config: TopicConfig) -> Room:
+def room_of(config: TopicConfig) -> BatchLimits:
     """What a partition of a topic with these settings takes."""
     size_bytes_max = config.max_message_bytes - HEADER_SIZE_BYTES
-    return Room(
+    return BatchLimits(
         size_bytes_max=min(size_bytes_max, FLIGHT_SIZE_BYTES_MAX),
         fits=partial(_fits, size_bytes_max=size_bytes_max, needs_key=config.is_compacted),
     )

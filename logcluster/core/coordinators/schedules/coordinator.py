@@ -41,7 +41,7 @@ RECORD_OVERHEAD_BYTES: Final = 16
 """At most what a record in a batch has beside its content."""
 
 
-class Room(NamedTuple):
+class BatchLimits(NamedTuple):
     """The limits of what a partition currently accepts. Other records keep waiting."""
 
     size_bytes_max: int
@@ -55,7 +55,7 @@ class Terms(NamedTuple):
 
     due_ms: int
     """What has to come by then; stands in the records."""
-    room: Room
+    room: BatchLimits
     new_producer_id: int | None = None
     """For the timeline's first batch in this leadership."""
 

@@ -7,11 +7,11 @@ from typing import Any
 from support.sim.ablations_support import proves
 
 from logcluster.core.coordinators.machine import Result
-from logcluster.core.coordinators.schedules.coordinator import Look, Room, ScheduleCoordinator, Terms
+from logcluster.core.coordinators.schedules.coordinator import BatchLimits, Look, ScheduleCoordinator, Terms
 from logcluster.core.coordinators.schedules.records import CountsRecord, Flight, FlightRecord, schedule_key
 
 KEY = schedule_key(1_000, bytes(16))
-TERMS = Terms(2_000, Room(1_000, lambda _: True), 7)
+TERMS = Terms(2_000, BatchLimits(1_000, lambda _: True), 7)
 coordinator = ScheduleCoordinator()
 
 

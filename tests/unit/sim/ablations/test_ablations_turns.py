@@ -7,7 +7,7 @@ import asyncio
 from support.sim.ablations_support import proves, proves_async
 
 from logcluster.api.typed_records import add_records
-from logcluster.broker.requests.typed_records import Room, Unpacker
+from logcluster.broker.requests.typed_records import ResponseSpace, Unpacker
 from logcluster.model.limits import MIB
 from logcluster.model.steps import STEP_COST_MAX
 from logcluster.record.builder import build_batch
@@ -33,7 +33,7 @@ def test_check_in_steps() -> None:
 async def test_unpack_in_steps() -> None:
     async def is_kept() -> bool:
         unpacker = Unpacker(disk=InlineDisk(), turns=LoopBudget())
-        unpacking = asyncio.ensure_future(unpacker.unpack(BATCH, 0, Room(8 * MIB, 8 * MIB, 8 * MIB)))
+        unpacking = asyncio.ensure_future(unpacker.unpack(BATCH, 0, ResponseSpace(8 * MIB, 8 * MIB, 8 * MIB)))
         await asyncio.sleep(0)
         is_cut = not unpacking.done()
         unpacked = await unpacking
