@@ -29,9 +29,9 @@ from logcluster.sim.invariants.view import (
     NodeView,
     PartitionKey,
     WorldView,
+    active_term_of,
     damaged_logs,
     raft_state,
-    active_term_of,
 )
 
 

@@ -10,7 +10,7 @@ from logcluster.record.batch import decode_records, read_header
 from logcluster.sim.invariants.context import Context, Watch
 from logcluster.sim.invariants.history import Copy
 from logcluster.sim.invariants.stored_log import StoredLogWalk
-from logcluster.sim.invariants.view import log_failure, active_term_of
+from logcluster.sim.invariants.view import active_term_of, log_failure
 
 
 class Storage:

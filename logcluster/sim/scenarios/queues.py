@@ -77,7 +77,9 @@ class QueueWorker(Actor):
     async def accept_directly(self, delivery: Delivery, *, leader_id: int) -> None:
         """Accept the record directly at the broker; see `JobRecorder.accept_directly`."""
         assert self._queue is not None and self._queue_client is not None, "open() must be called first"
-        accept = self._job_recorder.accept_directly(self._queue_client, self._queue.session_id, delivery, leader_id=leader_id)
+        accept = self._job_recorder.accept_directly(
+            self._queue_client, self._queue.session_id, delivery, leader_id=leader_id
+        )
         await self.process.spawn(accept, name="accept")
 
 

@@ -31,7 +31,9 @@ async def _large_topic(stage: Stage) -> None:
         "the broker on the controller's node has every partition",
     )
     await stage.send(writer, "orders", 3)
-    stage.expect((stage.controller(), _term(stage)) == active_term, "script-controller-deposed", "by the creation of a topic")
+    stage.expect(
+        (stage.controller(), _term(stage)) == active_term, "script-controller-deposed", "by the creation of a topic"
+    )
 
 
 def _term(stage: Stage) -> int:

@@ -18,7 +18,9 @@ from logcluster.sim.workload.grouping import group_in_memory
 ONE_SHARD: Final = StageOptions(settings={"transactions.partitions": 1, "groups.partitions": 1})
 
 
-async def _actor(stage: Stage, name: str = "teller", *, timeout_ms: int = 20_000, source: str = "") -> TransactionalActor:
+async def _actor(
+    stage: Stage, name: str = "teller", *, timeout_ms: int = 20_000, source: str = ""
+) -> TransactionalActor:
     """An instance of one transactional id; with a source, of an id of its own."""
     actor = TransactionalActor(
         stage.world, stage.ledger, name, name if source else "accounts", timeout_ms=timeout_ms, source=source

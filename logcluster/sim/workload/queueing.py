@@ -157,7 +157,9 @@ class QueueActor(Actor):
         """Nothing fails any more, and nobody idles."""
 
     def begin(self) -> None:
-        self._job_recorder = JobRecorder(self.ledger, self.speaker(), QUEUE_GROUP, is_ordered=self._book.options.is_ordered)
+        self._job_recorder = JobRecorder(
+            self.ledger, self.speaker(), QUEUE_GROUP, is_ordered=self._book.options.is_ordered
+        )
 
     async def work(self, client: Client, process: Process) -> None:
         book = self._book

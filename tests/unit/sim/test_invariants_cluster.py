@@ -24,7 +24,7 @@ from logcluster.core.raft.roles import Leader
 from logcluster.model.errors import CorruptLog
 from logcluster.sim.invariants import INVARIANTS
 from logcluster.sim.invariants.metadata import Metadata
-from logcluster.sim.invariants.view import hosted_partitions, active_term_of
+from logcluster.sim.invariants.view import active_term_of, hosted_partitions
 from logcluster.sim.simulated_node import SimulatedNode
 from logcluster.storage.raft_store import RaftStore
 
