@@ -58,7 +58,7 @@ async def wait_for_records(bootstrap: str, first: int, count: int, *, is_grouped
     waiting = asyncio.create_task(opened.wait())
     await asyncio.wait([*tasks, waiting], return_when=asyncio.FIRST_COMPLETED)
     if not waiting.done():
-        sys.exit("a consumer ended before all were there")
+        sys.exit("a consumer exited before all consumers had started")
     print("open", flush=True)
     await asyncio.to_thread(sys.stdin.read)
 
@@ -117,7 +117,7 @@ async def measure(count: int, seconds: float, processes: int, *, is_grouped: boo
             for worker in workers:
                 assert worker.stdout is not None
                 if await worker.stdout.readline() != b"open\n":
-                    sys.exit("the consumers did not all open")
+                    sys.exit("not all consumers could be opened")
             await asyncio.sleep(SETTLE_S)
             requests = await broker.requests()
             cpu_s = await broker.spent_s(seconds) - alone_s
@@ -143,10 +143,10 @@ async def measure(count: int, seconds: float, processes: int, *, is_grouped: boo
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--plain", type=int, default=1_000, help="consumers without a group; 0: leave them out")
-    parser.add_argument("--grouped", type=int, default=200, help="consumers in groups; 0: leave them out")
-    parser.add_argument("--seconds", type=float, default=30.0, help="how long to watch the broker")
-    parser.add_argument("--processes", type=int, default=2, help="for the consumers")
+    parser.add_argument("--plain", type=int, default=1_000, help="consumers without a group; 0 skips them")
+    parser.add_argument("--grouped", type=int, default=200, help="consumers in groups; 0 skips them")
+    parser.add_argument("--seconds", type=float, default=30.0, help="duration of the measurement")
+    parser.add_argument("--processes", type=int, default=2, help="number of consumer processes")
     parser.add_argument("--work", nargs=4, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if arguments.work:

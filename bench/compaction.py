@@ -76,7 +76,7 @@ class Compacting:
     def check(self) -> None:
         """End the program if a broker has nothing left to compact."""
         if any(broker["logs"] == PARTITIONS for broker in self._metrics()):
-            sys.exit("everything is compacted: take more keys, or fewer pairs")
+            sys.exit("compaction finished too early: use more --keys or fewer --pairs")
 
     def read_bytes(self) -> float:
         """By passes that have ended."""
@@ -162,10 +162,12 @@ async def measure(pairs: int, keys: int, records: int, processor_percent: int | 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--pairs", type=int, default=8, help="of runs, with compaction and without")
-    parser.add_argument("--keys", type=int, default=1_500_000, help="in the topic that is compacted")
-    parser.add_argument("--records", type=int, default=1_000_000, help="written by each run")
-    parser.add_argument("--processor-percent", type=int, help="what compaction gets under load; 100: no less than ever")
+    parser.add_argument("--pairs", type=int, default=8, help="pairs of runs, with and without compaction")
+    parser.add_argument("--keys", type=int, default=1_500_000, help="keys in the compacted topic")
+    parser.add_argument("--records", type=int, default=1_000_000, help="records written by each run")
+    parser.add_argument(
+        "--processor-percent", type=int, help="CPU share of compaction under load; 100: never throttled"
+    )
     arguments = parser.parse_args()
     result = asyncio.run(measure(arguments.pairs, arguments.keys, arguments.records, arguments.processor_percent))
     print(json.dumps(result, indent=2))

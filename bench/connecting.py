@@ -118,7 +118,7 @@ async def measure(ports: list[int], directory: str, server_pid: int, seconds: fl
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--seconds", type=float, default=3.0, help="for each figure")
+    parser.add_argument("--seconds", type=float, default=3.0, help="duration of each measurement")
     seconds = parser.parse_args().seconds
     with tempfile.TemporaryDirectory() as directory:
         authority = trustme.CA()

@@ -223,9 +223,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--brokers", type=int, default=100)
     parser.add_argument(
-        "--topics", type=int, default=989, help="more are created, so that there are a million partitions"
+        "--topics", type=int, default=989, help="more topics are created, to reach a million partitions"
     )
-    parser.add_argument("--partitions", type=int, default=1_000, help="of each topic")
+    parser.add_argument("--partitions", type=int, default=1_000, help="partitions per topic")
     arguments = parser.parse_args()
     bench = Bench()
     with asyncio.Runner(loop_factory=MeasuredLoop) as runner:

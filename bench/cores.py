@@ -35,7 +35,7 @@ PARTITIONS_EACH = 4
 """For each broker of the larger cluster; both have the same topic."""
 VALUE = bytes(range(256)) * 4
 CHUNK_RECORDS = 2_000
-FIGURES = {"per_s": "records per second", "capacity_per_s": "per second of the busiest broker"}
+FIGURES = {"per_s": "records per second", "capacity_per_s": "per CPU second of the busiest broker"}
 
 
 async def serve_load() -> None:
@@ -71,7 +71,7 @@ async def measure(cluster: Cluster, clients: list[subprocess.Popen[str]], second
         client.stdin.flush()
     answers = [await asyncio.to_thread(client.stdout.readline) for client in clients if client.stdout is not None]
     if not all(answers):
-        raise SystemExit("a client has ended, see above")
+        raise SystemExit("a client exited; see its output above")
     elapsed_s, count = time.perf_counter() - begin, sum(map(json.loads, answers))
     busiest_s = max(processor_s([pid]) - was for pid, was in zip(pids, before, strict=True))
     return {"per_s": count / elapsed_s, "capacity_per_s": count / busiest_s}
@@ -81,7 +81,7 @@ async def compare(options: argparse.Namespace) -> dict[str, Any]:
     """All rounds, after one that warms up."""
     cores = sorted(os.sched_getaffinity(0))
     if len(cores) < options.brokers:
-        raise SystemExit(f"{options.brokers} brokers need as many cores, and there are {len(cores)}")
+        raise SystemExit(f"{options.brokers} brokers need one core each, but only {len(cores)} cores are available")
     partitions = PARTITIONS_EACH * options.brokers
     clients: list[subprocess.Popen[str]] = []
     pairs = []
@@ -110,10 +110,10 @@ async def compare(options: argparse.Namespace) -> dict[str, Any]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--brokers", type=int, default=2, help="of the larger cluster, a core for each")
-    parser.add_argument("--clients", type=int, default=2, help="processes that produce")
-    parser.add_argument("--rounds", type=int, default=9, help="pairs of slices")
-    parser.add_argument("--seconds", type=float, default=2.0, help="for each slice")
+    parser.add_argument("--brokers", type=int, default=2, help="brokers in the larger cluster, one per core")
+    parser.add_argument("--clients", type=int, default=2, help="number of producer processes")
+    parser.add_argument("--rounds", type=int, default=9, help="number of pairs of measurements")
+    parser.add_argument("--seconds", type=float, default=2.0, help="duration of each measurement")
     parser.add_argument("--flush-mode", choices=["sync", "async"], default="async")
     parser.add_argument("--serve-load", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
@@ -121,7 +121,7 @@ def main() -> None:
         asyncio.run(serve_load())
         return
     if options.brokers < 2 or options.clients < 1 or options.rounds < 1:
-        parser.error("--brokers is at least 2, --clients and --rounds at least 1")
+        parser.error("--brokers must be at least 2, and --clients and --rounds at least 1")
     result = asyncio.run(compare(options))
     print(json.dumps(result, indent=2))
     rows = []

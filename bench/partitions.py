@@ -112,7 +112,7 @@ async def write_beside(bootstrap: str) -> None:
 
 
 async def create(partitions: int, _kills: int) -> Figures:
-    """See the top of the file."""
+    """Measure the longest stall of another writer while a large topic is created and written to."""
     async with Cluster() as cluster, cluster.client() as client:
         await create_topic(client, "beside", 3)
         command = [sys.executable, __file__, "--write-beside", cluster.bootstrap]
@@ -138,7 +138,7 @@ async def create(partitions: int, _kills: int) -> Figures:
 
 
 async def failover(partitions: int, kills: int) -> Figures:
-    """See the top of the file."""
+    """Measure how long writes stop when a broker that leads a third of the partitions is killed."""
     runs: list[Figures] = []
     async with Cluster() as cluster, cluster.client() as client, client.producer() as producer:
         await create_topic(client, "large", partitions)
@@ -183,12 +183,12 @@ async def wait_flushed(cluster: Cluster) -> None:
         if not waiting:
             return
         if time.monotonic() > deadline:
-            raise TimeoutError(f"{waiting:.0f} logs still wait for a flush")
+            raise TimeoutError(f"{waiting:.0f} logs are still waiting for a flush")
         await asyncio.sleep(0.5)
 
 
 async def restart(partitions: int, _kills: int) -> Figures:
-    """See the top of the file."""
+    """Measure a clean restart of one broker, and a simultaneous shutdown of all brokers."""
     async with Cluster() as cluster, cluster.client() as client:
         await create_topic(client, "large", partitions)
         async with client.producer() as producer:
@@ -211,7 +211,7 @@ async def restart(partitions: int, _kills: int) -> Figures:
 
 
 async def idle(_partitions: int, _kills: int) -> Figures:
-    """See the top of the file."""
+    """Measure the CPU time and memory of brokers with 10,000 unused partitions."""
     async with Cluster() as cluster, cluster.client() as client:
         begin = time.perf_counter()
         await create_topic(client, "large", IDLE_PARTITIONS)

@@ -256,10 +256,10 @@ async def measure(
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description="What one record costs the Python producer.")
-    parser.add_argument("--way", action="append", choices=list(WAYS), help="by default all")
+    parser = argparse.ArgumentParser(description="Measure the CPU time per record of the Python producer.")
+    parser.add_argument("--way", action="append", choices=list(WAYS), help="default: all")
     parser.add_argument("--size", type=int, default=100)
-    parser.add_argument("--mixed", action="store_true", help="sizes from half to one and a half of it")
+    parser.add_argument("--mixed", action="store_true", help="vary sizes from 0.5 to 1.5 times --size")
     parser.add_argument("--compression", default="none")
     parser.add_argument("--records", type=int, default=200_000)
     parser.add_argument("--rounds", type=int, default=15)

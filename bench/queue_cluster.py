@@ -151,7 +151,7 @@ class Bench:
 
         count = more("count")
         if sum(look["count"] for look in after) >= self._options.records:
-            raise SystemExit("the workers were done too early: give more --records")
+            raise SystemExit("the workers finished too early: use more --records")
         spent["workers"] = more("cpu_s")
         report(
             kind,
@@ -225,12 +225,12 @@ async def main(options: argparse.Namespace) -> None:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("parts", nargs="*", metavar="PART", help="batches, single, asleep, killed; by default all")
+    parser.add_argument("parts", nargs="*", metavar="PART", help="batches, single, asleep, killed; default: all")
     parser.add_argument("--sessions", type=int, default=100)
     parser.add_argument("--keys", type=int, default=1_000)
-    parser.add_argument("--records", type=int, default=600_000, help="written before")
+    parser.add_argument("--records", type=int, default=600_000, help="records written before the measurement")
     parser.add_argument("--seconds", type=float, default=6)
-    parser.add_argument("--pace", type=float, default=500, help="records a second, while a key is asleep")
-    parser.add_argument("--flush-mode", choices=("sync", "async"), default="sync", help="of the queues' state")
-    parser.add_argument("--prefetch", type=int, default=0, help="0: as the client decides")
+    parser.add_argument("--pace", type=float, default=500, help="records per second in the part `asleep`")
+    parser.add_argument("--flush-mode", choices=("sync", "async"), default="sync", help="flush mode of the queue state")
+    parser.add_argument("--prefetch", type=int, default=0, help="0: use the client's default")
     asyncio.run(main(parser.parse_args()))

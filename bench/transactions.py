@@ -153,6 +153,6 @@ async def main(flush_mode: str, parts: list[str]) -> None:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--flush-mode", choices=("async", "sync"), default="async", help="default: async")
-    parser.add_argument("parts", nargs="*", metavar="PART", help=f"of {', '.join(PARTS)}; by default all")
+    parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; default: all")
     options = parser.parse_args()
     asyncio.run(main(options.flush_mode, options.parts))

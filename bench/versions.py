@@ -38,8 +38,8 @@ HERE = Path(__file__).resolve().parent
 SIDE = HERE / "versions_side.py"
 WORKS = {
     "batches": "1 KiB batches, 100 in flight",
-    "single": "1 KiB batches, one after the other",
-    "send": "await send(), 1 KiB, one after the other",
+    "single": "1 KiB batches, sequential",
+    "send": "await send(), 1 KiB, sequential",
     "produce": "producer, 100 B records",
     "consume": "consumer, 100 B records",
 }
@@ -56,9 +56,9 @@ SLICES = [
     ("own", "consume", "async"),
 ]
 FIGURES = {
-    "brokers_us": "brokers' processor time, µs",
-    "client_us": "client's processor time, µs",
-    "per_s": "done per second",
+    "brokers_us": "broker CPU time, µs",
+    "client_us": "client CPU time, µs",
+    "per_s": "operations per second",
     "p50_ms": "p50, ms",
 }
 
@@ -95,7 +95,7 @@ class Side:
             self._process.stdin.flush()
         line = self._process.stdout.readline()
         if not line:
-            raise SystemExit("a process of the comparison has ended, see above")
+            raise SystemExit("a benchmark process exited; see its output above")
         answer: dict[str, Any] = json.loads(line)
         return answer
 
@@ -127,7 +127,7 @@ def source_of(name: str, directory: Path) -> Path:
     )
     subprocess.run(["tar", "-x", "-C", str(directory)], stdin=archive.stdout, check=True)
     if archive.wait():
-        raise SystemExit(f"git could not give the files of {name}")
+        raise SystemExit(f"git could not extract the files of {name}")
     return directory
 
 
@@ -145,7 +145,7 @@ def sides(versions: dict[str, Version]) -> Iterator[dict[str, dict[str, Any]]]:
         for name, version in versions.items():
             cluster = start(name, "cluster").ask()
             if not Path(cluster["package"]).is_relative_to(version.source):
-                raise SystemExit(f"the {name} brokers run {cluster['package']}, not what is in {version.source}")
+                raise SystemExit(f"the {name} brokers run {cluster['package']} instead of the code in {version.source}")
             found[name] = {"cluster": cluster, "own": start(name, "load")}
         shared = start("old", "load")
         for side in found.values():
@@ -202,17 +202,19 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--old", required=True, metavar="COMMIT", help="a commit, or a directory")
     parser.add_argument("--new", default=str(HERE.parent), metavar="DIRECTORY", help="a directory, or a commit")
-    parser.add_argument("--python", default=sys.executable, metavar="INTERPRETER", help="for both")
-    parser.add_argument("--rounds", type=int, default=15, help="pairs of slices, of each kind")
-    parser.add_argument("--seconds", type=float, default=0.7, help="for each slice")
-    parser.add_argument("--work", nargs="+", choices=WORKS, default=list(WORKS), help="some of it only")
-    parser.add_argument("--client", nargs="+", choices=["old", "own"], default=["old", "own"], help="see above")
+    parser.add_argument("--python", default=sys.executable, metavar="INTERPRETER", help="interpreter for both versions")
+    parser.add_argument("--rounds", type=int, default=15, help="pairs of measurements per workload")
+    parser.add_argument("--seconds", type=float, default=0.7, help="duration of each measurement")
+    parser.add_argument("--work", nargs="+", choices=WORKS, default=list(WORKS), help="run only these workloads")
+    parser.add_argument(
+        "--client", nargs="+", choices=["old", "own"], default=["old", "own"], help="client versions to use"
+    )
     for name in ("old", "new"):
         parser.add_argument(f"--{name}-python", metavar="INTERPRETER", help=f"for the {name} version")
         parser.add_argument(f"--{name}-env", action="append", type=variable, default=[], metavar="NAME=VALUE")
     options = parser.parse_args()
     if options.rounds < 1:
-        parser.error("--rounds is at least 1")
+        parser.error("--rounds must be at least 1")
     with tempfile.TemporaryDirectory(prefix="logcluster-versions-") as temporary:
         versions = {
             name: Version(

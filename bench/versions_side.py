@@ -78,7 +78,7 @@ class Load:
         return await self._calls("batches", flush_mode, seconds, PARTITIONS, IN_FLIGHT)
 
     async def single(self, flush_mode: str, seconds: float) -> tuple[int, list[float]]:
-        """The same, one call after the other."""
+        """Send raw produce calls sequentially, and time each one."""
         return await self._calls("single", flush_mode, seconds, 1, 1)
 
     async def _calls(

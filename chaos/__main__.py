@@ -1,4 +1,4 @@
-"""`python -m chaos`: run scenarios against a cluster of real processes, and read what came of them."""
+"""`python -m chaos`: runs scenarios against a cluster of real processes and reports the results."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ app = typer.Typer(
     add_completion=False,
     no_args_is_help=True,
     pretty_exceptions_enable=False,
-    help="Kill, pause, cut and damage a real cluster under load, and judge what its clients saw.",
+    help="Inject faults into a real cluster under load, and check the results that its clients observed.",
 )
 TargetName = Annotated[str, typer.Option("--target", help=f"Where the cluster runs: {', '.join(TARGETS)}.")]
-Seed = Annotated[int, typer.Option("--seed", help="Decides times, victims and what clients send.")]
-Out = Annotated[Path, typer.Option("--out", help="Where the files of the runs go.")]
+Seed = Annotated[int, typer.Option("--seed", help="Seed for fault times, fault targets and client data.")]
+Out = Annotated[Path, typer.Option("--out", help="Directory for the results.")]
 Secure = Annotated[
-    bool, typer.Option("--secure", help="With TLS and users, each with the rights that it needs, and a stranger.")
+    bool, typer.Option("--secure", help="Use TLS, users with minimal permissions, and one unauthorized client.")
 ]
 AsJson = Annotated[bool, typer.Option("--json", help="Print one JSON object per run instead of text.")]
 RESULTS = Path("chaos-results")
@@ -62,7 +62,7 @@ async def _run_one(scenario: Scenario, target: Target, directory: Path, seed: in
 def _run_all(
     scenarios: Sequence[Scenario], target: str, seed: int, out: Path, *, as_json: bool, secure: bool = False
 ) -> int:
-    """Run one after the other; returns the worst status, or `EXIT_TERMINATED` when told to end before the end."""
+    """Run the scenarios in order. Return the worst status, or `EXIT_TERMINATED` after SIGTERM."""
     stamp = time.strftime("%Y%m%d-%H%M%S")
     worst = 0
     outcomes: list[Outcome] = []
@@ -72,7 +72,7 @@ def _run_all(
         try:
             outcome = asyncio.run(_run_one(scenario, make_target(target), directory, seed, secure=secure))
         except asyncio.CancelledError:
-            print("ended by SIGTERM: everything that was started is undone, there is no verdict", file=sys.stderr)
+            print("interrupted by SIGTERM: the run was cleaned up and has no verdict", file=sys.stderr)
             return EXIT_TERMINATED
         outcomes.append(outcome)
         worst = max(worst, outcome.status)
@@ -80,7 +80,7 @@ def _run_all(
     if len(outcomes) > 1:
         page = write_index(out)
         passed = sum(1 for outcome in outcomes if outcome.status == 0)
-        print(f"{passed} of {len(outcomes)} passed; all of them: {page}", file=sys.stderr)
+        print(f"{passed} of {len(outcomes)} passed; summary: {page}", file=sys.stderr)
     return worst
 
 
@@ -97,7 +97,7 @@ def _print(outcome: Outcome, *, as_json: bool) -> None:
     if as_json:
         print(json.dumps(facts), flush=True)
         return
-    verdict = {0: "passed", 1: "FAILED", 2: "DID NOT RUN AS ASKED"}[outcome.status]
+    verdict = {0: "passed", 1: "FAILED", 2: "INVALID RUN"}[outcome.status]
     figures = "  ".join(f"{name}={value}" for name, value in outcome.figures.items())
     print(f"{outcome.scenario}: {verdict}  {figures}", flush=True)
     for reason in outcome.reasons:
@@ -108,17 +108,19 @@ def _print(outcome: Outcome, *, as_json: bool) -> None:
 
 @app.command()
 def run(
-    scenarios: Annotated[list[str], typer.Argument(metavar="SCENARIO…", help="Names, or paths of TOML files.")],
+    scenarios: Annotated[
+        list[str], typer.Argument(metavar="SCENARIO…", help="Scenario names, or paths of TOML files.")
+    ],
     target: TargetName = "processes",
     seed: Seed = 1,
     out: Out = RESULTS,
     duration_s: Annotated[
-        float, typer.Option("--duration-s", help="Another duration than the scenario's; 0: its own.")
+        float, typer.Option("--duration-s", help="Override the scenario's duration (0: do not override).")
     ] = 0,
     secure: Secure = False,
     as_json: AsJson = False,
 ) -> None:
-    """Run scenarios; exit status 0 passed, 1 anomalies or missed bounds, 2 it could not be run as asked."""
+    """Run scenarios. Exit status: 0 passed, 1 anomalies or missed bounds, 2 invalid run."""
     try:
         chosen = [load(name) for name in scenarios]
     except ScenarioError as error:
@@ -138,10 +140,10 @@ def matrix(
     target: TargetName = "processes",
     seed: Seed = 1,
     out: Out = RESULTS,
-    only: Annotated[str, typer.Option("--only", help="Names that contain this text.")] = "",
+    only: Annotated[str, typer.Option("--only", help="Run only scenarios whose name contains this text.")] = "",
     as_json: AsJson = False,
 ) -> None:
-    """Run every generated scenario, and the written ones."""
+    """Run all generated and hand-written scenarios."""
     every = {**generated(), **written()}
     chosen = [scenario for name, scenario in every.items() if only in name]
     if not chosen:
@@ -151,7 +153,7 @@ def matrix(
 
 @app.command()
 def soak(
-    hours: Annotated[float, typer.Option("--hours", min=0.01, help="How long.")] = 2.0,
+    hours: Annotated[float, typer.Option("--hours", min=0.01, help="Duration of the run.")] = 2.0,
     target: TargetName = "processes",
     seed: Seed = 1,
     out: Out = RESULTS,
@@ -163,9 +165,11 @@ def soak(
 
 @app.command()
 def report(
-    directory: Annotated[Path, typer.Argument(metavar="DIR", help="Of one run, or of many.", exists=True)],
+    directory: Annotated[
+        Path, typer.Argument(metavar="DIR", help="Directory of one run, or of several runs.", exists=True)
+    ],
 ) -> None:
-    """Make the pages of finished runs again."""
+    """Regenerate the reports of finished runs."""
     for path in sorted({*directory.glob("run.json"), *directory.glob("*/run.json")}):
         _print(judge(RunFiles(path.parent)), as_json=False)
     if not (directory / "run.json").exists():
@@ -177,10 +181,10 @@ def list_catalogue(
     what: Annotated[
         str, typer.Argument(metavar="[WHAT]", help=f"One of {', '.join(CATALOGUES)}.", show_default=True)
     ] = "scenarios",
-    output: Annotated[OutputFormat, typer.Option("-o", "--output", help="How to print it.")] = OutputFormat.TABLE,
+    output: Annotated[OutputFormat, typer.Option("-o", "--output", help="Output format.")] = OutputFormat.TABLE,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object per line.")] = False,
 ) -> None:
-    """Name all scenarios, or what a scenario can be made of."""
+    """List the scenarios, or the faults, roles or workloads that a scenario can use."""
     if what not in CATALOGUES:
         raise typer.BadParameter(f"{what!r} is not one of {', '.join(CATALOGUES)}")
     rows = CATALOGUES[what]()
@@ -199,7 +203,7 @@ def _defaults(what: str, row: Mapping[str, Any]) -> str:
 
 @app.command()
 def preflight(target: TargetName = "processes") -> None:
-    """Say which faults can be done here."""
+    """Show which faults the target supports on this machine."""
     for item in make_target(target).preflight():
         print(f"{'yes' if item.is_supported else 'no ':4} {item.name:16} {item.reason}")
 

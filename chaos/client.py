@@ -52,7 +52,7 @@ def read_options(workload: str, text: str) -> Options:
     """
     worker_type = WORKLOADS.get(workload)
     if worker_type is None:
-        raise BadArguments(f"there is no workload {workload!r}; there are {', '.join(sorted(WORKLOADS))}")
+        raise BadArguments(f"unknown workload {workload!r}; choose from {', '.join(sorted(WORKLOADS))}")
     try:
         options = msgspec.json.decode(text, type=worker_type.options_type)
     except msgspec.DecodeError as error:
@@ -70,23 +70,31 @@ def parse_arguments(arguments: Sequence[str] | None) -> argparse.Namespace:
         BadArguments: they cannot be.
         SystemExit: they are not even arguments, or help was asked for.
     """
-    parser = argparse.ArgumentParser(prog="python -m chaos.client", description="One client process of a chaos run.")
+    parser = argparse.ArgumentParser(
+        prog="python -m chaos.client", description="Run one client process of a chaos run."
+    )
     parser.add_argument("workload", help=", ".join(sorted(WORKLOADS)))
     parser.add_argument("--bootstrap", required=True, metavar="HOST:PORT[,…]", help="gRPC addresses of brokers")
-    parser.add_argument("--history", required=True, type=Path, metavar="FILE", help="JSON lines; must not exist yet")
-    parser.add_argument("--name", required=True, help="of the client in the history")
+    parser.add_argument(
+        "--history",
+        required=True,
+        type=Path,
+        metavar="FILE",
+        help="history file to create (JSON lines); must not exist",
+    )
+    parser.add_argument("--name", required=True, help="client name in the history")
     parser.add_argument("--seed", required=True, type=int)
     parser.add_argument("--options", default="{}", metavar="JSON", help="see chaos/workloads/WORKLOAD.py")
-    parser.add_argument("--ca-file", default="", metavar="FILE", help="speak TLS, and trust this authority")
-    parser.add_argument("--user", default="", help="who it is")
+    parser.add_argument("--ca-file", default="", metavar="FILE", help="use TLS and trust this CA certificate")
+    parser.add_argument("--user", default="", help="user name to authenticate as")
     parser.add_argument("--password-file", default="", metavar="FILE")
-    parser.add_argument("--duration-ms", type=int, metavar="N", help="stop by itself after so long")
-    parser.add_argument("--parent", type=int, metavar="PID", help="the process with whose end this one ends")
+    parser.add_argument("--duration-ms", type=int, metavar="N", help="stop after this many milliseconds")
+    parser.add_argument("--parent", type=int, metavar="PID", help="exit when this process exits")
     chosen = parser.parse_args(arguments)
     if not chosen.name or any(character in chosen.name for character in "|/ \n"):
         raise BadArguments(f"--name {chosen.name!r}: use letters, digits, - and .")
     if chosen.duration_ms is not None and chosen.duration_ms < 1:
-        raise BadArguments(f"--duration-ms {chosen.duration_ms} is not positive")
+        raise BadArguments(f"--duration-ms must be positive, not {chosen.duration_ms}")
     try:
         for text in chosen.bootstrap.split(","):
             Endpoint.parse(text)
@@ -143,7 +151,7 @@ async def run(worker: Worker, writer: HistoryWriter, duration_ms: int | None) ->
 
 def _finish(worker: Worker, writer: HistoryWriter, *, is_clean: bool) -> int:
     """Close the history; nothing is written, and nothing may happen, afterwards."""
-    left_open = worker.abandon("the outcome was not known when the client ended")
+    left_open = worker.abandon("the outcome was unknown when the client stopped")
     exit_code = EXIT_CRASH if worker.crash_count else worker.exit_code
     writer.note("client_stop", {"exit_code": exit_code, "is_clean": is_clean, "left_open": left_open})
     writer.close()
@@ -169,9 +177,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             die_with_parent(chosen.parent)
         writer = HistoryWriter(chosen.history, chosen.name)
     except FileExistsError:
-        print(
-            f"chaos.client: --history {chosen.history} exists; each process writes a file of its own", file=sys.stderr
-        )
+        print(f"chaos.client: --history {chosen.history} exists; each process needs a new file", file=sys.stderr)
         return EXIT_ARGUMENTS
     except (BadArguments, OSError) as error:
         print(f"chaos.client: {error}", file=sys.stderr)

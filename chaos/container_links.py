@@ -88,7 +88,7 @@ class ContainerLinks:
     async def _change(self, link: LinkEnds, *, is_cut: bool) -> None:
         for end in link:
             if end not in self._addresses:
-                raise FaultFailed(f"{end!r} is not an end of a link: neither a broker nor {CLIENTS!r}")
+                raise FaultFailed(f"invalid link endpoint {end!r}: must be a broker or {CLIENTS!r}")
         if (link in self._cuts) == is_cut:
             return
         broker_id, name, address = self._place(*link)
@@ -101,7 +101,7 @@ class ContainerLinks:
         broker_id, peer = (source, destination) if destination == CLIENTS else (destination, source)
         assert isinstance(broker_id, int)
         if broker_id not in self._pids:
-            raise FaultFailed(f"broker {broker_id} does not run")
+            raise FaultFailed(f"broker {broker_id} is not running")
         address = self._addresses[peer]
         await self._nft(broker_id, self._command("add", "refused", address))
         await asyncio.sleep(during_s)
@@ -126,4 +126,4 @@ class ContainerLinks:
             subprocess.run, command, input=text, capture_output=True, text=True, check=False, timeout=20
         )
         if done.returncode:
-            raise FaultFailed(f"the rules of broker {broker_id}: {done.stderr.strip()}")
+            raise FaultFailed(f"cannot change the firewall rules of broker {broker_id}: {done.stderr.strip()}")

@@ -122,10 +122,10 @@ def _read_request(line: bytes) -> tuple[int, str, dict[str, Any]]:
     except ValueError as error:
         raise BadRequest(f"not JSON: {error}") from error
     if not isinstance(request, dict) or not isinstance(request.get("id"), int):
-        raise BadRequest("a request is an object with a number as its id")
+        raise BadRequest("a request must be an object with a numeric id")
     action, arguments = request.get("action"), request.get("arguments", {})
     if not isinstance(action, str) or not isinstance(arguments, dict):
-        raise BadRequest("a request has the name of an action, and an object of arguments")
+        raise BadRequest("a request must have an action name and an object of arguments")
     return request["id"], action, arguments
 
 
@@ -153,7 +153,7 @@ class ControlClient:
                     answer = await self._exchange({"id": self._last_id, "action": action, "arguments": arguments})
             except (OSError, TimeoutError, ValueError, asyncio.IncompleteReadError) as error:
                 self.close()
-                raise ControlLost(f"no answer to {action} at {self._path}: {error!r}") from error
+                raise ControlLost(f"no response to {action} at {self._path}: {error!r}") from error
             except asyncio.CancelledError:
                 self.close()
                 raise
@@ -178,7 +178,7 @@ class ControlClient:
                 return
             except OSError as error:
                 if not is_alive() or self._clock.monotonic_ms() > deadline_ms:
-                    raise ControlLost(f"nobody answers at {self._path}: {error}") from error
+                    raise ControlLost(f"no response at {self._path}: {error}") from error
             await self._clock.sleep_ms(CONNECT_RETRY_MS)
 
     def close(self) -> None:
@@ -196,5 +196,5 @@ class ControlClient:
         line = await reader.readuntil(b"\n")
         answer = json.loads(line)
         if not isinstance(answer, dict) or answer.get("id") != request["id"]:
-            raise ValueError("the answer belongs to another request")
+            raise ValueError("the response belongs to another request")
         return answer

@@ -54,21 +54,21 @@ def default_image() -> str:
 def why_no_engine() -> str:
     """Why containers cannot be run here; empty where they can."""
     if sys.platform != "linux":
-        return "needs Linux: brokers are reached at the addresses of their containers"
+        return "needs Linux, to reach brokers at their container addresses"
     try:
         import docker
     except ImportError:
         return "needs the package docker: pip install 'logcluster[chaos]'"
     host = os.environ.get("DOCKER_HOST") or "unix:///var/run/docker.sock"
     if not host.startswith("unix://"):
-        return f"needs an engine on this machine; DOCKER_HOST names {host}"
+        return f"needs a local Docker engine, but DOCKER_HOST is {host}"
     # The SDK leaves its socket open when nobody answers.
     with socket.socket(socket.AF_UNIX) as knock:
         knock.settimeout(5)
         try:
             knock.connect(host.removeprefix("unix://"))
         except OSError as error:
-            return f"no Docker engine answers at {host}: {error.strerror or error}"
+            return f"cannot reach a Docker engine at {host}: {error.strerror or error}"
     try:
         client = docker.from_env(timeout=10)
         try:
@@ -76,7 +76,7 @@ def why_no_engine() -> str:
         finally:
             client.close()
     except docker.errors.DockerException as error:
-        return f"no Docker engine answers: {str(error).splitlines()[0][:120]}"
+        return f"cannot reach a Docker engine: {str(error).splitlines()[0][:120]}"
     return ""
 
 
@@ -102,7 +102,7 @@ class Engine:
         try:
             return await asyncio.to_thread(work)
         except (self._docker.errors.DockerException, OSError) as error:
-            raise FaultFailed(f"the Docker engine: {error}") from error
+            raise FaultFailed(f"Docker engine error: {error}") from error
 
     # -- what there is ----------------------------------------------------------------------------------------------
 
@@ -119,8 +119,8 @@ class Engine:
             self._client.images.get(self.image)
         except self._docker.errors.ImageNotFound:
             raise FaultFailed(
-                f"there is no image {self.image}; build it: docker build -f deploy/Dockerfile -t {self.image} .  "
-                f"(or name another one: {IMAGE_VARIABLE}=...)"
+                f"image {self.image} not found; build it: docker build -f deploy/Dockerfile -t {self.image} .  (or "
+                f"select another image: {IMAGE_VARIABLE}=...)"
             ) from None
         error: Exception | None = None
         for subnet in SUBNETS:
@@ -133,7 +133,7 @@ class Engine:
                 continue
             self._subnet = ipaddress.IPv4Network(subnet)
             return
-        raise FaultFailed(f"no network can be made: {error}")
+        raise FaultFailed(f"cannot create a network: {error}")
 
     @property
     def gateway(self) -> str:

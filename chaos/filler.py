@@ -51,7 +51,7 @@ async def fill(client: logcluster.Client, topic: str, brokers: Sequence[int]) ->
                 except (DiskFull, LeaderNotAvailable):
                     break
             else:
-                raise NotDone(f"the disk of broker {broker_id} took {RECORDS_MAX * VALUE_BYTES} bytes")
+                raise NotDone(f"the disk of broker {broker_id} is not full after {RECORDS_MAX * VALUE_BYTES} bytes")
 
 
 async def wait_for_room(client: logcluster.Client, brokers: Sequence[int]) -> None:
@@ -70,7 +70,7 @@ async def wait_for_room(client: logcluster.Client, brokers: Sequence[int]) -> No
                     return
                 await asyncio.sleep(POLL_S)
     except TimeoutError:
-        raise NotDone(f"the disks of brokers {full} are full after {ROOM_TIMEOUT_S} s with less on them") from None
+        raise NotDone(f"the disks of brokers {full} are still full {ROOM_TIMEOUT_S} s after space was freed") from None
 
 
 async def run(action: str, bootstrap: str, topic: str, brokers: Sequence[int]) -> None:
@@ -99,7 +99,7 @@ def main() -> int:
     parser.add_argument("action", choices=ACTIONS)
     parser.add_argument("--bootstrap", required=True)
     parser.add_argument("--topic", required=True)
-    parser.add_argument("--brokers", required=True, help="ids, with commas")
+    parser.add_argument("--brokers", required=True, help="comma-separated broker ids")
     parser.add_argument("--parent", type=int, required=True)
     arguments = parser.parse_args()
     die_with_parent(arguments.parent)

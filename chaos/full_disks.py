@@ -30,26 +30,22 @@ ROOM_BY: Final = ("files", "topic", "retention", "restart")
 
 
 async def fill_disk(active: ActiveFault) -> str:
-    """Begin it; see the top of the file.
-
-    Raises:
-        FaultFailed: the disks could not be filled.
-    """
+    """Fill the disks of the selected brokers, and arrange to free the space as the `room_by` option specifies."""
     room_by, brokers, target = active.options["room_by"], list(active.brokers), active.target
     if room_by not in ROOM_BY:
-        raise FaultFailed(f"room is made by one of {', '.join(ROOM_BY)}, not by {room_by!r}")
+        raise FaultFailed(f"room_by must be one of {', '.join(ROOM_BY)}, not {room_by!r}")
     if room_by == "files":
         for broker_id in brokers:
             active.undo.append(partial(target.free_disk, broker_id))
             await target.fill_disk(broker_id, leave_bytes=LEFT_BYTES)
-        return "its disk is filled by other files"
+        return "disk filled with other files"
     topic = f"{TOPIC_PREFIX}{active.rng.getrandbits(32):08x}"
     action = {"topic": "delete", "retention": "trim", "restart": "drop"}[room_by]
     active.undo.append(partial(_filler, target, action, topic, brokers))
     if room_by == "restart":
         active.undo += [partial(_kill_and_start, target, broker_id) for broker_id in brokers]
     await _filler(target, "fill", topic, brokers)
-    return f"its disk is filled with records, room is made by {room_by}"
+    return f"disk filled with records; space freed by: {room_by}"
 
 
 async def _kill_and_start(target: Target, broker_id: int) -> None:

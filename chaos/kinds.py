@@ -98,7 +98,7 @@ async def _pause(active: ActiveFault) -> str:
 async def _power_loss(active: ActiveFault) -> str:
     _each(active, lambda broker_id: _restart(active.target, broker_id))
     await active.target.power_loss(active.brokers)
-    return "power loss: what was not synced is gone"
+    return "power loss: unsynced data discarded"
 
 
 async def _wipe(active: ActiveFault) -> str:
@@ -119,7 +119,7 @@ async def _lost_voter(active: ActiveFault) -> str:
     said = await _wipe(active)
     active.undo.clear()
     _each(active, replace)
-    return f"{said}; then replaced as a voter by the command"
+    return f"{said}; then replaced as a voter with `quorum replace`"
 
 
 async def _restart_storm(active: ActiveFault) -> str:
@@ -152,12 +152,12 @@ async def _change_code(active: ActiveFault, *, to_release: bool) -> None:
 
 async def _upgrade(active: ActiveFault) -> str:
     await _change_code(active, to_release=False)
-    return "stopped cleanly, comes back with the code of this tree"
+    return "stopped cleanly and restarted with the current code"
 
 
 async def _downgrade(active: ActiveFault) -> str:
     await _change_code(active, to_release=True)
-    return "stopped cleanly, comes back with the code of the release"
+    return "stopped cleanly and restarted with the release's code"
 
 
 async def _isolate(active: ActiveFault) -> str:
@@ -172,7 +172,7 @@ async def _isolate(active: ActiveFault) -> str:
             if active.options["direction"] in ("both", "in"):
                 await active.target.cut(other, broker_id)
     return f"isolated ({active.options['direction']}) from the other brokers" + (
-        " and from clients" if active.options["clients"] else ", clients reach it"
+        " and from clients" if active.options["clients"] else ", but reachable by clients"
     )
 
 
@@ -181,7 +181,7 @@ async def _clients_cut(active: ActiveFault) -> str:
     for broker_id in active.brokers:
         await active.target.cut(CLIENTS, broker_id)
         await active.target.cut(broker_id, CLIENTS)
-    return "cut off from all clients"
+    return "isolated from all clients"
 
 
 async def _majority_ring(active: ActiveFault) -> str:
@@ -249,7 +249,10 @@ async def _disk_error(active: ActiveFault) -> str:
             error=active.options["error"],
             count=int(active.options["count"]),
         )
-    return f"the next {active.options['count']} {active.options['operation']} fail with {active.options['error']}"
+    return (
+        f"the next {active.options['count']} {active.options['operation']} operations fail with "
+        f"{active.options['error']}"
+    )
 
 
 async def _revive(target: Target, broker_id: int) -> None:
@@ -289,44 +292,44 @@ async def _client_pause(active: ActiveFault) -> str:
 
 
 KINDS: Final[Mapping[str, Kind]] = {
-    "kill": Kind("killed with -9", "kill", _kill),
+    "kill": Kind("killed with SIGKILL", "kill", _kill),
     "terminate": Kind("stopped with SIGTERM", "terminate", _terminate),
-    "pause": Kind("stands still (SIGSTOP), then goes on", "pause", _pause),
-    "power-loss": Kind("loses its power, and with it what was not synced", "power-loss", _power_loss),
+    "pause": Kind("paused with SIGSTOP, then resumed", "pause", _pause),
+    "power-loss": Kind("loses power and all unsynced data", "power-loss", _power_loss),
     "wipe": Kind("killed, and its disk replaced by an empty one", "wipe", _wipe),
-    "lost-voter": Kind("the same, then replaced as a voter of the quorum by the command", "wipe", _lost_voter),
-    "restart-storm": Kind("killed and started again and again", "kill", _restart_storm, {"rounds": 5, "pause_s": 0.5}),
+    "lost-voter": Kind("loses its disk, and is then replaced as a voter with `quorum replace`", "wipe", _lost_voter),
+    "restart-storm": Kind("killed and restarted repeatedly", "kill", _restart_storm, {"rounds": 5, "pause_s": 0.5}),
     "rolling-restart": Kind("every broker is restarted in turn", "terminate", _rolling_restart, {"pause_s": 1.0}),
-    "upgrade": Kind("restarted with the code of this tree", "upgrade", _upgrade),
+    "upgrade": Kind("restarted with the current code", "upgrade", _upgrade),
     "downgrade": Kind("restarted with the code of the scenario's release", "upgrade", _downgrade),
-    "isolate": Kind("cut off from the other brokers", "cut", _isolate, {"clients": False, "direction": "both"}),
-    "clients-cut": Kind("cut off from all clients", "cut", _clients_cut),
-    "majority-ring": Kind("every broker sees a majority, no two the same one", "cut", _majority_ring),
-    "delay": Kind("messages are late", "delay", _delay, {"delay_ms": 80, "jitter_ms": 40}),
-    "bandwidth": Kind("connections are narrow", "bandwidth", _bandwidth, {"bytes_per_s": 256 << 10}),
+    "isolate": Kind("isolated from the other brokers", "cut", _isolate, {"clients": False, "direction": "both"}),
+    "clients-cut": Kind("isolated from all clients", "cut", _clients_cut),
+    "majority-ring": Kind("each broker can reach a different majority", "cut", _majority_ring),
+    "delay": Kind("messages are delayed", "delay", _delay, {"delay_ms": 80, "jitter_ms": 40}),
+    "bandwidth": Kind("bandwidth is limited", "bandwidth", _bandwidth, {"bytes_per_s": 256 << 10}),
     "resets": Kind("connections are reset", "reset", _resets, {"rounds": 5, "pause_s": 0.2}),
     "slow-disk": Kind("writes and syncs take longer", "slow-disk", _slow_disk, {"delay_ms": 30}),
     "io-error": Kind(
-        "the next operations on the disk fail",
+        "the next disk operations fail",
         "io-error",
         _disk_error,
         {"operation": "write", "error": "EIO", "count": 1},
     ),
     "disk-full": Kind(
-        "the next writes fail for want of room",
+        "the next writes fail with ENOSPC",
         "io-error",
         _disk_error,
         {"operation": "write", "error": "ENOSPC", "count": 50},
     ),
-    "fill-disk": Kind("the disk is filled, then room is made", "disk-full", fill_disk, {"room_by": "files"}),
+    "fill-disk": Kind("the disk is filled, then space is freed", "disk-full", fill_disk, {"room_by": "files"}),
     "clock-jump": Kind(
         "the wall clock jumps", "clock-jump", _clock_jump, {"by_ms": 3_600_000, "back": True}, is_availability=False
     ),
-    "bit-flip": Kind("a bit of a stored log changes while the broker is down", "bit-flip", _bit_flip),
+    "bit-flip": Kind("one bit of a stored log is flipped while the broker is down", "bit-flip", _bit_flip),
     "client-kill": Kind(
         "client processes are killed", "client-kill", _client_kill, {"count": 1}, is_availability=False
     ),
     "client-pause": Kind(
-        "client processes stand still, then go on", "client-pause", _client_pause, {"count": 1}, is_availability=False
+        "client processes are paused, then resumed", "client-pause", _client_pause, {"count": 1}, is_availability=False
     ),
 }

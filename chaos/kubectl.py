@@ -42,15 +42,15 @@ def why_no_pods() -> str:
     try:
         done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=20)
     except subprocess.TimeoutExpired:
-        return "no Kubernetes cluster answers kubectl"
+        return "kubectl cannot reach a Kubernetes cluster"
     if done.returncode:
-        last = (done.stderr.strip().splitlines() or ["it said nothing"])[-1]
-        return f"kubectl cannot see the namespace {namespace()}: {last[:160]}"
+        last = (done.stderr.strip().splitlines() or ["no output"])[-1]
+        return f"kubectl cannot read the namespace {namespace()}: {last[:160]}"
     labels = json.loads(done.stdout)["metadata"].get("labels", {})
     if labels.get(LABEL) != ALLOWED:
         return (
-            f"the namespace {namespace()} does not allow chaos; if nobody needs what is in it: "
-            f"kubectl label namespace {namespace()} {LABEL}={ALLOWED}"
+            f"the namespace {namespace()} does not allow chaos; if its data may be destroyed, run: kubectl label "
+            f"namespace {namespace()} {LABEL}={ALLOWED}"
         )
     return ""
 
@@ -80,7 +80,7 @@ class Pods:
             await process.wait()
             if isinstance(late, asyncio.CancelledError):
                 raise
-            raise FaultFailed(f"no answer within {timeout_s:.0f} s: {' '.join(command)}") from late
+            raise FaultFailed(f"timed out after {timeout_s:.0f} s: {' '.join(command)}") from late
         if check and process.returncode:
             raise FaultFailed(f"{' '.join(command)}: {error.decode(errors='replace').strip()[-300:]}")
         return out.decode(errors="replace")

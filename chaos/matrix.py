@@ -57,7 +57,7 @@ LOADS: Final[Mapping[str, Load]] = {
         "all",
     ),
     "append-one": Load(
-        "idempotent and plain producers to one partition, one over grpc",
+        "idempotent and plain producers to one partition, one of them over gRPC",
         {"orders": Topic(partitions=1, config=DURABLE)},
         (
             Clients(workload="append", options={"rate": 200, "carrier": "grpc"}),
@@ -67,13 +67,13 @@ LOADS: Final[Mapping[str, Load]] = {
         "leaders",
     ),
     "append-async": Load(
-        "a topic that is acknowledged from the page caches of all replicas",
+        "a topic whose replicas acknowledge without fsync",
         {"orders": Topic(partitions=3, config={**DURABLE, "flush.mode": "async"})},
         (Clients(workload="append", count=2, options={"rate": 200}), READ),
         "processes",
     ),
     "group": Load(
-        "a consumer group whose members come and go",
+        "a consumer group whose members join and leave",
         {"orders": Topic(partitions=6, config=DURABLE)},
         (
             Clients(workload="append", options={"rate": 200}),
@@ -82,13 +82,13 @@ LOADS: Final[Mapping[str, Load]] = {
         "groups",
     ),
     "offsets": Load(
-        "offsets committed and read from outside of a group",
+        "offsets committed and read by non-members",
         {"orders": Topic(partitions=3, config=DURABLE)},
         (Clients(workload="append", options={"rate": 50}), Clients(workload="offsets", count=2)),
         "coordinators",
     ),
     "admin": Load(
-        "topics created, grown, changed and deleted beside the load",
+        "topics created, expanded, reconfigured and deleted under load",
         {"orders": Topic(partitions=3, config=DURABLE)},
         (Clients(workload="append", options={"rate": 100}), Clients(workload="admin"), READ),
         "controllers",
@@ -96,56 +96,62 @@ LOADS: Final[Mapping[str, Load]] = {
 }
 
 TROUBLES: Final[Mapping[str, Trouble]] = {
-    "calm": Trouble("nothing happens", ()),
-    "kill-leader": Trouble("leaders are killed with -9", _often("kill", "leader")),
-    "kill-follower": Trouble("followers are killed with -9", _often("kill", "follower")),
-    "kill-controller": Trouble("the active controller is killed with -9", _often("kill", "controller")),
-    "kill-coordinator": Trouble("the group's coordinator is killed with -9", _often("kill", "coordinator")),
+    "calm": Trouble("no faults", ()),
+    "kill-leader": Trouble("leaders are killed with SIGKILL", _often("kill", "leader")),
+    "kill-follower": Trouble("followers are killed with SIGKILL", _often("kill", "follower")),
+    "kill-controller": Trouble("the active controller is killed with SIGKILL", _often("kill", "controller")),
+    "kill-coordinator": Trouble("the group coordinator is killed with SIGKILL", _often("kill", "coordinator")),
     "kill-all": Trouble("all brokers are killed at once", _often("kill", "all", every_s=6.0, lasts_s=0.5)),
     "kill-majority": Trouble("a majority is killed at once", _often("kill", "majority", every_s=5.0)),
     "stop-leader": Trouble("leaders are stopped with SIGTERM", _often("terminate", "leader")),
-    "pause-leader": Trouble("leaders stand still", _often("pause", "leader", lasts_s=2.5)),
-    "pause-controller": Trouble("the active controller stands still", _often("pause", "controller", lasts_s=2.5)),
-    "pause-coordinator": Trouble("the group's coordinator stands still", _often("pause", "coordinator", lasts_s=2.5)),
-    "pause-all": Trouble("all brokers stand still", _often("pause", "all", every_s=6.0)),
+    "pause-leader": Trouble("leaders are paused", _often("pause", "leader", lasts_s=2.5)),
+    "pause-controller": Trouble("the active controller is paused", _often("pause", "controller", lasts_s=2.5)),
+    "pause-coordinator": Trouble("the group coordinator is paused", _often("pause", "coordinator", lasts_s=2.5)),
+    "pause-all": Trouble("all brokers are paused", _often("pause", "all", every_s=6.0)),
     "restart-storm": Trouble(
-        "a leader is killed and started again and again", _often("restart-storm", "leader", every_s=6.0)
+        "a leader is killed and restarted repeatedly", _often("restart-storm", "leader", every_s=6.0)
     ),
     "rolling-restart": Trouble("every broker is restarted in turn", _often("rolling-restart", "all", every_s=20.0)),
     "power-loss": Trouble("leaders lose power", _often("power-loss", "leader"), {"lazy_disk": True}),
     "power-loss-all": Trouble(
-        "all lose power", _often("power-loss", "all", every_s=6.0, lasts_s=0.5), {"lazy_disk": True}
+        "all brokers lose power", _often("power-loss", "all", every_s=6.0, lasts_s=0.5), {"lazy_disk": True}
     ),
-    "isolate-leader": Trouble("leaders see no other broker", _often("isolate", "leader", lasts_s=2.5)),
+    "isolate-leader": Trouble("leaders are isolated from the other brokers", _often("isolate", "leader", lasts_s=2.5)),
     "isolate-leader-out": Trouble(
-        "leaders are heard by nobody", _often("isolate", "leader", lasts_s=2.5, direction="out")
+        "leaders cannot send to other brokers", _often("isolate", "leader", lasts_s=2.5, direction="out")
     ),
-    "isolate-leader-in": Trouble("leaders hear nobody", _often("isolate", "leader", lasts_s=2.5, direction="in")),
-    "isolate-controller": Trouble("the controller sees no other broker", _often("isolate", "controller", lasts_s=2.5)),
+    "isolate-leader-in": Trouble(
+        "leaders cannot receive from other brokers", _often("isolate", "leader", lasts_s=2.5, direction="in")
+    ),
+    "isolate-controller": Trouble(
+        "the controller is isolated from the other brokers", _often("isolate", "controller", lasts_s=2.5)
+    ),
     "isolate-all-out": Trouble(
-        "leaders are cut off from everybody", _often("isolate", "leader", lasts_s=2.5, clients=True)
+        "leaders are isolated from brokers and clients", _often("isolate", "leader", lasts_s=2.5, clients=True)
     ),
-    "majority-ring": Trouble("every broker sees another majority", _often("majority-ring", "all", lasts_s=2.5)),
-    "clients-cut": Trouble("leaders are cut off from clients", _often("clients-cut", "leader", lasts_s=2.5)),
-    "delay": Trouble("80 ms on every link of a leader", _often("delay", "leader", lasts_s=2.5)),
+    "majority-ring": Trouble("each broker can reach a different majority", _often("majority-ring", "all", lasts_s=2.5)),
+    "clients-cut": Trouble("leaders are isolated from clients", _often("clients-cut", "leader", lasts_s=2.5)),
+    "delay": Trouble("every link of a leader has 80 ms of latency", _often("delay", "leader", lasts_s=2.5)),
     "bandwidth": Trouble(
-        "little bandwidth for a leader", _often("bandwidth", "leader", lasts_s=2.5, bytes_per_s=64 << 10)
+        "a leader's bandwidth is limited", _often("bandwidth", "leader", lasts_s=2.5, bytes_per_s=64 << 10)
     ),
     "resets": Trouble("connections of leaders are reset", _often("resets", "leader")),
     "slow-disk": Trouble("the disk of a leader is slow", _often("slow-disk", "leader", lasts_s=2.5)),
-    "io-error": Trouble("a write of a leader fails with EIO", _often("io-error", "leader")),
-    "sync-error": Trouble("a sync of a leader fails with EIO", _often("io-error", "leader", operation="sync")),
+    "io-error": Trouble("a leader's write fails with EIO", _often("io-error", "leader")),
+    "sync-error": Trouble("a leader's fsync fails with EIO", _often("io-error", "leader", operation="sync")),
     "disk-full": Trouble("a leader's disk is full", _often("disk-full", "leader")),
     "clock-jump": Trouble("wall clocks jump by an hour", _often("clock-jump", "random")),
     "clock-back": Trouble("wall clocks jump back", _often("clock-jump", "random", by_ms=-600_000)),
-    "wipe": Trouble("a follower gets an empty disk", _often("wipe", "follower", every_s=20.0)),
+    "wipe": Trouble("a follower's disk is replaced by an empty one", _often("wipe", "follower", every_s=20.0)),
     "bit-flip": Trouble(
-        "a bit of a follower's log flips",
+        "one bit of a follower's log is flipped",
         # Late: what is damaged lies below a recovery point, and brokers move those every five seconds.
         (Fault(kind="bit-flip", role="follower", at_s=8.5, lasts_s=1.5),),
     ),
-    "client-kill": Trouble("clients are killed with -9", _often("client-kill", "clients", every_s=2.0, lasts_s=0.1)),
-    "client-pause": Trouble("clients stand still", _often("client-pause", "clients", lasts_s=3.0)),
+    "client-kill": Trouble(
+        "clients are killed with SIGKILL", _often("client-kill", "clients", every_s=2.0, lasts_s=0.1)
+    ),
+    "client-pause": Trouble("clients are paused", _often("client-pause", "clients", lasts_s=3.0)),
 }
 
 _PROCESSES: Final = (

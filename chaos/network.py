@@ -47,7 +47,7 @@ def why_no_namespaces() -> str:
     name = f"chaos-try-{os.getpid()}"
     done = subprocess.run(["ip", "netns", "add", name], check=False, capture_output=True, text=True)
     if done.returncode:
-        return f"no namespace can be made here: {done.stderr.strip()}"
+        return f"cannot create a network namespace: {done.stderr.strip()}"
     subprocess.run(["ip", "netns", "delete", name], check=False, capture_output=True)
     return ""
 

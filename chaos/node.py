@@ -140,7 +140,7 @@ def _ablation(name: str) -> Callable[[], contextlib.AbstractContextManager[None]
     from logcluster.sim import ablations
 
     if name not in {**ablations.ABLATIONS, **ablations.DORMANT}:
-        raise ValueError(f"there is no ablation {name!r}")
+        raise ValueError(f"unknown ablation {name!r}")
     return lambda: ablations.apply(name)
 
 
@@ -149,11 +149,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--config", type=Path, required=True, help="the node's node.toml")
     parser.add_argument("--control", type=Path, required=True, help="Unix socket of the control channel")
     parser.add_argument(
-        "--lazy-disk", action="store_true", help="keep unsynced bytes in memory: a kill is a power loss"
+        "--lazy-disk", action="store_true", help="keep unsynced data in memory, so that a kill acts as a power loss"
     )
-    parser.add_argument("--ablation", action="append", default=[], help="a safeguard that is off; may be repeated")
-    parser.add_argument("--faults", default="{}", help="what holds at the start, as JSON")
-    parser.add_argument("--parent", type=int, default=None, help="pid of the process with whose end this one ends")
+    parser.add_argument("--ablation", action="append", default=[], help="safeguard to disable; may be repeated")
+    parser.add_argument("--faults", default="{}", help="faults that are active at startup, as JSON")
+    parser.add_argument("--parent", type=int, default=None, help="exit when the process with this pid exits")
     options = parser.parse_args(arguments)
     if options.parent is not None:
         die_with_parent(options.parent)

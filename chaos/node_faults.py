@@ -55,7 +55,7 @@ class FaultsAtStart:
         """
         content = json.loads(text)
         if not isinstance(content, dict):
-            raise ValueError("faults are a JSON object")
+            raise ValueError("faults must be a JSON object")
         try:
             return cls(**content)
         except TypeError as error:
@@ -78,7 +78,7 @@ def links_from_json(links: Sequence[Mapping[str, Any]]) -> dict[LinkKey, LinkRul
         fields = dict(link)
         peer, direction = fields.pop("peer", None), fields.pop("direction", None)
         if not isinstance(peer, int | str) or direction not in {"out", "in"}:
-            raise BadArguments(f"a link has a peer and a direction, out or in: {link}")
+            raise BadArguments(f"a link must have a peer and a direction (out or in): {link}")
         try:
             rules[peer, direction] = LinkRule(**fields)
         except (TypeError, ValueError) as error:
@@ -120,7 +120,7 @@ class NodeFaults:
         """
         action = self._actions.get(name)
         if action is None:
-            raise UnknownAction(f"there is no action {name!r}; there are {', '.join(self._actions)}")
+            raise UnknownAction(f"unknown action {name!r}; choose from {', '.join(self._actions)}")
         try:
             return action(**arguments)
         except TypeError as error:
@@ -136,7 +136,7 @@ class NodeFaults:
 
     def _slow_disk(self, *, delay_ms: int) -> dict[str, Any]:
         if not isinstance(delay_ms, int) or delay_ms < 0:
-            raise BadArguments("delay_ms is a number of milliseconds, 0 or more")
+            raise BadArguments("delay_ms must be a number of milliseconds, 0 or more")
         self._disk.set_delay(delay_ms)
         return {}
 
@@ -144,11 +144,11 @@ class NodeFaults:
         chosen = next((known for known in OPERATIONS if known == operation), None)
         chosen_area = next((known for known in AREAS if known == area), None)
         if chosen is None:
-            raise BadArguments(f"operation {operation!r} is none of {', '.join(OPERATIONS)}")
+            raise BadArguments(f"operation {operation!r} is not one of {', '.join(OPERATIONS)}")
         if chosen_area is None:
-            raise BadArguments(f"area {area!r} is none of {', '.join(AREAS)}")
+            raise BadArguments(f"area {area!r} is not one of {', '.join(AREAS)}")
         if not isinstance(count, int) or count < 0:
-            raise BadArguments("count is a number of operations, 0 or more")
+            raise BadArguments("count must be a number of operations, 0 or more")
         try:
             self._disk.fail_next(chosen, errno_of(error), count=count, area=chosen_area)
         except ValueError as reason:
@@ -157,7 +157,7 @@ class NodeFaults:
 
     def _set_clock(self, *, offset_ms: int) -> dict[str, Any]:
         if not isinstance(offset_ms, int):
-            raise BadArguments("offset_ms is a number of milliseconds")
+            raise BadArguments("offset_ms must be a number of milliseconds")
         self._clock.offset_ms = offset_ms
         return {"now_ms": self._clock.now_ms()}
 
@@ -183,6 +183,6 @@ class NodeFaults:
             self._loop.call_soon_threadsafe(run)
             return answer.result(LOOP_TIMEOUT_MS / 1000)
         except TimeoutError as error:
-            raise ActionFailed(f"the node's event loop has not come to it within {LOOP_TIMEOUT_MS} ms") from error
+            raise ActionFailed(f"the node's event loop did not run the action within {LOOP_TIMEOUT_MS} ms") from error
         except RuntimeError as error:
-            raise ActionFailed(f"the node has ended: {error}") from error
+            raise ActionFailed(f"the node has stopped: {error}") from error

@@ -69,6 +69,6 @@ class LinkTable:
         """
         for end in (source, destination):
             if end != CLIENTS and end not in self._broker_ids:
-                raise FaultFailed(f"{end!r} is not an end of a link: neither a broker nor {CLIENTS!r}")
+                raise FaultFailed(f"invalid link endpoint {end!r}: must be a broker or {CLIENTS!r}")
         if source == destination:
             raise FaultFailed(f"there is no link from {source} to itself")

@@ -37,7 +37,7 @@ CHUNK_SIZE_BYTES_MAX: Final = 16 * 1024
 def address_of(broker_id: int, prefix: str = ADDRESS_PREFIX) -> str:
     """The address that is this broker's alone."""
     if not 0 <= broker_id < BROKERS_MAX:
-        raise ValueError(f"broker {broker_id} has no address of its own: ids are below {BROKERS_MAX}")
+        raise ValueError(f"broker {broker_id} has no loopback address: ids must be below {BROKERS_MAX}")
     return f"{prefix}{broker_id + 1}"
 
 
@@ -66,9 +66,9 @@ class LinkRule:
 
     def __post_init__(self) -> None:
         if self.delay_ms < 0 or self.jitter_ms < 0:
-            raise ValueError("a delay is 0 ms or more")
+            raise ValueError("the delay must be 0 ms or more")
         if self.bytes_per_s is not None and self.bytes_per_s < 1:
-            raise ValueError("a bandwidth is 1 byte per second or more")
+            raise ValueError("the bandwidth must be at least 1 byte per second")
 
     @property
     def is_clear(self) -> bool:

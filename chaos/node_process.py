@@ -86,9 +86,9 @@ class ChaosProcesses(NodeProcesses):
         """As `NodeProcesses.spawn`; a control channel goes with the process. There are no overrides."""
         plan = self.plan(node_id)
         if overrides:
-            raise InvalidRequest("a broker under chaos takes its settings from node.toml only")
+            raise InvalidRequest("a broker in a chaos run accepts settings only from node.toml")
         if self.state(node_id) is not ProcessState.STOPPED:
-            raise InvalidRequest(f"broker {node_id} already runs (pid {self.pid(node_id)})")
+            raise InvalidRequest(f"broker {node_id} is already running (pid {self.pid(node_id)})")
         self.check_addresses(plan)
         self.drop_control(node_id)
         socket_path = self._control_directory / f"{node_id}.sock"
@@ -97,7 +97,7 @@ class ChaosProcesses(NodeProcesses):
         self._children[node_id] = child
         identity = identify(child.pid)
         if identity is None:
-            raise NotReady(f"broker {node_id} ended at once\n{log_tail(plan.log_path)}")
+            raise NotReady(f"broker {node_id} exited during startup\n{log_tail(plan.log_path)}")
         self.identities[node_id] = identity
         self.controls[node_id] = ControlClient(socket_path)
 

@@ -56,7 +56,7 @@ class RemoteFaults:
         """
         state = self.state(broker_id)
         if state is ProcessState.STOPPED:
-            raise FaultFailed(f"broker {broker_id} does not run")
+            raise FaultFailed(f"broker {broker_id} is not running")
         self.check_not_paused(broker_id)
         assert self._processes is not None
         try:
@@ -69,7 +69,7 @@ class RemoteFaults:
         FaultFailed: it is paused.
         """
         if self.state(broker_id) is ProcessState.PAUSED:
-            raise FaultFailed(f"broker {broker_id} is paused, so it cannot take the fault in")
+            raise FaultFailed(f"cannot inject the fault: broker {broker_id} is paused")
 
     async def change_link(self, source: End, destination: End, **changes: Any) -> None:
         """Change a link's rule; a broker that does not run has it when it starts."""

@@ -124,7 +124,7 @@ class ClientProcesses:
                     await asyncio.sleep(0.2)
         except TimeoutError:
             words_said = said.decode(errors="replace").strip()
-            raise FaultFailed(f"`logcluster {' '.join(words)}` did not succeed: {words_said}") from None
+            raise FaultFailed(f"`logcluster {' '.join(words)}` failed: {words_said}") from None
 
     def _struck(self) -> list[ClientProcess]:
         return [
@@ -173,7 +173,7 @@ class ClientProcesses:
     def _choose(self, rng: random.Random, count: int) -> list[ClientProcess]:
         running = self._struck()
         if not running:
-            raise FaultFailed("no client runs")
+            raise FaultFailed("no client is running")
         return rng.sample(running, min(count, len(running)))
 
     def not_started(self) -> list[str]:
@@ -190,12 +190,14 @@ class ClientProcesses:
             process = client.process
             if process is not None and process.returncode is not None and not client.was_killed:
                 client.was_killed = True  # told once
-                self.crashes.append(f"{client.name} ended with {process.returncode}: {self._last_words(client)}")
+                self.crashes.append(
+                    f"{client.name} exited with status {process.returncode}: {self._last_words(client)}"
+                )
 
     def _last_words(self, client: ClientProcess) -> str:
         path = client.histories[-1].with_suffix(".log")
         lines = path.read_text(encoding="utf-8", errors="replace").strip().splitlines() if path.exists() else []
-        return " | ".join(lines[-3:]) or "it said nothing"
+        return " | ".join(lines[-3:]) or "no output"
 
     async def stop(self, workloads: Sequence[str] | None = None) -> None:
         """End them with SIGTERM and wait; who does not end is killed. None: all."""
@@ -214,9 +216,11 @@ class ClientProcesses:
         try:
             await asyncio.wait_for(process.wait(), STOP_TIMEOUT_S)
             if process.returncode:
-                self.crashes.append(f"{client.name} ended with {process.returncode}: {self._last_words(client)}")
+                self.crashes.append(
+                    f"{client.name} exited with status {process.returncode}: {self._last_words(client)}"
+                )
         except TimeoutError:
-            self.crashes.append(f"{client.name} did not end within {STOP_TIMEOUT_S:.0f} s of SIGTERM")
+            self.crashes.append(f"{client.name} did not exit within {STOP_TIMEOUT_S:.0f} s of SIGTERM")
             process.kill()
             await process.wait()
         client.was_killed = True
@@ -235,7 +239,7 @@ class ClientProcesses:
             returncode = -9
         client.was_killed = True
         if returncode:
-            self.crashes.append(f"{name} ended with {returncode}: {self._last_words(client)}")
+            self.crashes.append(f"{name} exited with status {returncode}: {self._last_words(client)}")
         return returncode == 0
 
     async def kill_all(self) -> None:

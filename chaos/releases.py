@@ -25,7 +25,7 @@ def why_no_release(commit: str = FIRST_RELEASE) -> str:
             ["git", "-C", str(ROOT), "cat-file", "-e", f"{commit}^{{commit}}"], capture_output=True, check=False
         )
     except OSError as error:
-        return f"needs git, to take the code of commit {commit} out of the history: {error.strerror}"
+        return f"needs git, to extract commit {commit}: {error.strerror}"
     if found.returncode:
         said = found.stderr.decode(errors="replace").strip()
         return f"commit {commit} is not in this repository (git fetch --unshallow): {said}"
@@ -45,7 +45,7 @@ def take_release(folder: Path, commit: str = FIRST_RELEASE) -> Path:
     place = os.fsdecode(checkout.stdout.removesuffix(b"\n"))
     taken = subprocess.run(["git", "-C", place, "archive", commit, *PACKAGES], capture_output=True, check=False)
     if taken.returncode:
-        raise FaultFailed(f"no code of commit {commit}: {taken.stderr.decode(errors='replace').strip()}")
+        raise FaultFailed(f"cannot extract commit {commit}: {taken.stderr.decode(errors='replace').strip()}")
     with tarfile.open(fileobj=io.BytesIO(taken.stdout)) as files:
         unpack(files, folder)
     return folder

@@ -109,17 +109,17 @@ ROLES: Final[Mapping[str, Bind]] = {
     "clients": _nobody,
 }
 MEANINGS: Final[Mapping[str, str]] = {
-    "leader": "the leader of a partition drawn by chance",
-    "follower": "an in-sync follower of a partition drawn by chance",
+    "leader": "the leader of a random partition",
+    "follower": "an in-sync follower of a random partition",
     "controller": "the active controller",
     "not-controller": "a broker that is not the active controller",
-    "coordinator": "the coordinator of a group that clients of the run use",
-    "random": "any broker that runs",
-    "machine": "all brokers of a machine drawn by chance, see `machines`",
+    "coordinator": "the coordinator of a group that the run's clients use",
+    "random": "any running broker",
+    "machine": "all brokers of a random machine (see `machines`)",
     "outdated": "a broker that runs the code of the scenario's release",
-    "upgraded": "a broker that runs the code of this tree",
-    "all": "every broker that runs",
-    "majority": "more than half of the brokers, drawn by chance",
-    "clients": "no broker: the fault strikes client processes",
+    "upgraded": "a broker that runs the current code",
+    "all": "every running broker",
+    "majority": "a random majority of the brokers",
+    "clients": "no broker: the fault affects client processes",
 }
 """What `python -m chaos list roles` says of each."""

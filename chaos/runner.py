@@ -137,24 +137,24 @@ class Run:
             if self.scenario.release:
                 await self._end_upgrade(client, watch, clients)
             for proof in self.scenario.proofs:
-                self._progress(f"proving: {proof.workload}")
+                self._progress(f"verifying: {proof.workload}")
                 if not await clients.run_to_end(
                     proof.workload, proof.workload, proof.options, self.seed, PROOF_TIMEOUT_S
                 ):
                     self._problems.append(f"{proof.workload} did not succeed")
-            self._progress("ending the clients")
+            self._progress("stopping the clients")
             await clients.stop()
-            self._progress("reading everything")
+            self._progress("reading all partitions")
             ends = promised_ends(events_of(self._histories()))
             options: dict[str, Any] = {"topics": self._topics, "ends": ends}
             if self.scenario.ablations:
                 options["timeout_ms"] = ABLATED_DRAIN_MS
             drained = await clients.run_to_end("drain", "drain", options, self.seed, DRAIN_TIMEOUT_S)
             if not drained:
-                self._problems.append("not everything could be read at the end")
+                self._problems.append("the final read of all partitions was incomplete")
             self._problems += [f"a client failed: {crash}" for crash in clients.crashes]
             if self._security is not None and not self._security.change_count:
-                self._problems.append("nobody's rights were changed meanwhile")
+                self._problems.append("no permissions were changed during the run")
         return self._judge()
 
     # -- before --------------------------------------------------------------------------------------------------
@@ -176,14 +176,14 @@ class Run:
         for name in self.scenario.capabilities():
             item = supported.get(name)
             if item is None or not item.is_supported:
-                self._skipped[name] = "unknown to this target" if item is None else item.reason
+                self._skipped[name] = "not supported by this target" if item is None else item.reason
         missing = sorted(self.scenario.indispensable() & self._skipped.keys())
         if missing:
             why = "; ".join(self._skipped[name] for name in missing)
             raise FaultFailed(f"the target {self.target.name} cannot run {self.scenario.name}: {why}")
         if self._security is not None and (self.target.name not in SECURE_TARGETS or self.scenario.release):
             raise FaultFailed(
-                f"clusters have users with --target {', '.join(sorted(SECURE_TARGETS))}, and of this version"
+                f"--secure requires --target {' or '.join(sorted(SECURE_TARGETS))}, and a scenario without a `release`"
             )
 
     def _cluster_options(self) -> ClusterOptions:
@@ -210,7 +210,7 @@ class Run:
             "duration_s": self.scenario.duration_s,
             "version": __version__,
             "python": platform.python_version(),
-            "machine": f"{platform.system()} {platform.release()}, {os.cpu_count()} processors",
+            "machine": f"{platform.system()} {platform.release()}, {os.cpu_count()} CPUs",
             "ablations": self.scenario.ablations,
             "skipped": self._skipped,
             "fault_count": len(self.scenario.strikes(self.seed)),
@@ -301,7 +301,7 @@ class Run:
             return ()
         brokers = ROLES[fault.role](watch.state, rng)
         if not brokers and fault.role != "clients":
-            self._note(number, fault, "skipped", [], f"nobody is {fault.role} at the moment")
+            self._note(number, fault, "skipped", [], f"no broker currently has the role {fault.role}")
             return ()
         active = ActiveFault(self.target, clients, brokers, {**kind.options, **fault.options}, rng)
         began_s = time.monotonic()
@@ -363,7 +363,7 @@ class Run:
                 continue
             if self._history is not None and broker_id not in self._late:
                 said = log_tail(self.target.log_path(broker_id), lines_max=3)
-                self._history.note("node_ended", broker_id, said or "nothing that is known by now")
+                self._history.note("node_ended", broker_id, said or "no log output")
             try:
                 await self.target.start_broker(broker_id, wait=False)
             except FaultFailed as error:
@@ -373,7 +373,9 @@ class Run:
         """Wait until the cluster writes what only this version can read, and have everybody read it after a crash."""
         behind = [str(broker_id) for broker_id in self.target.broker_ids if self.target.runs_release(broker_id)]
         if behind:
-            self._problems.append(f"not upgraded: {', '.join(behind)} of {len(self.target.broker_ids)} brokers")
+            self._problems.append(
+                f"brokers not upgraded: {', '.join(behind)} (cluster size {len(self.target.broker_ids)})"
+            )
             return
         hindrance = ""
         try:
@@ -384,7 +386,9 @@ class Run:
                     hindrance = told.hindrance
                     await asyncio.sleep(0.2)
         except (LogClusterError, TimeoutError) as error:
-            self._problems.append(f"upgraded, but the feature level does not rise: {hindrance or repr(error)}")
+            self._problems.append(
+                f"the brokers were upgraded, but the feature level did not rise: {hindrance or repr(error)}"
+            )
             return
         self._progress(f"the feature level is {FEATURE_LEVEL_MAX}")
         await self._strike(Fault(kind="kill", role="all", lasts_s=0.5), watch, clients)
@@ -417,7 +421,7 @@ def judge(files: RunFiles) -> Outcome:
     try:
         facts = json.loads(files.run.read_text(encoding="utf-8"))
     except (OSError, json.JSONDecodeError) as error:
-        raise FaultFailed(f"{files.directory} holds no run that was finished: {error}") from None
+        raise FaultFailed(f"{files.directory} does not contain a finished run: {error}") from None
     events = merge(sorted(files.histories.glob("*.jsonl")))
     report = check_history(events, files.history, excused_topics=facts.get("excused_topics", ()))
     problems = [

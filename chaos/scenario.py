@@ -99,21 +99,20 @@ class Bounds(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """See the top of the file.
+    """A chaos scenario: the topics, clients, faults and bounds of one run.
 
     Args:
-        machines: on how many of them the brokers believe to run, see `ClusterOptions`; 0: nothing is said about it.
-        settings: additions to every node.toml, section -> key -> value.
-        lazy_disk: unsynced bytes are lost when a broker dies; needed for power loss.
-        disk_mib_max: size of each broker's filesystem; 0: unbounded.
-        excuses: "power-loss" or "disk-damage": topics that promise nothing after these are not judged.
-        release: a commit; all brokers begin with its code (see `chaos.releases`), and the run fails unless faults of
-            the kind `upgrade` bring them all to this tree's, and the feature level rises.
-        in_turn: no fault begins before the one before it was undone, however slow the machine.
-        ablations: safeguards that are off in every broker of this tree's code.
-        expected_anomalies: for ablations: at least one of these must be found, and then the run passes.
-        proofs: clients that come to their end by themselves, after the faults, while the others go on; each must
-            succeed.
+        machines: number of simulated machines for the brokers (see `ClusterOptions`); 0 leaves it unspecified.
+        settings: additions to every node.toml, as section -> key -> value.
+        lazy_disk: whether a killed broker loses its unsynced data; required for power loss.
+        disk_mib_max: size of each broker's filesystem; 0 is unlimited.
+        excuses: "power-loss" or "disk-damage". Topics without guarantees under these faults are not checked.
+        release: a commit whose code all brokers start with (see `chaos.releases`). The run fails unless `upgrade`
+            faults move all brokers to the current code and the feature level rises.
+        in_turn: whether each fault waits until the previous one has been undone, even on a slow machine.
+        ablations: safeguards that are disabled in every broker that runs the current code.
+        expected_anomalies: with ablations, the run passes if at least one of these is found.
+        proofs: clients that run to completion after the faults, while the other clients continue. Each must succeed.
     """
 
     name: str
@@ -188,11 +187,11 @@ def parse(text: str, *, where: str) -> Scenario:
         raise ScenarioError(f"{where}: {error}") from None
     problems = [problem for number, fault in enumerate(scenario.faults) if (problem := _problem(number, fault))]
     if scenario.duration_s <= 0:
-        problems.append(f"duration_s is {scenario.duration_s}, it must be above 0")
+        problems.append(f"duration_s must be above 0, not {scenario.duration_s}")
     if not scenario.release and any(fault.kind in ("upgrade", "downgrade") for fault in scenario.faults):
-        problems.append("brokers are upgraded from a `release`, and none is named")
+        problems.append("upgrade faults require a `release`")
     if not scenario.topics or not scenario.clients:
-        problems.append("a scenario has at least one topic and one kind of clients")
+        problems.append("at least one topic and one [[clients]] entry are required")
     if problems:
         raise ScenarioError(f"{where}: {'; '.join(problems)}")
     return scenario
@@ -200,14 +199,14 @@ def parse(text: str, *, where: str) -> Scenario:
 
 def _problem(number: int, fault: Fault) -> str | None:
     if fault.kind not in KINDS:
-        return f"faults[{number}]: there is no kind {fault.kind!r}; there are {', '.join(sorted(KINDS))}"
+        return f"faults[{number}]: unknown kind {fault.kind!r}; choose from {', '.join(sorted(KINDS))}"
     if fault.role not in ROLES:
-        return f"faults[{number}]: there is no role {fault.role!r}; there are {', '.join(sorted(ROLES))}"
+        return f"faults[{number}]: unknown role {fault.role!r}; choose from {', '.join(sorted(ROLES))}"
     unknown = sorted(fault.options.keys() - KINDS[fault.kind].options.keys())
     if unknown:
         return f"faults[{number}]: {fault.kind} has no option {unknown[0]!r}"
     if fault.every_s < 0 or fault.lasts_s < 0 or fault.at_s < 0:
-        return f"faults[{number}]: times cannot be negative"
+        return f"faults[{number}]: times must not be negative"
     return None
 
 
@@ -225,7 +224,7 @@ def load(name: str) -> Scenario:
 
         if name in generated():
             return generated()[name]
-        raise ScenarioError(f"there is no scenario {name!r}; `python -m chaos list` names all") from None
+        raise ScenarioError(f"unknown scenario {name!r}; `python -m chaos list` shows all scenarios") from None
     except OSError as error:
         raise ScenarioError(f"{path}: {error.strerror}") from None
     return parse(text, where=str(path))
@@ -237,6 +236,6 @@ def written() -> dict[str, Scenario]:
     for path in sorted(DIRECTORY.glob("*.toml")):
         scenario = parse(path.read_text(encoding="utf-8"), where=path.name)
         if scenario.name != path.stem:
-            raise ScenarioError(f"{path.name}: its name is {scenario.name!r}")
+            raise ScenarioError(f"{path.name}: the scenario's name {scenario.name!r} must match the file name")
         found[scenario.name] = scenario
     return found

@@ -54,7 +54,7 @@ class Security:
         try:
             import trustme
         except ImportError:
-            raise FaultFailed("certificates are made by trustme: install it, or `logcluster[dev]`") from None
+            raise FaultFailed("trustme is required to create certificates: install it, or `logcluster[dev]`") from None
         self._directory.mkdir(parents=True, mode=0o700)
         prefixes = node_links.ADDRESS_PREFIX, network.PREFIX
         addresses = [node_links.address_of(node, prefix) for prefix in prefixes for node in range(broker_count)]
@@ -82,7 +82,7 @@ class Security:
             LogClusterError: the cluster refuses.
         """
         if unknown := sorted(workloads.keys() - NEEDED.keys()):
-            raise FaultFailed(f"chaos/rights.py does not say what {', '.join(unknown)} must be allowed")
+            raise FaultFailed(f"chaos/rights.py defines no permissions for {', '.join(unknown)}")
         rules = set(self._generosity)
         for workload, several in workloads.items():
             for options in several:

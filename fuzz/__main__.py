@@ -1,4 +1,4 @@
-"""`python -m fuzz TARGET`: look for input that a parser neither reads nor refuses."""
+"""`python -m fuzz TARGET`: search for input that a parser neither accepts nor rejects cleanly."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ FINDINGS = Path("fuzz-findings")
 def main() -> int:
     """Returns the exit status: 0 when nothing was found."""
     parser = argparse.ArgumentParser(prog="python -m fuzz", description=__doc__)
-    parser.add_argument("target", nargs="?", help="without one, all are listed")
-    parser.add_argument("--seconds", type=int, default=60, help="how long to look (60)")
-    parser.add_argument("--seed", type=int, default=1, help="decides what is tried (1)")
-    parser.add_argument("--input", type=Path, help="run this file only: what an earlier run has found")
+    parser.add_argument("target", nargs="?", help="target to fuzz; omit it to list all targets")
+    parser.add_argument("--seconds", type=int, default=60, help="duration of the search (default: 60)")
+    parser.add_argument("--seed", type=int, default=1, help="random seed (default: 1)")
+    parser.add_argument("--input", type=Path, help="run only this input file, saved by an earlier run")
     asked = parser.parse_args()
     if asked.seconds < 1 or asked.seed < 1:
-        parser.error("--seconds and --seed are 1 or more")
+        parser.error("--seconds and --seed must be at least 1")
     is_guided = asked.target is not None and asked.input is None and find_spec("atheris") is not None
     if is_guided:
         import atheris
@@ -37,7 +37,7 @@ def main() -> int:
         print("\n".join(f"{target.name:<16}{target.about}" for target in TARGETS.values()))
         return 0
     if asked.target not in TARGETS:
-        parser.error(f"there is no target {asked.target!r}, only {', '.join(TARGETS)}")
+        parser.error(f"unknown target {asked.target!r}; choose from {', '.join(TARGETS)}")
     target = TARGETS[asked.target]
     logging.disable()  # every refusal is logged
     if asked.input is not None:
@@ -51,7 +51,7 @@ def main() -> int:
     if is_guided:
         engine.run_guided(target, corpus, FINDINGS, seconds=asked.seconds, seed=asked.seed)
         return 0
-    print("atheris is not installed: input is changed by chance, without looking at what it reaches", file=sys.stderr)
+    print("atheris is not installed: inputs are mutated randomly, without coverage guidance", file=sys.stderr)
     return 0 if engine.run_by_chance(target, corpus, FINDINGS, seconds=asked.seconds, seed=asked.seed) else 1
 
 

@@ -69,7 +69,7 @@ def run_by_chance(target: Target, corpus: Path, findings: Path, *, seconds: int,
             findings.mkdir(parents=True, exist_ok=True)
             path = findings / f"{target.name}-{hashlib.sha1(data, usedforsecurity=False).hexdigest()}"
             path.write_bytes(data)
-            print(f"found with input {count:,}; again: python -m fuzz {target.name} --input {path}", file=sys.stderr)
+            print(f"input {count:,} failed; to reproduce: python -m fuzz {target.name} --input {path}", file=sys.stderr)
             return False
     print(f"{target.name}: nothing found with {count:,} inputs", file=sys.stderr)
     return True
@@ -79,7 +79,7 @@ def run_once(target: Target, data: bytes) -> bool:
     """Run one input, and print what is wrong with it; returns whether nothing is."""
 
     def stop(_number: int, _frame: FrameType | None) -> None:
-        raise TooSlow(f"the input has taken {TIME_MAX_S} s")
+        raise TooSlow(f"the input took more than {TIME_MAX_S} s")
 
     before_kib = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
     signal.signal(signal.SIGALRM, stop)
@@ -93,7 +93,7 @@ def run_once(target: Target, data: bytes) -> bool:
         signal.alarm(0)
     grown_mib = (resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before_kib) // 1_024
     if grown_mib > MEMORY_MAX_MIB:
-        print(f"the input has taken {grown_mib:,} MiB", file=sys.stderr)
+        print(f"the input used {grown_mib:,} MiB", file=sys.stderr)
     return grown_mib <= MEMORY_MAX_MIB
 
 

@@ -71,7 +71,7 @@ def feed(receiver: Receiver, transport: asyncio.Transport, data: bytes, *, chunk
     while position < len(data) and not transport.is_closing():
         buffer = receiver.get_buffer(-1)
         size_bytes = min(chunk_size_bytes, len(buffer), len(data) - position)
-        assert size_bytes, "there is always room for the next byte"
+        assert size_bytes, "the buffer must have space for the next byte"
         buffer[:size_bytes] = data[position : position + size_bytes]
         del buffer
         receiver.buffer_updated(size_bytes)

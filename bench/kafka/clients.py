@@ -213,8 +213,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--records", type=int, default=1_000_000)
-    parser.add_argument("--only", choices=PARTS, action="append", help="leave the rest out")
-    parser.add_argument("--directory", type=Path, help="where Kafka's files are, or are to be put")
+    parser.add_argument("--only", choices=PARTS, action="append", help="run only this part; may be repeated")
+    parser.add_argument("--directory", type=Path, help="directory in which Kafka's files are cached")
     options = parser.parse_args()
     found: dict[str, defaultdict[str, list[float]]] = {"logcluster": defaultdict(list), "kafka": defaultdict(list)}
     with tempfile.TemporaryDirectory(prefix="logcluster-kafka-") as temporary:

@@ -2,9 +2,8 @@
 
     python -m bench.kafka.compare --kafka DIRECTORY > figures.json     # an unpacked Apache Kafka 4.4; needs Java 17
     python -m bench.kafka.compare > figures.json                       # Maven fetches it
-    python -m bench.kafka.compare --table figures.json                 # the table again, for
-    docs/reference/benchmarks.md python -m bench.kafka.compare --line figures.json                  # one sentence, for
-    the README
+    python -m bench.kafka.compare --table figures.json                 # print the table again
+    python -m bench.kafka.compare --line figures.json                  # print a short summary
 
 Three brokers of each run all the time, on the same machine as the clients. The same work goes to one, then to the
 other, which idles meanwhile. Ours has our Python client. Kafka has its Java client, tuned and measured by Kafka's own
@@ -40,10 +39,10 @@ SIZES = {100: 2_000_000, 1024: 600_000}
 """How many records of a size are written and read at a time."""
 IDLE_S = 3
 NAMES = {"logcluster": "logcluster, Python", "java": "Kafka, Java", "python": "Kafka, confluent-kafka"}
-WORDS = {"columns": "consume, ours by columns of values,"}
+WORDS = {"columns": "consume (logcluster: value columns),"}
 ROWS = {
     "per_s": "{work} {size}, records/s",
-    "brokers_s_per_million": "{work} {size}, brokers' processor time per million, s",
+    "brokers_s_per_million": "{work} {size}, broker CPU time per million, s",
 }
 
 
@@ -163,11 +162,11 @@ def line(result: dict[str, Any]) -> str:
     written, read = (ours[f"{work}_100_per_s"] / java[f"{work}_100_per_s"] for work in ("produce", "consume"))
     by_columns = ours["columns_100_per_s"] / java["consume_100_per_s"]
     return (
-        f"Beside Apache Kafka {result['kafka']} with its tuned Java client, on the same {result['cores']} cores, our "
-        f"Python client writes {written:.1f} times as many records of 100 bytes per second. It reads "
-        f"{by_columns:.1f} times as many by columns of values, and {read:.1f} times as many with an object of each. "
-        f"One record is acknowledged in {ours['acknowledgement_ms']:.2g} ms, there in "
-        f"{java['acknowledgement_ms']:.2g} (`python -m bench.kafka.compare`)."
+        f"Compared with Apache Kafka {result['kafka']} and its tuned Java client on the same {result['cores']} cores, "
+        f"the Python client writes {written:.1f} times as many records of 100 bytes per second. It reads "
+        f"{by_columns:.1f} times as many as value columns, and {read:.1f} times as many as record objects. Median "
+        f"acknowledgement latency is {ours['acknowledgement_ms']:.2g} ms (Kafka: {java['acknowledgement_ms']:.2g} ms; "
+        "`python -m bench.kafka.compare`)."
     )
 
 
@@ -179,12 +178,16 @@ def kafka_version(java: list[str]) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kafka", type=unpacked, metavar="DIRECTORY", help="with Kafka's jars in `libs`; else Maven's")
+    parser.add_argument(
+        "--kafka", type=unpacked, metavar="DIRECTORY", help="Kafka installation; default: fetch it with Maven"
+    )
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--scale", type=float, default=1.0, help="so many times the records; small: a quick try")
-    parser.add_argument("--java", action="append", default=[], metavar="NAME=VALUE", help="for Kafka's Java producer")
-    parser.add_argument("--table", type=Path, metavar="FILE", help="measure nothing: show these figures")
-    parser.add_argument("--line", type=Path, metavar="FILE", help="measure nothing: the README's sentence")
+    parser.add_argument("--scale", type=float, default=1.0, help="multiplier for the number of records")
+    parser.add_argument(
+        "--java", action="append", default=[], metavar="NAME=VALUE", help="setting for Kafka's Java producer"
+    )
+    parser.add_argument("--table", type=Path, metavar="FILE", help="print a table of saved results and exit")
+    parser.add_argument("--line", type=Path, metavar="FILE", help="print a summary of saved results and exit")
     options = parser.parse_args()
     for path, form in ((options.table, show), (options.line, line)):
         if path:

@@ -66,7 +66,7 @@ class Writes:
             self._killed_s = now_s
             threading.Thread(target=self._kill_leader).start()
         if now_s > self._begin_s + TIMEOUT_S:
-            raise TimeoutError("writes did not go on after the kill")
+            raise TimeoutError("writes did not resume after the kill")
         return self._begin_s + self.sent / RATE - now_s
 
     @property
@@ -141,7 +141,7 @@ class Victim(NamedTuple):
             if topic and topic.partitions and len(topic.partitions[0].isrs) == 3:
                 return int(topic.partitions[0].leader)
             time.sleep(0.2)
-        raise TimeoutError("not every replica came back in sync")
+        raise TimeoutError("not every replica rejoined the ISR")
 
     def gap_ms(self, write: Callable[[str, Callable[[], None]], float], bootstrap: str) -> float:
         """Kill the leader while `write` writes, and start it again."""
@@ -175,16 +175,18 @@ def measure(java: list[str], directory: Path, kills: int, settings: list[str]) -
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kafka", type=unpacked, metavar="DIRECTORY", help="with Kafka's jars in `libs`; else Maven's")
-    parser.add_argument("--kills", type=int, default=5, help="with each client")
-    parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE", help="for Kafka's brokers")
+    parser.add_argument(
+        "--kafka", type=unpacked, metavar="DIRECTORY", help="Kafka installation; default: fetch it with Maven"
+    )
+    parser.add_argument("--kills", type=int, default=5, help="leader kills per client")
+    parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE", help="setting for Kafka's brokers")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="logcluster-kafka-") as temporary:
         java = java_command(options.kafka or Path(temporary))
         gaps = measure(java, Path(temporary), options.kills, options.set)
     print(json.dumps({"kills": options.kills, "kafka_brokers": options.set, "gaps_ms": gaps}, indent=2))
     rows = [[NAMES[name], rounded(statistics.median(one)), rounded(max(one))] for name, one in gaps.items()]
-    print(table(["writes stop for, ms", "median", "worst"], rows), file=sys.stderr)
+    print(table(["write gap, ms", "median", "worst"], rows), file=sys.stderr)
 
 
 if __name__ == "__main__":

@@ -110,8 +110,8 @@ def java_command(directory: Path) -> list[str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--flush", action="store_true", help="fsync before every acknowledgement")
-    parser.add_argument("--program", default="TransactionFigures", help="a Java file beside this one")
-    parser.add_argument("--directory", type=Path, help="where Kafka's files are, or are to be put")
+    parser.add_argument("--program", default="TransactionFigures", help="name of a Java program in bench/kafka")
+    parser.add_argument("--directory", type=Path, help="directory in which Kafka's files are cached")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="logcluster-kafka-") as temporary:
         java = java_command(options.directory or Path(temporary))

@@ -68,7 +68,7 @@ class ForeignKind:
                     step, cwd=place, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S, check=False
                 )
                 if done.returncode != 0:
-                    said = (done.stdout + done.stderr).strip().splitlines() or ["it said nothing"]
+                    said = (done.stdout + done.stderr).strip().splitlines() or ["no output"]
                     raise Unavailable(f"`{' '.join(step[:2])}` failed: {said[-1]}")
             if not built.exists():
                 place.rename(built)

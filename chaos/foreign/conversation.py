@@ -38,7 +38,7 @@ class ForeignClient:
     def __init__(self, kind: str, bootstrap: str, *, user: tuple[str, str] | None = None, ca_file: str = "") -> None:
         self.kind = kind
         if ca_file and kind not in IN_PYTHON:
-            raise Unavailable(f"the program for {kind} does not speak TLS")
+            raise Unavailable(f"the program for {kind} does not support TLS")
         known = {} if user is None else {"KAFKA_USER": user[0], "KAFKA_PASSWORD": user[1]}
         known |= {"KAFKA_CA_FILE": ca_file} if ca_file else {}
         self._process = subprocess.Popen(
@@ -80,9 +80,9 @@ class ForeignClient:
         try:
             line = self._lines.get(timeout=timeout_s)
         except queue.Empty:
-            raise TimeoutError(f"{self.kind} says nothing after {timeout_s:g} s") from None
+            raise TimeoutError(f"{self.kind} did not respond within {timeout_s:g} s") from None
         if not line:
-            raise ForeignError(f"{self.kind} ended with {self._process.wait()}")
+            raise ForeignError(f"{self.kind} exited with status {self._process.wait()}")
         answer = json.loads(line)
         if "error" in answer:
             raise ForeignError(f"{self.kind}: {answer['error']}")

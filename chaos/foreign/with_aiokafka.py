@@ -94,7 +94,7 @@ class AioKafkaProgram:
 
     async def join(self, group: str, topic: str, protocol: str = "classic", id: str = "") -> None:  # noqa: A002
         """Become a member."""
-        assert protocol == "classic", "it speaks no other"
+        assert protocol == "classic", "this client supports only the classic group protocol"
         self._group, self._topic, self._id, self._moves = group, topic, id, _Moves()
         self._member = AIOKafkaConsumer(
             **self._common,
@@ -127,7 +127,7 @@ class AioKafkaProgram:
 
     @property
     def _consumer(self) -> AIOKafkaConsumer:
-        assert self._member is not None, "it is no member"
+        assert self._member is not None, "the client has not joined a group"
         return self._member
 
     def _places(self, offsets: Pairs) -> dict[TopicPartition, int]:

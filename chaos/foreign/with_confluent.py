@@ -157,7 +157,7 @@ class ConfluentProgram:
 
     @property
     def _consumer(self) -> Consumer:
-        assert self._member is not None, "it is no member"
+        assert self._member is not None, "the client has not joined a group"
         return self._member
 
     def _places(self, offsets: Pairs) -> list[TopicPartition]:

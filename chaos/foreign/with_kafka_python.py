@@ -86,7 +86,7 @@ class KafkaPythonProgram:
 
     def join(self, group: str, topic: str, protocol: str = "classic", id: str = "") -> None:  # noqa: A002
         """Become a member."""
-        assert protocol == "classic", "it speaks no other"
+        assert protocol == "classic", "this client supports only the classic group protocol"
         self._topic, self._id, self._moves = topic, id, _Moves()
         self._member = KafkaConsumer(
             **self._common,

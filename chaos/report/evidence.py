@@ -21,16 +21,23 @@ def anomaly_section(excerpt: Excerpt, run: Run, begin_ns: int) -> Safe:
     parts = [
         tag("h3", f"{anomaly.name}  {anomaly.key}"),
         tag("p", anomaly.detail),
-        tag("p", "Why: ", rules().get(anomaly.name, "no rule of the checker has this name"), class_="soft"),
-        tag("p", "Faults in force at these events: ", faults or "none"),
+        tag("p", "Why: ", rules().get(anomaly.name, "unknown checker rule"), class_="soft"),
+        tag("p", "Faults active during these events: ", faults or "none"),
         tag("h3", "History"),
-        tag("pre", "\n".join(_events(excerpt, run, begin_ns)) or "its events are not in the history"),
-        tag("h3", f"Logs of brokers, ±{AROUND_NS // 1_000_000} ms around each event"),
-        tag("pre", "\n".join(_lines(excerpt, run, begin_ns)) or "nothing was logged then, or logs are missing"),
+        tag("pre", "\n".join(_events(excerpt, run, begin_ns)) or "the events are not in the history"),
+        tag("h3", f"Broker logs, ±{AROUND_NS // 1_000_000} ms around each event"),
+        tag(
+            "pre",
+            "\n".join(_lines(excerpt, run, begin_ns)) or "nothing was logged in this interval, or the logs are missing",
+        ),
     ]
     if excerpt.is_clock_moved:
         parts.append(
-            tag("p", "A fault moved the clock of a broker before: its lines may be missing here.", class_="harm-text")
+            tag(
+                "p",
+                "An earlier fault changed a broker's clock, so its log lines may be missing here.",
+                class_="harm-text",
+            )
         )
     return tag("div", *parts, class_="anomaly")
 

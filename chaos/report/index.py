@@ -26,8 +26,8 @@ _MOODS = {
 _WORDS = {
     "anomalies": "with anomalies",
     "bounds": "with missed bounds",
-    "missed": "missed a safeguard",
-    "invalid": "without verdict",
+    "missed": "with an undetected ablation",
+    "invalid": "without a verdict",
 }
 _ORDER = ("anomalies", "missed", "invalid", "bounds", "unreadable", "passed", "caught")
 
@@ -83,7 +83,7 @@ def render_index(entries: Sequence[Entry]) -> str:
                 "target",
                 "seed",
                 "verdict",
-                "why",
+                "reason",
                 "faults",
                 "skipped",
                 "acked writes",
@@ -93,7 +93,7 @@ def render_index(entries: Sequence[Entry]) -> str:
             ],
             [_row(entry) for entry in entries],
         ),
-        tag("h2", "How long writes stopped, over all runs"),
+        tag("h2", "Write gaps across all runs"),
         *_gaps(entries),
     ]
     return document(f"{plural(len(entries), 'run')}, {len(failed)} not passed", sections)
@@ -182,7 +182,7 @@ def _gaps(entries: Sequence[Entry]) -> Iterator[Safe]:
         swatch = tag("span", class_="swatch", style=f"background:{colour_of(kind)}")
         rows.append(
             [
-                tag("td", swatch, "no fault explains it" if kind == UNEXPLAINED else kind),
+                tag("td", swatch, "unexplained" if kind == UNEXPLAINED else kind),
                 number_cell("–" if kind == UNEXPLAINED else count(len(faults))),
                 number_cell(count(len(gaps))),
                 *(number_cell(milliseconds(value)) for value in shares),

@@ -34,11 +34,11 @@ _CLASSES = {
 }
 _WORDS = {
     "passed": "Passed",
-    "caught": "Passed: the missing safeguard was caught",
+    "caught": "Passed: the disabled safeguard was detected",
     "anomalies": "Failed: anomalies",
-    "missed": "Failed: the missing safeguard was not caught",
+    "missed": "Failed: the disabled safeguard was not detected",
     "bounds": "Failed: bounds missed",
-    "invalid": "No verdict: the run did not do what it says",
+    "invalid": "No verdict: the run did not follow its scenario",
 }
 
 
@@ -78,7 +78,7 @@ def render_page(parts: PageParts) -> str:
         *client_section(figures),
         *fault_section(parts.record, figures),
         *_missing(parts),
-        tag("h2", "Again"),
+        tag("h2", "Reproduce this run"),
         tag("pre", run.command or f"python -m chaos run {run.scenario} --target {run.target} --seed {run.seed}"),
     ]
     return document(f"{run.scenario}: {parts.verdict}", sections)
@@ -129,7 +129,7 @@ def _facts(parts: PageParts) -> Safe:
     pairs = [
         ("Target", f"{run.target}, {plural(len(run.brokers), 'broker')}" if run.brokers else run.target),
         ("Seed", run.seed),
-        ("Began", began),
+        ("Started", began),
         ("Machine", run.machine),
         ("Versions", ", ".join(f"{name} {version}" for name, version in run.versions.items()) or "unknown"),
         (
@@ -139,7 +139,7 @@ def _facts(parts: PageParts) -> Safe:
         ),
     ]
     if run.ablations:
-        pairs.append(("Switched off", ", ".join(run.ablations)))
+        pairs.append(("Disabled safeguards", ", ".join(run.ablations)))
     return tag("dl", *(part for name, fact in pairs for part in (tag("dt", name), tag("dd", fact))), class_="facts")
 
 
@@ -167,12 +167,16 @@ def _anomalies(parts: PageParts) -> Iterator[Safe]:
         yield anomaly_section(excerpt, parts.record.run, parts.figures.scale.begin_ns)
     left_out = sum(parts.counts.values()) - len(parts.excerpts)
     if left_out > 0:
-        yield tag("p", f"{plural(left_out, 'more anomaly', 'more anomalies')} are not shown; result.json counts all.")
+        yield tag(
+            "p",
+            f"Not shown: {plural(left_out, 'more anomaly', 'more anomalies')}. The counts in result.json "
+            "include all of them.",
+        )
 
 
 def _missing(parts: PageParts) -> Iterator[Safe]:
     if parts.record.notes:
-        yield tag("h2", "What this report does without")
+        yield tag("h2", "Missing data")
         yield tag("ul", *(tag("li", note) for note in parts.record.notes))
     if parts.plots:
-        yield tag("p", f"The same pictures as files: {', '.join(parts.plots)}.", class_="soft")
+        yield tag("p", f"The charts are also available as files: {', '.join(parts.plots)}.", class_="soft")

@@ -94,7 +94,7 @@ def draw_writes(sheet: Sheet, axis: TimeAxis, figures: Figures) -> None:
 def draw_refusals(sheet: Sheet, axis: TimeAxis, figures: Figures) -> None:
     """Writes that failed, or whose outcome is unknown, in each bucket."""
     top_value = max(a + b for a, b in zip(figures.writes_fail, figures.writes_unknown, strict=True)) or 1
-    legend = [("unknown", "outcome unknown"), ("failed", "failed for certain")]
+    legend = [("unknown", "outcome unknown"), ("failed", "definitely failed")]
     top, bottom = _frame(sheet, "Writes not acknowledged", 34, [(0.0, "0"), (1.0, count(top_value))], legend)
     height = bottom - top
     unknown, failed = [], []
@@ -113,7 +113,7 @@ def draw_latency(sheet: Sheet, axis: TimeAxis, figures: Figures) -> None:
     high = max(low + 1, math.ceil(math.log10(max(known, default=10_000))))
     labels = [((power - low) / (high - low), tick(10**power)) for power in range(low, high + 1)]
     legend = [("median", "median"), ("tail", "p99"), ("longest", "longest")]
-    top, bottom = _frame(sheet, "Latency of acknowledged writes, by when they began", 110, labels, legend)
+    top, bottom = _frame(sheet, "Latency of acknowledged writes, by start time", 110, labels, legend)
 
     def place(value: int) -> float:
         share = (math.log10(max(value, 1)) - low) / (high - low)
@@ -135,7 +135,7 @@ def draw_replicas(sheet: Sheet, axis: TimeAxis, figures: Figures) -> None:
     total = round(max((sum(counts.values()) for counts in figures.replica_counts), default=0))
     if not total:
         sheet.height += 24
-        sheet.text(LEFT, sheet.height - 6, "In-sync replicas: not on record", "heading")
+        sheet.text(LEFT, sheet.height - 6, "In-sync replicas: not recorded", "heading")
         return
     sizes = sorted({size for counts in figures.replica_counts for size in counts})
     full = sizes[-1]

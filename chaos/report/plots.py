@@ -58,7 +58,7 @@ def _timeline(picture: Any, figures: Figures, record: Record, path: Path) -> Non
         latency.legend(loc="upper right", fontsize=8)
     latency.set_ylabel("latency, ms")
     _replicas(replicas, times, figures)
-    replicas.set_xlabel("seconds since the run began")
+    replicas.set_xlabel("seconds since the start of the run")
     replicas.set_xlim(0, (scale.end_ns - scale.begin_ns) / 1e9)
     for axes in (faults, partitions, writes, latency, replicas):
         for fault in record.faults:

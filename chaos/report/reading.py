@@ -102,7 +102,7 @@ def read_record(files: RunFiles) -> Record:
 def read_events(path: Path, record: Record) -> Iterator[Event]:
     """The events of a history one after the other; lines that are none are counted among problems or notes."""
     if not path.is_file():
-        record.problems.append(f"{path.name} is missing: nothing is known of what clients saw")
+        record.problems.append(f"{path.name} is missing: the clients' results are unknown")
         return
     bad: list[int] = []
     is_torn = False
@@ -122,9 +122,9 @@ def read_events(path: Path, record: Record) -> Iterator[Event]:
             else:
                 is_torn = True
     if bad:
-        record.problems.append(f"{path.name}: {len(bad)} lines are no events, the first is line {bad[0]}")
+        record.problems.append(f"{path.name}: {len(bad)} lines are not valid events, starting at line {bad[0]}")
     if is_torn:
-        record.notes.append(f"{path.name}: the last line is torn and was left out")
+        record.notes.append(f"{path.name}: the last line is torn and was ignored")
 
 
 def _read_run(path: Path, record: Record) -> None:
@@ -137,11 +137,13 @@ def _read_run(path: Path, record: Record) -> None:
         record.problems.append(f"{path.name} cannot be read: {error}")
         return
     if not isinstance(raw, dict):
-        record.problems.append(f"{path.name} holds no object")
+        record.problems.append(f"{path.name} does not contain a JSON object")
         return
     record.run = _run_of(raw)
     if record.run.begin_ns is None or record.run.begin_wall_ns is None:
-        record.notes.append(f"{path.name} holds no pair of clocks: log lines cannot be placed")
+        record.notes.append(
+            f"{path.name} has no start time for both clocks: log lines cannot be placed on the timeline"
+        )
 
 
 def _run_of(raw: Mapping[str, Any]) -> Run:
@@ -194,11 +196,11 @@ def _objects(path: Path, record: Record) -> Iterator[dict[str, Any]]:
     if bad:
         record.problems.append(f"{path.name}: {bad} lines cannot be read")
     if is_torn:
-        record.notes.append(f"{path.name}: the last line is torn and was left out")
+        record.notes.append(f"{path.name}: the last line is torn and was ignored")
 
 
 _WITHOUT = {
-    "faults.jsonl": "no fault is on record",
+    "faults.jsonl": "no faults are recorded",
     "states.jsonl": "leaders and in-sync replicas are unknown",
 }
 

@@ -142,8 +142,11 @@ def judge(record: Record, figures: Figures, counts: Mapping[str, int]) -> tuple[
     if expected:
         caught = sorted(expected & counts.keys())
         if caught:
-            return "caught", [f"caught as {', '.join(caught)}"]
-        return "missed", [f"the loss of the safeguard was not found ({', '.join(sorted(expected))})", *named]
+            return "caught", [f"detected as {', '.join(caught)}"]
+        return "missed", [
+            f"the disabled safeguard caused none of the expected anomalies ({', '.join(sorted(expected))})",
+            *named,
+        ]
     doubts = list(_doubts(record, figures))
     missed = list(_missed_bounds(record.run.bounds, figures))
     verdict: Verdict = "anomalies" if counts else "invalid" if doubts else "bounds" if missed else "passed"
@@ -159,14 +162,14 @@ def _doubts(record: Record, figures: Figures) -> Iterator[str]:
     done = sum(fault.status == "done" for fault in record.faults)
     planned = record.run.fault_count or len(record.faults)
     if planned and not done:
-        yield f"none of {plural(planned, 'fault')} was done"
+        yield f"{plural(planned, 'fault')} planned, but none injected"
     acked, acked_min = sum(figures.writes_ok), record.run.bounds.acked_records_min
     if acked < acked_min:
-        yield f"{plural(acked, 'write')} acknowledged, at least {acked_min} must be to show anything"
+        yield f"{plural(acked, 'write')} acknowledged, but a valid run needs at least {acked_min}"
     if figures.events and not figures.is_drained:
-        yield "nobody read everything at the end, so that lost writes could not be seen"
+        yield "the final read is missing, so lost writes cannot be detected"
     if record.run.bounds.availability_min is not None and not figures.availabilities:
-        yield "availability is bounded, but nobody probed"
+        yield "the scenario has an availability bound, but no probe ran"
 
 
 def _missed_bounds(bounds: Bounds, figures: Figures) -> Iterator[str]:

@@ -15,25 +15,25 @@ from chaos.report.reading import Record
 from chaos.report.wording import count, microseconds, milliseconds, moment, percent
 
 _FAULTS_SHOWN_MAX = 400
-_FAULT_WORDS = ("kind", "aimed at", "struck", "detail")
+_FAULT_WORDS = ("kind", "target role", "affected", "detail")
 
 
 def gap_section(figures: Figures) -> Iterator[Safe]:
     """Gaps by kind of fault, as a table and as a picture."""
-    yield tag("h2", "How long writes stopped, by kind of fault")
+    yield tag("h2", "Write gaps by kind of fault")
     if not figures.kinds:
-        yield tag("p", "No fault was done, and writes never stopped.")
+        yield tag("p", "No faults were injected, and writes never stopped.")
         return
     yield tag(
         "p",
-        "A gap: writes to a partition were tried, and none was acknowledged for 200 ms or longer. It belongs to the "
-        "faults in force meanwhile, or else to the one that ended last within 5 s. The bound is on the p99 of faults, "
-        "each with its longest gap.",
+        "A gap is a period of at least 200 ms in which writes to a partition were attempted and none was "
+        "acknowledged. It is attributed to the faults that were active at the time, or otherwise to the last fault "
+        "that ended in the preceding 5 s. The bound applies to the p99 of each fault's longest gap.",
         class_="soft",
     )
     head = [
         "Fault",
-        "done",
+        "injected",
         "stopped writes",
         "gaps",
         "gap p50",
@@ -46,7 +46,7 @@ def gap_section(figures: Figures) -> Iterator[Safe]:
     yield table(head, [_kind_row(line) for line in figures.kinds], class_="figures")
     picture = gap_picture(figures)
     if picture is not None:
-        yield tag("p", "Each gap a dot; thin mark: median, thick: p99, red dashes: bound.", class_="soft")
+        yield tag("p", "Each dot is a gap. Thin mark: median; thick mark: p99; red dashes: bound.", class_="soft")
         yield picture.svg("gaps by kind of fault")
 
 
@@ -54,7 +54,7 @@ def _kind_row(line: KindFigures) -> list[str]:
     mood = {True: "fine", False: "harm", None: ""}[line.is_met]
     swatch = tag("span", class_="swatch", style=f"background:{colour_of(line.kind)}")
     return [
-        tag("td", swatch, "no fault explains it" if line.kind == UNEXPLAINED else line.kind),
+        tag("td", swatch, "unexplained" if line.kind == UNEXPLAINED else line.kind),
         number_cell("–" if line.kind == UNEXPLAINED else count(line.faults)),
         number_cell("–" if line.kind == UNEXPLAINED else count(line.stopping)),
         number_cell(count(line.gaps)),
@@ -104,20 +104,20 @@ def client_section(figures: Figures) -> Iterator[Safe]:
         ]
         for (client, operation), tally in figures.clients.items()
     ]
-    head = ["Client", tag("th", "operation", class_="text"), "acked", "failed", "unknown", "of these never completed"]
+    head = ["Client", tag("th", "operation", class_="text"), "acked", "failed", "unknown", "never completed"]
     yield table([*head, "p50", "p99", "max", "acked over time"], rows, class_="figures")
 
 
 def fault_section(record: Record, figures: Figures) -> Iterator[Safe]:
     """What was left out and why, then every fault."""
     done = done_by_kind(record.faults)
-    yield tag("h2", f"Faults ({sum(done.values())} done)")
+    yield tag("h2", f"Faults ({sum(done.values())} injected)")
     undone = [fault for fault in record.faults if fault.status != "done"]
     if undone or record.run.skipped:
         yield tag("h3", "Skipped and failed")
         yield tag(
             "ul",
-            *(tag("li", f"{name} cannot be done here: {reason}") for name, reason in record.run.skipped.items()),
+            *(tag("li", f"{name} is not supported here: {reason}") for name, reason in record.run.skipped.items()),
             *(
                 tag("li", f"{fault.number} {fault.kind} {fault.role} {fault.status}: {fault.detail}")
                 for fault in undone
@@ -141,7 +141,15 @@ def fault_section(record: Record, figures: Figures) -> Iterator[Safe]:
         )
     if rows:
         yield table(
-            ["No.", *(tag("th", name, class_="number") for name in ("at", "for", "longest gap")), *_FAULT_WORDS], rows
+            [
+                "No.",
+                *(tag("th", name, class_="number") for name in ("start", "duration", "longest gap")),
+                *_FAULT_WORDS,
+            ],
+            rows,
         )
     if len(record.faults) > _FAULTS_SHOWN_MAX:
-        yield tag("p", f"The first {_FAULTS_SHOWN_MAX} of {len(record.faults)}; faults.jsonl has all.")
+        yield tag(
+            "p",
+            f"Showing the first {_FAULTS_SHOWN_MAX} of {len(record.faults)} faults; faults.jsonl lists all of them.",
+        )

@@ -46,21 +46,24 @@ def _jobs(group: str, jobs: Mapping[str, int], counts: Mapping[str, int]) -> Til
         f"{plural(jobs['jobs'], 'job')} in {count(jobs['deliveries'])} deliveries",
     )
     mood = "harm" if wrong else "fine"
-    return Tile(f"Did each job of {group} end one way?", "No" if wrong else "Yes", (*wrong, *lines), mood)
+    return Tile(f"Did each job of {group} have exactly one outcome?", "No" if wrong else "Yes", (*wrong, *lines), mood)
 
 
 def _done(record: Record, figures: Figures) -> Tile:
     done = done_by_kind(record.faults)
     skipped = sum(fault.status == "skipped" for fault in record.faults)
     failed = sum(fault.status == "failed" for fault in record.faults)
-    lines = [", ".join(f"{number} × {kind}" for kind, number in done.items()) or "no fault on record"]
+    lines = [", ".join(f"{number} × {kind}" for kind, number in done.items()) or "no faults recorded"]
     if skipped or failed:
         lines.append(
             ", ".join(f"{number} {word}" for number, word in ((skipped, "skipped"), (failed, "failed")) if number)
         )
     lines.append(f"{plural(figures.leader_changes, 'new leader')}, {plural(sum(figures.writes_ok), 'acked write')}")
     return Tile(
-        "What was done?", plural(sum(done.values()), "fault"), tuple(lines), "" if done and not failed else "doubt"
+        "Which faults were injected?",
+        plural(sum(done.values()), "fault"),
+        tuple(lines),
+        "" if done and not failed else "doubt",
     )
 
 
@@ -73,7 +76,7 @@ def _lost(figures: Figures, counts: Mapping[str, int]) -> Tile:
         acked = f"of {plural(sum(figures.writes_ok), 'acknowledged write')}"
         return Tile(asked, f"Yes: {count(sum(losses.values()))}", (acked, *told), "harm")
     if not figures.is_drained:
-        return Tile(asked, "Unknown", (*told, "nobody read everything at the end"), "harm" if others else "doubt")
+        return Tile(asked, "Unknown", (*told, "the final read is missing"), "harm" if others else "doubt")
     if others:
         return Tile(asked, "No, but other anomalies", told, "harm")
     return Tile(asked, "No", (f"all {count(sum(figures.writes_ok))} acknowledged writes accounted for",), "fine")
@@ -84,7 +87,7 @@ def _stopped(figures: Figures) -> Tile:
     longest = figures.longest_gap
     if longest is None:
         return Tile(asked, "Never", ("no gap of 200 ms or longer",), "fine")
-    why = "no fault explains it" if longest.kind == UNEXPLAINED else f"with {longest.kind}"
+    why = "unexplained" if longest.kind == UNEXPLAINED else f"with {longest.kind}"
     lines = [f"longest: {longest.key}, {why}" + (", until the end" if longest.is_open else "")]
     lines += [
         f"{line.kind}: p99 {milliseconds(line.worst_p99_ms)}"
@@ -108,6 +111,6 @@ def _available(record: Record, figures: Figures) -> Tile:
     total = bad + sum(part.good for part in figures.partitions.values())
     lines = (
         f"mean {percent((total - bad) / total)}, {count(bad)} of {count(total)} seconds bad",
-        "probe each second, answer within 1 s" + (f"; bound {percent(bound)}" if bound is not None else ""),
+        "one probe per second, 1 s to respond" + (f"; bound {percent(bound)}" if bound is not None else ""),
     )
     return Tile(asked, percent(rates[0]), lines, "" if bound is None else "fine" if rates[0] >= bound else "harm")

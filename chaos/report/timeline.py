@@ -117,7 +117,7 @@ def _partitions(sheet: Sheet, axis: TimeAxis, figures: Figures) -> None:
     has_leaders = max((len(part.history.leader_changes_ns) for part in shown), default=0) <= _LEADERS_DRAWN_MAX
     legend = [("probe-good", "good second"), ("probe-bad", "bad second"), ("gap", "no write acked")]
     legend += [("leader", "new leader")] if has_leaders else []
-    draw_heading(sheet, f"Writable? One probe a second{more}", legend)
+    draw_heading(sheet, f"Write availability, one probe per second{more}", legend)
     for part in shown:
         y = sheet.height
         sheet.text(LEFT - 8, y + 10.5, part.key, "label", anchor="end")

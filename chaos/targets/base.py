@@ -30,7 +30,7 @@ def capabilities(unsupported: dict[str, str], notes: dict[str, str] | None = Non
     """An answer to `preflight`: everything is supported but what `unsupported` gives a reason for; `notes` say more."""
     unknown = {*unsupported, *(notes or {})} - set(CAPABILITIES)
     if unknown:
-        raise ValueError(f"not capabilities: {', '.join(sorted(unknown))}")
+        raise ValueError(f"unknown capabilities: {', '.join(sorted(unknown))}")
     return [
         Capability(
             name=name,
@@ -65,7 +65,9 @@ async def flip_bit(data: Path, *, broker_id: int, seed: int) -> str:
         if done is not None:
             return done
         await asyncio.sleep(DAMAGE_POLL_S)
-    raise FaultFailed(f"broker {broker_id} has no batch yet that may be damaged: below a recovery point, not last")
+    raise FaultFailed(
+        f"broker {broker_id} has no batch to damage yet: it must be below a recovery point and not the last batch"
+    )
 
 
 def take_space(directory: Path, *, leave_bytes: int) -> None:
@@ -82,7 +84,7 @@ def why_no_mounts() -> str:
     if shutil.which("mount") is None or shutil.which("umount") is None:
         return "needs mount(8) and umount(8)"
     if os.geteuid() != 0:
-        return "needs root, to mount a small filesystem; the io-error fault gives ENOSPC to anybody"
+        return "needs root, to mount a small filesystem; the io-error fault injects ENOSPC without root"
     status = Path("/proc/self/status").read_text()
     effective = next((line.split()[1] for line in status.splitlines() if line.startswith("CapEff:")), "0")
     if not int(effective, 16) >> _CAP_SYS_ADMIN & 1:
@@ -108,7 +110,7 @@ class SmallFilesystems:
         command = ["mount", "-t", "tmpfs", "-o", f"size={size_bytes}", "chaos", str(path)]
         done = subprocess.run(command, check=False, capture_output=True, text=True)
         if done.returncode:
-            raise FaultFailed(f"no small filesystem at {path}: {done.stderr.strip()}")
+            raise FaultFailed(f"cannot mount a small filesystem at {path}: {done.stderr.strip()}")
         self._paths.append(path)
 
     def unmount_all(self) -> None:

@@ -33,8 +33,8 @@ STOP_TIMEOUT_S: Final = 30
 RESET_S: Final = 0.2
 VOTERS_MAX: Final = 3
 _numbers = count(1)
-_INSIDE: Final = "the image is the product as it is: nothing reaches inside; use processes or netns"
-_NETEM: Final = "containers have no proxy between them; use processes or netns"
+_INSIDE: Final = "the unmodified image has no fault hooks; use processes or netns"
+_NETEM: Final = "there is no proxy between containers; use processes or netns"
 _ONE_IMAGE: Final = "all containers run one image; use processes or netns"
 
 
@@ -63,7 +63,7 @@ class ContainerTarget:
             unsupported |= dict.fromkeys(("cut", "cut-one-way", "reset"), why)
         if os.geteuid() != 0:
             unsupported["bit-flip"] = "needs root: the disk belongs to the image's user"
-        return capabilities(unsupported, {"pause": "by the engine: the cgroup freezer"})
+        return capabilities(unsupported, {"pause": "uses the engine's cgroup freezer"})
 
     # -- life -------------------------------------------------------------------------------------------------------
 
@@ -177,7 +177,7 @@ class ContainerTarget:
 
     def _check_running(self, broker_id: int) -> None:
         if broker_id not in self._running:
-            raise FaultFailed(f"broker {broker_id} does not run")
+            raise FaultFailed(f"broker {broker_id} is not running")
 
     def _gone(self, broker_id: int) -> None:
         self._running.discard(broker_id)
@@ -196,12 +196,12 @@ class ContainerTarget:
         code = await self._running_engine.stop(self._container(broker_id), timeout_s=STOP_TIMEOUT_S)
         self._gone(broker_id)
         if code:
-            raise FaultFailed(f"broker {broker_id} ended with status {code} after SIGTERM")
+            raise FaultFailed(f"broker {broker_id} exited with status {code} after SIGTERM")
 
     async def start_broker(self, broker_id: int, *, wait: bool = True) -> None:
         name = self._container(broker_id)
         if broker_id in self._running:
-            raise FaultFailed(f"broker {broker_id} runs already")
+            raise FaultFailed(f"broker {broker_id} is already running")
         await self._running_engine.start(name)
         self._running.add(broker_id)
         state = await self._running_engine.state(name)
@@ -221,9 +221,9 @@ class ContainerTarget:
             while not (seen := await readiness_at(self._at(broker_id), HTTP_PORT)).is_ready:
                 state = await self._running_engine.state(self._container(broker_id))
                 if state["Status"] not in ("running", "restarting"):
-                    raise FaultFailed(f"broker {broker_id} ended with status {state['ExitCode']}")
+                    raise FaultFailed(f"broker {broker_id} exited with status {state['ExitCode']}")
                 if time.monotonic() > deadline_s:
-                    said = "; ".join(seen.reasons) or "it does not answer"
+                    said = "; ".join(seen.reasons) or "no response"
                     raise FaultFailed(f"broker {broker_id} is not ready after {READY_TIMEOUT_S:.0f} s: {said}")
                 await asyncio.sleep(0.1)
 
@@ -244,7 +244,7 @@ class ContainerTarget:
     async def wipe(self, broker_id: int) -> None:
         """As `Target.wipe`; see `ProcessTarget.wipe` on voters."""
         if self.is_running(broker_id):
-            raise FaultFailed(f"broker {broker_id} runs: its disk cannot be replaced")
+            raise FaultFailed(f"broker {broker_id} is running, so its disk cannot be replaced")
         await empty(self._data(broker_id))
 
     def runs_release(self, broker_id: int) -> bool:

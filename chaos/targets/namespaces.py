@@ -77,7 +77,7 @@ class NamespaceTarget(ProcessTarget):
         notes = {item.name: item.reason for item in known if item.is_supported and item.name not in _KERNEL}
         return capabilities(
             {item.name: item.reason for item in known if not item.is_supported},
-            {**notes, **dict.fromkeys(_KERNEL, "by the kernel, between the hosts")},
+            {**notes, **dict.fromkeys(_KERNEL, "injected by the kernel, between the hosts")},
         )
 
     async def start(self, options: ClusterOptions, directory: Path) -> None:

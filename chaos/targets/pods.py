@@ -26,8 +26,8 @@ READY_TIMEOUT_S: Final = 300.0
 POLL_S: Final = 0.5
 GRPC_PORT: Final = 7070
 POSSIBLE: Final = ("kill", "terminate", "wipe", "client-kill", "client-pause")
-_INSIDE: Final = "nothing reaches inside of a pod; use processes or netns"
-_LINKS: Final = "network plugins differ in what a policy does to connections that exist; use netns or containers"
+_INSIDE: Final = "pods have no fault hooks; use processes or netns"
+_LINKS: Final = "network plugins differ in how a policy affects existing connections; use netns or containers"
 _PAUSE: Final = "a container's first process cannot be stopped from inside; use containers"
 
 
@@ -52,7 +52,7 @@ class PodTarget:
             return capabilities(dict.fromkeys(CAPABILITIES, why))
         links = ("cut", "cut-one-way", "delay", "bandwidth", "reset")
         unsupported = {name: _LINKS if name in links else _INSIDE for name in CAPABILITIES if name not in POSSIBLE}
-        return capabilities({**unsupported, "pause": _PAUSE}, {"kill": "the pod is deleted without grace"})
+        return capabilities({**unsupported, "pause": _PAUSE}, {"kill": "the pod is deleted without a grace period"})
 
     # -- life -------------------------------------------------------------------------------------------------------
 
@@ -65,7 +65,7 @@ class PodTarget:
         if why := await asyncio.to_thread(why_no_pods):
             raise FaultFailed(why)
         if options.is_disk_lazy or options.ablations or options.disk_bytes_max is not None or options.settings:
-            raise FaultFailed(f"{_INSIDE}; settings are those of the deployment")
+            raise FaultFailed(f"{_INSIDE}; pods use the settings of the deployment")
         if options.release or options.machines:
             raise FaultFailed(_INSIDE)
         self._directory = RunFiles(directory).nodes.resolve()
@@ -129,7 +129,7 @@ class PodTarget:
 
     async def _strike(self, broker_id: int, *, is_killed: bool) -> None:
         if not self.is_running(broker_id):
-            raise FaultFailed(f"broker {broker_id} does not run")
+            raise FaultFailed(f"broker {broker_id} is not running")
         pod = await self._pods.find(broker_id)
         self._struck[broker_id] = None if pod is None else pod["metadata"]["uid"]
         await self._pods.delete(broker_id, is_killed=is_killed)
@@ -143,7 +143,7 @@ class PodTarget:
     async def start_broker(self, broker_id: int, *, wait: bool = True) -> None:
         """Wait until another pod is there in place of the one that was struck; with `wait`, until it is ready."""
         if self.is_running(broker_id):
-            raise FaultFailed(f"broker {broker_id} runs already")
+            raise FaultFailed(f"broker {broker_id} is already running")
         await self._wait(broker_id, lambda pod: True)
         if wait:
             await self.wait_ready([broker_id])
@@ -168,7 +168,7 @@ class PodTarget:
             if pod is not None and is_new and is_enough(pod):
                 return
             if time.monotonic() > deadline_s:
-                phase = "there is no such pod" if pod is None else pod.get("status", {}).get("phase", "unknown")
+                phase = "pod not found" if pod is None else pod.get("status", {}).get("phase", "unknown")
                 raise FaultFailed(
                     f"pod {self._pods.name(broker_id)} is not ready after {READY_TIMEOUT_S:.0f} s ({phase}); "
                     f"kubectl --namespace {self._pods.namespace} describe pod {self._pods.name(broker_id)}"
@@ -178,7 +178,7 @@ class PodTarget:
     async def wipe(self, broker_id: int) -> None:
         """As `Target.wipe`, of a broker that was struck: its claims are deleted, and the pod that came back again."""
         if self.is_running(broker_id):
-            raise FaultFailed(f"broker {broker_id} runs: its disk cannot be replaced")
+            raise FaultFailed(f"broker {broker_id} is running, so its disk cannot be replaced")
         await self._pods.delete_claims(broker_id)
         pod = await self._pods.find(broker_id)
         if pod is not None:

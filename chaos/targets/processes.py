@@ -49,12 +49,12 @@ STOP_TIMEOUT_MS: Final = 15_000
 SOCKET_DIRECTORY_BYTES_MAX: Final = 90
 
 _NOTES: Final = {
-    "power-loss": "of everything unsynced in logs and coordinators; a journal stands in for RocksDB",
-    "cut": "inside of the brokers: a broker that is killed still closes its connections for all to see",
-    "cut-one-way": "inside of the brokers: the kernel still acknowledges what it receives",
-    "io-error": "of logs, or at the calls of the key-value stores; not in RocksDB's own files",
-    "slow-disk": "at the filesystem port and at the calls of RocksDB, not in RocksDB's own files",
-    "reset": "lane and gRPC; not the HTTP port, which no fault touches",
+    "power-loss": "discards all unsynced data in logs and coordinators; a journal replaces RocksDB",
+    "cut": "injected inside the brokers: peers still see a killed broker's connections close",
+    "cut-one-way": "injected inside the brokers: the kernel still acknowledges received packets",
+    "io-error": "affects logs and calls to the key-value stores, but not RocksDB's own files",
+    "slow-disk": "affects the filesystem port and calls to RocksDB, but not RocksDB's own files",
+    "reset": "affects the lane and gRPC, but not the HTTP port",
 }
 
 
@@ -80,7 +80,7 @@ class ProcessTarget:
         The small filesystem of "disk-full" needs root; ENOSPC by `fail_disk` works for everybody.
         """
         if sys.platform != "linux":
-            why = "needs Linux: every address of 127.0.0.0/8, /proc, and processes that die with their parent"
+            why = "needs Linux: all of 127.0.0.0/8, /proc, and processes that exit with their parent"
             return capabilities(dict.fromkeys(CAPABILITIES, why))
         unsupported = {"disk-full": why_no_mounts(), "upgrade": why_no_release()}
         return capabilities({name: why for name, why in unsupported.items() if why}, _NOTES)
@@ -151,7 +151,7 @@ class ProcessTarget:
                 await control.wait_up(timeout_ms=CONTROL_UP_TIMEOUT_MS, is_alive=partial(self.is_running, broker_id))
             except ControlError as error:
                 tail = log_tail(self.log_path(broker_id))
-                raise FaultFailed(f"broker {broker_id} does not come up: {error}\n{tail}") from error
+                raise FaultFailed(f"broker {broker_id} did not become ready: {error}\n{tail}") from error
 
     # -- what there is ----------------------------------------------------------------------------------------------
 
@@ -212,14 +212,14 @@ class ProcessTarget:
         late = await self._running.stop([broker_id], timeout_ms=STOP_TIMEOUT_MS)
         self._running.drop_control(broker_id)
         if late:
-            raise FaultFailed(f"broker {broker_id} has not ended {STOP_TIMEOUT_MS} ms after SIGTERM, and was killed")
+            raise FaultFailed(f"broker {broker_id} did not exit within {STOP_TIMEOUT_MS} ms of SIGTERM, and was killed")
 
     async def start_broker(self, broker_id: int, *, wait: bool = True) -> None:
         self._plan(broker_id)
         try:
             self._running.spawn(broker_id)
         except LogClusterError as error:
-            raise FaultFailed(f"broker {broker_id} does not start: {error}") from error
+            raise FaultFailed(f"broker {broker_id} failed to start: {error}") from error
         await self._wait_up([broker_id])
         if wait:
             await self.wait_ready([broker_id])
@@ -263,7 +263,7 @@ class ProcessTarget:
         """
         data = self._plan(broker_id).data_directory
         if self.is_running(broker_id):
-            raise FaultFailed(f"broker {broker_id} runs: its disk cannot be replaced")
+            raise FaultFailed(f"broker {broker_id} is running, so its disk cannot be replaced")
         await empty(data)
         self._wiped.add(broker_id)
 
@@ -277,9 +277,9 @@ class ProcessTarget:
             FaultFailed: the broker runs, or the cluster was started without a release.
         """
         if self.is_running(broker_id):
-            raise FaultFailed(f"broker {broker_id} runs: its code cannot be replaced")
+            raise FaultFailed(f"broker {broker_id} is running, so its code cannot be replaced")
         if self._release is None:
-            raise FaultFailed("no broker was ever of another version: ClusterOptions(release=...)")
+            raise FaultFailed("changing a broker's code requires ClusterOptions(release=...)")
         if to_release:
             self._running.other_code[broker_id] = self._release
         else:
@@ -298,7 +298,7 @@ class ProcessTarget:
     def _check_running(self, broker_id: int) -> None:
         self._plan(broker_id)
         if not self.is_running(broker_id):
-            raise FaultFailed(f"broker {broker_id} does not run")
+            raise FaultFailed(f"broker {broker_id} is not running")
 
     # -- links ------------------------------------------------------------------------------------------------------
 
@@ -341,7 +341,9 @@ class ProcessTarget:
 
     async def fill_disk(self, broker_id: int, *, leave_bytes: int) -> None:
         if self._options.disk_bytes_max is None:
-            raise FaultFailed("only a small filesystem of the run's own is filled: the scenario needs `disk_mib_max`")
+            raise FaultFailed(
+                "only a small filesystem created for the run can be filled: set `disk_mib_max` in the scenario"
+            )
         take_space(self._plan(broker_id).data_directory, leave_bytes=leave_bytes)
 
     async def free_disk(self, broker_id: int) -> None:

@@ -57,12 +57,12 @@ class AdminOptions(Options, frozen=True, kw_only=True):
     def problem(self) -> str | None:
         unknown = sorted(self.weights.keys() - set(ACTIONS))
         if unknown:
-            return f"weights names {unknown[0]!r}; there are {', '.join(ACTIONS)}"
+            return f"unknown action {unknown[0]!r} in weights; choose from {', '.join(ACTIONS)}"
         return None if any(self.weights.values()) else "all weights are 0"
 
 
 class AdminWorker(Worker):
-    """See the top of the file."""
+    """Creates, expands, reconfigures and deletes its own topics."""
 
     options_type: ClassVar[type[Options]] = AdminOptions
 

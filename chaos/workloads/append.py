@@ -64,7 +64,7 @@ class AppendOptions(Options, frozen=True, kw_only=True):
         if self.size_bytes_min > self.size_bytes_max:
             return f"size_bytes_min {self.size_bytes_min} is above size_bytes_max {self.size_bytes_max}"
         if self.partitions == ():
-            return "partitions names none; leave it out for all"
+            return "partitions must not be empty; omit it to use all partitions"
         return None
 
     @property
@@ -81,7 +81,7 @@ class _Line:
 
 
 class AppendWorker(Worker):
-    """See the top of the file."""
+    """Produces records in bursts and records the outcome of each one."""
 
     options_type: ClassVar[type[Options]] = AppendOptions
 
@@ -115,7 +115,7 @@ class AppendWorker(Worker):
                     await self.settle()
             finally:
                 for line in lines:
-                    line.voice.abandon("the producer is gone")
+                    line.voice.abandon("the producer was closed")
                     self.release(line.voice)
 
     def _producer(self, client: Client, compression: str) -> Producer:

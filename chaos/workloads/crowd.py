@@ -36,7 +36,7 @@ class CrowdOptions(Options, frozen=True, kw_only=True):
 
 
 class CrowdWorker(Worker):
-    """See the top of the file."""
+    """Keeps the brokers at their connection limit, and checks that new clients are refused promptly."""
 
     options_type: ClassVar[type[Options]] = CrowdOptions
 
@@ -54,7 +54,7 @@ class CrowdWorker(Worker):
     async def run(self) -> None:
         await super().run()
         if not self._told_count:
-            self.crashed("nobody was refused, so the brokers were never full", None)
+            self.crashed("no connection was refused, so the brokers never reached their connection limit", None)
 
     async def work(self, client: Client) -> None:
         await self.rest(self.options.delay_ms)
@@ -102,7 +102,9 @@ class CrowdWorker(Worker):
         except LogClusterError as error:
             took_ms = self.clock.monotonic_ms() - began_ms
             if not has_no_place(error) or took_ms > self.options.told_ms_max:
-                self.crashed(f"a client without a place was told after {took_ms} ms: {error.message}", error)
+                self.crashed(
+                    f"a client over the connection limit was refused only after {took_ms} ms: {error.message}", error
+                )
                 return
             self._told_count += 1
             self.writer.note("refused", {"told": error.message, "took_ms": took_ms})

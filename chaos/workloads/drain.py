@@ -41,14 +41,14 @@ class DrainOptions(Options, frozen=True, kw_only=True):
 
 
 class DrainWorker(Worker):
-    """See the top of the file."""
+    """Reads every partition once, from start to end, after the last fault."""
 
     options_type: ClassVar[type[Options]] = DrainOptions
 
     def __init__(self, **given: Any) -> None:
         super().__init__(**given)
         self._voice = self.voice()
-        self._missing: dict[str, str] = {"everything": "not looked at"}
+        self._missing: dict[str, str] = {"everything": "not checked"}
         self._drain: Operation | None = None
 
     @property
@@ -77,7 +77,7 @@ class DrainWorker(Worker):
     def stop(self) -> None:
         """It is too late: say what is missing."""
         if not self.is_over:
-            reason = "stopped, or out of time, before everything was read"
+            reason = "stopped or timed out before everything was read"
             self.exit_code = 1
             self.writer.note("undrained", self._missing, reason)
             if self._drain is not None:

@@ -41,7 +41,7 @@ class FlightsOptions(Options, frozen=True, kw_only=True):
 
 
 class FlightsWorker(Transacting):
-    """See the top of the file."""
+    """Copies the flights data set into a topic exactly once, in transactions."""
 
     options_type: ClassVar[type[Options]] = FlightsOptions
 

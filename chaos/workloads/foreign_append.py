@@ -29,7 +29,7 @@ class ForeignAppendOptions(ForeignOptions, frozen=True, kw_only=True):
 
 
 class ForeignAppendWorker(ForeignWorker):
-    """See the top of the file."""
+    """Produces records in bursts through a Kafka client."""
 
     options_type: ClassVar[type[Options]] = ForeignAppendOptions
 
@@ -53,7 +53,7 @@ class ForeignAppendWorker(ForeignWorker):
                 # A producer may give up for good when it no longer knows the order: another one goes on.
                 self.writer.note("connection", self.kind, str(error))
             finally:
-                voice.abandon("the producer is gone")
+                voice.abandon("the producer was closed")
                 self.release(voice)
 
     async def _burst(self, foreign: ForeignClient, voice: Voice, topic: str, partitions: int, count: int) -> None:

@@ -32,7 +32,7 @@ class ForeignGroupOptions(ForeignOptions, frozen=True, kw_only=True):
 
 
 class ForeignGroupWorker(ForeignWorker):
-    """See the top of the file."""
+    """Consumes as a group member through a Kafka client."""
 
     options_type: ClassVar[type[Options]] = ForeignGroupOptions
 

@@ -56,7 +56,7 @@ class GroupOptions(Options, frozen=True, kw_only=True):
 
 
 class GroupWorker(Worker):
-    """See the top of the file."""
+    """Repeatedly joins a consumer group, consumes, commits and leaves."""
 
     options_type: ClassVar[type[Options]] = GroupOptions
 

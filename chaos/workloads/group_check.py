@@ -22,7 +22,7 @@ class GroupCheckOptions(Options, frozen=True, kw_only=True):
 
 
 class GroupCheckWorker(Worker):
-    """See the top of the file."""
+    """Waits until the groups have committed all records that existed when it started."""
 
     options_type: ClassVar[type[Options]] = GroupCheckOptions
 

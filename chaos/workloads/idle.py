@@ -36,7 +36,7 @@ class IdleOptions(Options, frozen=True, kw_only=True):
 
 
 class IdleWorker(Worker):
-    """See the top of the file."""
+    """Checks that many idle consumers receive each record promptly and only once."""
 
     options_type: ClassVar[type[Options]] = IdleOptions
 
@@ -57,7 +57,7 @@ class IdleWorker(Worker):
         await super().run()
         self.writer.note("waited", {"records": self._record_count, "late_ms_max": self._late_ms_max})
         if not self._record_count:
-            self.crashed("no record came", None)
+            self.crashed("no record was received", None)
 
     async def work(self, client: Client) -> None:
         names = [
@@ -88,7 +88,7 @@ class IdleWorker(Worker):
         async for record in consumer:
             name = TopicPartition(record.topic, record.partition)
             if record.offset < positions[name]:
-                self.crashed(f"consumer {number} had offset {record.offset} of {name} twice", None)
+                self.crashed(f"consumer {number} received offset {record.offset} of {name} twice", None)
             positions[name] = record.offset + 1
 
     async def _write(self, producer: Producer, voice: Voice, name: TopicPartition) -> None:
@@ -108,7 +108,7 @@ class IdleWorker(Worker):
             if self.is_over:
                 return
             if self.clock.monotonic_ms() - acked_ms > self.options.late_ms_max:
-                self.crashed(f"{waiting} consumers still wait for offset {ack.offset} of {name}", None)
+                self.crashed(f"{waiting} consumers are still waiting for offset {ack.offset} of {name}", None)
                 return
             await self.clock.sleep_ms(LOOK_MS)
         self._record_count += 1

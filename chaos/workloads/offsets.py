@@ -40,7 +40,7 @@ class OffsetsOptions(Options, frozen=True, kw_only=True):
 
 
 class OffsetsWorker(Worker):
-    """See the top of the file."""
+    """Sets, reads and deletes the committed offsets of groups without members."""
 
     options_type: ClassVar[type[Options]] = OffsetsOptions
 

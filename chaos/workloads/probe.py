@@ -30,7 +30,7 @@ class ProbeOptions(Options, frozen=True, kw_only=True):
 
 
 class ProbeWorker(Worker):
-    """See the top of the file."""
+    """Writes one record per second to every partition, to measure availability."""
 
     options_type: ClassVar[type[Options]] = ProbeOptions
 

@@ -48,7 +48,7 @@ class QueueOptions(Options, frozen=True, kw_only=True):
 
 
 class QueueWorker(Worker):
-    """See the top of the file."""
+    """Takes records from a queue, settles them, and records each outcome."""
 
     options_type: ClassVar[type[Options]] = QueueOptions
 

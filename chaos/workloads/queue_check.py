@@ -27,7 +27,7 @@ class QueueCheckOptions(Options, frozen=True, kw_only=True):
 
 
 class QueueCheckWorker(Worker):
-    """See the top of the file."""
+    """Waits until a queue is empty, and records the outcomes of records that were never accepted."""
 
     options_type: ClassVar[type[Options]] = QueueCheckOptions
 

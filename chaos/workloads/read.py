@@ -41,11 +41,11 @@ class ReadOptions(Options, frozen=True, kw_only=True):
     rewind_probability: Probability = 0.2
 
     def problem(self) -> str | None:
-        return "partitions names none; leave it out for all" if self.partitions == () else None
+        return "partitions must not be empty; omit it to use all partitions" if self.partitions == () else None
 
 
 class ReadWorker(Worker):
-    """See the top of the file."""
+    """Reads assigned partitions from the beginning and follows new records."""
 
     options_type: ClassVar[type[Options]] = ReadOptions
 

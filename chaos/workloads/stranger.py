@@ -40,7 +40,7 @@ class StrangerOptions(Options, frozen=True, kw_only=True):
 
 
 class StrangerWorker(Worker):
-    """See the top of the file."""
+    """Sends requests without permission, and reports any that succeed."""
 
     options_type: ClassVar[type[Options]] = StrangerOptions
 
@@ -66,7 +66,7 @@ class StrangerWorker(Worker):
                 await self.rest(self.options.interval_ms)
         self.writer.note("stranger", {"refused": self.refused_count, "let_in": len(self.let_in)})
         if not self.refused_count and not self.let_in:
-            self.crashed("nobody refused anything, so nothing was tried", None)
+            self.crashed("no request was denied, so permissions were not tested", None)
 
     def _connect(self) -> Client:
         who = self.identity

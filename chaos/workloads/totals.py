@@ -42,7 +42,7 @@ class TotalsOptions(Options, frozen=True, kw_only=True):
 
 
 class TotalsWorker(Transacting):
-    """See the top of the file."""
+    """Maintains running totals per carrier in read-process-write transactions."""
 
     options_type: ClassVar[type[Options]] = TotalsOptions
 

@@ -26,7 +26,7 @@ class TotalsCheckOptions(Options, frozen=True, kw_only=True):
 
 
 class TotalsCheckWorker(Worker):
-    """See the top of the file."""
+    """Compares the running totals with totals computed directly from the data set."""
 
     options_type: ClassVar[type[Options]] = TotalsCheckOptions
 
@@ -55,7 +55,7 @@ class TotalsCheckWorker(Worker):
                     return
         if found != expected:
             counted = sum(total.flights for total in found.values())
-            self._wrong(f"{counted} of {self.options.rows} flights are counted when time is over")
+            self._wrong(f"only {counted} of {self.options.rows} flights were counted before the timeout")
             return
         self.writer.note("totals", {carrier: list(total) for carrier, total in sorted(found.items())})
         self.is_complete = True

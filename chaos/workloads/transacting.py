@@ -31,7 +31,7 @@ class End:
 
 
 class Transacting(Worker):
-    """See the top of the file."""
+    """Base class for workers that record transactions in the history."""
 
     def __init__(self, **given: Any) -> None:
         super().__init__(**given)

@@ -35,7 +35,7 @@ def read_log(data: bytes) -> None:
 
 
 def sealed(data: bytes) -> bytes:
-    """The same with the right length, format and checksum, without which nobody looks at the rest."""
+    """Return `data` with a valid length, format and checksum, so that the parser reads the rest."""
     batch = bytearray(data.ljust(HEADER_SIZE_BYTES, b"\0"))
     batch[8:LENGTH_PREFIX_SIZE_BYTES] = (len(batch) - LENGTH_PREFIX_SIZE_BYTES).to_bytes(4, "big")
     batch[MAGIC_POSITION] = MAGIC
@@ -73,14 +73,14 @@ def read_batch(data: bytes) -> None:
     except LogClusterError as error:
         assert error.definite
     else:
-        assert _times_at_once(batch) == _times_in_steps(batch), "both ways to check a batch agree"
+        assert _times_at_once(batch) == _times_in_steps(batch), "both batch validation methods must agree"
         try:
             validate_records(batch, header)
             is_sound = True
         except LogClusterError:
             is_sound = False
         if is_sound:
-            assert len(decode_records(batch)) == header.record_count, "what was accepted can be read"
+            assert len(decode_records(batch)) == header.record_count, "an accepted batch must be readable"
             cut = cut_batch(batch, header)
             join_records(cut, range(header.base_offset, header.base_offset + header.record_count))
     try:
@@ -103,6 +103,6 @@ def _seeds() -> Iterator[bytes]:
 
 
 TARGETS: Final = (
-    Target("log", "bytes of a log, damaged anywhere", read_log, _seeds),
-    Target("batch", "record batches with a right checksum", read_batch, _seeds),
+    Target("log", "log contents with arbitrary corruption", read_log, _seeds),
+    Target("batch", "record batches with a valid checksum", read_batch, _seeds),
 )

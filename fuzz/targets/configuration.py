@@ -55,7 +55,7 @@ def read_configuration(data: bytes) -> None:
     try:
         load(path, overrides, environment=environment)
     except InvalidConfig as error:
-        assert mistakes, "`serve` refuses what `serve --check` refuses"
+        assert mistakes, "`serve` and `serve --check` must reject the same configurations"
         assert error.message
     else:
         assert not mistakes

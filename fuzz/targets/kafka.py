@@ -60,7 +60,7 @@ def read_stream(data: bytes) -> None:
     """The first byte says how the rest is cut; that must not change what is read."""
     if data:
         found = _cut(data[1:], CHUNK_SIZES_BYTES[data[0] % len(CHUNK_SIZES_BYTES)])
-        assert found == _cut(data[1:], len(data)), "frames do not depend on how their bytes come"
+        assert found == _cut(data[1:], len(data)), "frames must not depend on how the bytes are split"
 
 
 def _message_apis() -> Iterator[MessageApi]:
@@ -128,7 +128,7 @@ async def _ask(frame: bytes) -> None:
     connection.close()
     if watched.found:
         raise watched.found.pop()
-    assert not listener.incidents, "an answer that nobody watches has failed"
+    assert not listener.incidents, "a background response failed"
 
 
 def ask(data: bytes) -> None:
@@ -155,6 +155,6 @@ def _streams() -> Iterator[bytes]:
 
 
 TARGETS: Final = (
-    Target("kafka-frames", "the byte stream of the port for Kafka's clients", read_stream, _streams),
-    Target("kafka-requests", "requests of every API, as they are read", ask, _requests),
+    Target("kafka-frames", "the byte stream of the Kafka listener", read_stream, _streams),
+    Target("kafka-requests", "requests of every Kafka API", ask, _requests),
 )

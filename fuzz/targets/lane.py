@@ -58,7 +58,7 @@ def read_stream(data: bytes) -> None:
     except frames.FrameError:
         pass
     found = _decoded(rest, CHUNK_SIZES_BYTES[data[0] % len(CHUNK_SIZES_BYTES)])
-    assert found == _decoded(rest, len(rest) or 1), "frames do not depend on how their bytes come"
+    assert found == _decoded(rest, len(rest) or 1), "frames must not depend on how the bytes are split"
     for kind, _, payload in found or ():
         try:
             if kind == frames.STATUS:
@@ -118,7 +118,7 @@ async def _serve(data: bytes) -> None:
     connection.connection_lost(None)
     while server._running:
         await asyncio.sleep(0)
-    assert not server._connections, "an ended connection is forgotten"
+    assert not server._connections, "a closed connection must be released"
 
 
 def serve_calls(data: bytes) -> None:
@@ -172,5 +172,5 @@ def _calls() -> Iterator[bytes]:
 
 TARGETS: Final = (
     Target("lane-frames", "the byte stream of the lane", read_stream, _streams),
-    Target("lane-calls", "calls and their frames, as a server gets them", serve_calls, _calls),
+    Target("lane-calls", "calls and frames received by a lane server", serve_calls, _calls),
 )

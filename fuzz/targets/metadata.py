@@ -47,10 +47,12 @@ def read_entry(data: bytes) -> None:
     whole = _read(lambda: decode_batch(data))
     pieces = _read(lambda: list(decode_batch_pieces(data, feature_level_max=FEATURE_LEVEL_MAX)))
     if pieces is not None:
-        assert whole == tuple(record for piece in pieces for record in piece), "pieces make the same records"
+        assert whole == tuple(record for piece in pieces for record in piece), (
+            "stepwise decoding must produce the same records"
+        )
     if whole is not None:
         again = encode_batch(whole, feature_level=FEATURE_LEVEL_MAX)
-        assert decode_batch(again) == whole, "what was read can be written"
+        assert decode_batch(again) == whole, "a decoded entry must be encodable"
 
 
 def read_snapshot(data: bytes) -> None:
@@ -66,8 +68,8 @@ def read_snapshot(data: bytes) -> None:
 
     whole, pieces = _read(lambda: decode_snapshot(data, offset=5, term=1)), _read(in_pieces)
     if pieces is not None:
-        assert whole is not None, "pieces are looked at as closely"
-        assert list(whole.to_records()) == list(pieces.to_records()), "pieces make the same image"
+        assert whole is not None, "stepwise decoding must be equally strict"
+        assert list(whole.to_records()) == list(pieces.to_records()), "stepwise decoding must produce the same image"
 
 
 def _records() -> list[MetadataRecord]:

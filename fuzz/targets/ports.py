@@ -35,7 +35,7 @@ async def _connect(data: bytes) -> None:
             client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_AT_CLOSE)
             await loop.sock_connect(client, ("127.0.0.1", number))
             await loop.sock_sendall(client, data)
-            assert await taken == (data, data[:1] == b"\x16"), "whoever takes it finds it as it came"
+            assert await taken == (data, data[:1] == b"\x16"), "the protocol must receive the bytes unchanged"
     finally:
         port.close()
 
@@ -52,4 +52,4 @@ def _seeds() -> Iterator[bytes]:
     yield b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 
-TARGETS: Final = (Target("first-bytes", "what a port for plain text and TLS is sent first", connect, _seeds),)
+TARGETS: Final = (Target("first-bytes", "the first bytes on a port that accepts plaintext and TLS", connect, _seeds),)

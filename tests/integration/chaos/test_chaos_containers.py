@@ -79,7 +79,7 @@ async def test_a_leader_is_killed_frozen_and_stopped_and_nothing_is_lost(target:
             assert not target.is_running(killed)
             offsets.append((await producer.send("orders", b"after the kill")).offset)
             await target.start_broker(killed)
-            with pytest.raises(FaultFailed, match="runs already"):
+            with pytest.raises(FaultFailed, match="is already running"):
                 await target.start_broker(killed)
 
             frozen = await leader_of(client)

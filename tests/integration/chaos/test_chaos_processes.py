@@ -245,7 +245,7 @@ async def test_a_node_ends_when_its_quorum_store_fails(cluster: Cluster) -> None
     async with asyncio.timeout(10):
         while target.is_running(2):
             await asyncio.sleep(0.05)
-    with pytest.raises(FaultFailed, match="does not run"):
+    with pytest.raises(FaultFailed, match="is not running"):
         await target.pause(2)
     await target.start_broker(2)
 
@@ -294,7 +294,7 @@ async def test_a_cut_outlives_the_process_and_an_empty_disk_is_filled_again(clus
         await target.cut(3, other)
     await target.wipe(3)
     await target.start_broker(3, wait=False)
-    with pytest.raises(FaultFailed, match="runs"):
+    with pytest.raises(FaultFailed, match="is running"):
         await target.wipe(3)
     await asyncio.sleep(1.5)
     answer = await metadata_of(target.observer_endpoints()[0], topic)
@@ -338,7 +338,7 @@ async def test_a_small_filesystem_fills_up(tmp_path: Path) -> None:
 
 async def test_options_that_cannot_be_had_leave_nothing_behind(tmp_path: Path) -> None:
     target = ProcessTarget()
-    with pytest.raises(FaultFailed, match="no ablation"):
+    with pytest.raises(FaultFailed, match="unknown ablation"):
         await target.start(ClusterOptions(brokers=1, ablations=("gravity",)), tmp_path)
     assert not target.is_running(0)
 
@@ -351,7 +351,7 @@ async def test_a_broker_runs_the_release_until_its_code_is_changed(tmp_path: Pat
         async with logcluster.connect(target.bootstrap()) as client:
             with pytest.raises(UnsupportedVersion):
                 await client.admin.upgrade_cluster(validate_only=True)
-            with pytest.raises(FaultFailed, match="broker 0 runs"):
+            with pytest.raises(FaultFailed, match="broker 0 is running"):
                 await target.change_code(0, to_release=False)
             assert target.runs_release(0)
             await target.terminate(0)

@@ -134,7 +134,7 @@ def test_table_and_sentence_tell_the_same_figures() -> None:
     }
     table = compare.show(result)
     assert "| produce 100 B, records/s " in table
-    assert "| consume 1 KiB, brokers' processor time per million, s" in table
+    assert "| consume 1 KiB, broker CPU time per million, s" in table
     assert "| **2.50** " in table
     (columns,) = [row for row in table.splitlines() if "columns" in row]
     assert [cell.strip() for cell in columns.split("|")[2:-1]] == ["800,000", "200,000", "100,000", "**4.00**"]
@@ -142,5 +142,5 @@ def test_table_and_sentence_tell_the_same_figures() -> None:
     sentence = compare.line(result)
     assert "Kafka 4.4.0" in sentence
     assert "writes 2.5 times as many" in sentence
-    assert "reads 4.0 times as many by columns of values, and 2.5 times as many with an object of each." in sentence
-    assert "in 1.6 ms, there in 4 " in sentence
+    assert "reads 4.0 times as many as value columns, and 2.5 times as many as record objects." in sentence
+    assert "is 1.6 ms (Kafka: 4 ms" in sentence

@@ -76,9 +76,9 @@ async def test_a_reset_ends_by_itself_and_needs_a_broker_that_runs() -> None:
     assert [text.split()[0] for _, text in rules.told] == ["add", "delete"]
     assert {broker_id for broker_id, _ in rules.told} == {0}
     rules.forget(1)
-    with pytest.raises(FaultFailed, match="broker 1 does not run"):
+    with pytest.raises(FaultFailed, match="broker 1 is not running"):
         await rules.reset(0, 1, during_s=0.0)
-    with pytest.raises(FaultFailed, match="not an end"):
+    with pytest.raises(FaultFailed, match="invalid link endpoint"):
         await rules.cut(0, 7)
 
 
@@ -108,5 +108,5 @@ async def test_what_an_image_cannot_do_is_refused(monkeypatch: Any, tmp_path: Pa
     told = {item.name: item for item in ContainerTarget().preflight()}
     assert told["kill"].is_supported and not told["cut"].is_supported and not told["ablation"].is_supported
     for options in (ClusterOptions(is_disk_lazy=True), ClusterOptions(ablations=("fsync-before-ack",))):
-        with pytest.raises(FaultFailed, match="nothing reaches inside"):
+        with pytest.raises(FaultFailed, match="has no fault hooks"):
             await ContainerTarget().start(options, tmp_path)

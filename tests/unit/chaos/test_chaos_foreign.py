@@ -45,9 +45,9 @@ def test_a_program_answers_and_its_errors_are_raised(kind: str) -> None:
 
 def test_a_program_that_ends_or_says_nothing_is_no_answer(kind: str) -> None:
     with ForeignClient(kind, "") as client:
-        with pytest.raises(TimeoutError, match="fake says nothing"):
+        with pytest.raises(TimeoutError, match="fake did not respond"):
             client.ask("nothing", timeout_s=0.01)
-        with pytest.raises(ForeignError, match="fake ended with 7"):
+        with pytest.raises(ForeignError, match="fake exited with status 7"):
             client.ask("end")
 
 

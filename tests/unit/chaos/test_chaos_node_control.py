@@ -80,7 +80,7 @@ async def test_requests_over_the_socket(tmp_path: Path) -> None:
     assert not (tmp_path / "s").exists()
     with pytest.raises(ControlLost):
         await client.request("echo")
-    with pytest.raises(ControlLost, match="nobody"):
+    with pytest.raises(ControlLost, match="no response at"):
         await client.wait_up(timeout_ms=1_000, is_alive=lambda: False)
 
 

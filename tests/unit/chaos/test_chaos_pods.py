@@ -104,13 +104,13 @@ async def test_a_killed_broker_is_waited_for_until_another_pod_is_ready(world: W
         assert target.bootstrap().startswith("logcluster-0.nodes.test:7070,logcluster-1.nodes.test:7070")
         await target.kill(1)
         assert not target.is_running(1) and target.is_running(0)
-        with pytest.raises(FaultFailed, match="broker 1 does not run"):
+        with pytest.raises(FaultFailed, match="broker 1 is not running"):
             await target.kill(1)
         await target.start_broker(1)
         assert target.is_running(1)
         assert world.pods["logcluster-1"]["looks"] > 2, "ready, not only there"
         assert world.deleted()[-1] == ["delete", "pod", "logcluster-1", "--grace-period=0", "--force", "--wait=false"]
-        with pytest.raises(FaultFailed, match="runs already"):
+        with pytest.raises(FaultFailed, match="is already running"):
             await target.start_broker(1)
     finally:
         await target.stop()
@@ -124,7 +124,7 @@ async def test_a_stopped_broker_gets_its_grace_and_a_wiped_one_an_empty_disk(wor
         await target.terminate(0)
         assert world.deleted()[-1] == ["delete", "pod", "logcluster-0", "--wait=true"]
         await target.start_broker(0, wait=False)
-        with pytest.raises(FaultFailed, match="broker 2 runs"):
+        with pytest.raises(FaultFailed, match="broker 2 is running"):
             await target.wipe(2)
         await target.kill(2)
         await target.wipe(2)
@@ -147,11 +147,11 @@ async def test_only_where_it_is_allowed(world: World, tmp_path: Path) -> None:
         await PodTarget().start(ClusterOptions(), tmp_path / "run")
     assert world.topics == ["orders", "old"], "nothing was touched"
     world.change(labels=None)
-    assert "cannot see the namespace test" in why_no_pods()
+    assert "cannot read the namespace test" in why_no_pods()
 
 
 async def test_another_deployment_than_asked_for_is_refused(world: World, tmp_path: Path) -> None:
     with pytest.raises(FaultFailed, match="needs 5 brokers, logcluster has 3"):
         await PodTarget().start(ClusterOptions(brokers=5), tmp_path / "run")
-    with pytest.raises(FaultFailed, match="nothing reaches inside"):
+    with pytest.raises(FaultFailed, match="pods have no fault hooks"):
         await PodTarget().start(ClusterOptions(is_disk_lazy=True), tmp_path / "run")

@@ -233,7 +233,7 @@ def text_of(files: RunFiles) -> str:
     ("name", "said", "status"),
     [
         ("states", "states.jsonl is missing: leaders and in-sync replicas are unknown", 0),
-        ("faults", "faults.jsonl is missing: no fault is on record", 0),
+        ("faults", "faults.jsonl is missing: no faults are recorded", 0),
         ("run", "run.json is missing", 2),
         ("history", "history.jsonl is missing", 2),
     ],
@@ -258,7 +258,7 @@ def test_a_torn_last_line_is_left_out_and_named(short: Fixture, tmp_path: Path, 
     with getattr(files, name).open("a", encoding="utf-8") as file:
         file.write('{"t_ns": 12, "i')
     result = write_report(files, [], bounds={})
-    assert f"{name}.jsonl: the last line is torn and was left out" in text_of(files)
+    assert f"{name}.jsonl: the last line is torn and was ignored" in text_of(files)
     assert result.status == 0
     assert result.facts["operations"]["events"] == len(short.events)
 
@@ -277,7 +277,7 @@ def test_a_run_file_that_says_little_gives_a_page(short: Fixture, tmp_path: Path
     files = short.write(tmp_path)
     files.run.write_text(text)
     write_report(files, check(short.events))
-    assert "holds no pair of clocks" in text_of(files) or "run.json" in text_of(files)
+    assert "has no start time for both clocks" in text_of(files) or "run.json" in text_of(files)
 
 
 def test_anomalies_whose_events_are_not_there_are_still_named(short: Fixture, tmp_path: Path) -> None:

@@ -99,7 +99,7 @@ class TestVerdict:
         files = short.write(tmp_path)
         write_lines(files.faults, [line for line in fault_lines() if line["phase"] == "skipped"])
         result = write_report(files, [], bounds={})
-        assert (result.status, result.reasons) == (2, ["none of 1 fault was done"])
+        assert (result.status, result.reasons) == (2, ["1 fault planned, but none injected"])
 
     def test_a_run_that_nobody_read_out_gives_no_verdict(self, short: Fixture, tmp_path: Path) -> None:
         files = short.write(tmp_path)
@@ -107,7 +107,7 @@ class TestVerdict:
         files.history.write_text("".join(line for line in lines if '"drain":true' not in line), encoding="utf-8")
         result = write_report(files, [], bounds={})
         assert result.status == 2
-        assert "could not be seen" in result.reasons[0]
+        assert "cannot be detected" in result.reasons[0]
 
     def test_anomalies_outweigh_doubts(self, short: Fixture, tmp_path: Path) -> None:
         result = write_report(short.write(tmp_path), [LOST], problems=["a client failed"])
@@ -131,7 +131,7 @@ class TestVerdict:
         report.metrics["queues"] = {"workers": jobs}
         assert write_report(files, report).facts["queues"] == {"workers": jobs}
         page = files.report.read_text(encoding="utf-8")
-        assert "Did each job of workers end one way?" in page
+        assert "Did each job of workers have exactly one outcome?" in page
         assert "5 accepted, 2 given up" in page
 
     def test_result_json_holds_the_facts_of_the_page(self, fixture: Fixture, tmp_path: Path) -> None:
@@ -186,7 +186,7 @@ class TestIndex:
         page = write_index(tmp_path).read_text(encoding="utf-8")
         order = [page.index(text) for text in ("leader-kill-mixed<", "doubtful<", ">torn<", ">quiet<")]
         assert order == sorted(order)
-        assert "4 runs: 1 with anomalies, 1 without verdict, 1 unreadable, 1 passed" in page
+        assert "4 runs: 1 with anomalies, 1 without a verdict, 1 unreadable, 1 passed" in page
         assert re.findall(r'href="([^"]*)"', page) == [
             "./zlast/report.html",
             "./deep/er/report.html",

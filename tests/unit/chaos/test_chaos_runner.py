@@ -147,7 +147,7 @@ async def test_who_is_down_after_every_fault_was_undone_has_ended_by_itself(tmp_
 
 @pytest.mark.parametrize(
     ("target", "why"),
-    [(ContainerTarget(), "all containers run one image"), (PodTarget(), "nothing reaches inside of a pod")],
+    [(ContainerTarget(), "all containers run one image"), (PodTarget(), "pods have no fault hooks")],
     ids=lambda value: getattr(value, "name", ""),
 )
 async def test_a_target_that_runs_one_version_refuses_an_upgrade(

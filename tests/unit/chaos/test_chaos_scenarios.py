@@ -46,13 +46,13 @@ def test_a_scenario_is_read_with_defaults() -> None:
 @pytest.mark.parametrize(
     ("old", "new", "said"),
     [
-        ('"kill"', '"explode"', "there is no kind 'explode'"),
-        ('"leader"', '"king"', "there is no role 'king'"),
-        ("at_s = 2", "at_s = -2", "times cannot be negative"),
+        ('"kill"', '"explode"', "unknown kind 'explode'"),
+        ('"leader"', '"king"', "unknown role 'king'"),
+        ("at_s = 2", "at_s = -2", "times must not be negative"),
         ("at_s = 2", "at_s = 2\noptions = { force = 9 }", "kill has no option 'force'"),
         ('name = "small"', 'name = "small"\nduration = 3', "duration"),
-        ('name = "small"', 'name = "small"\nduration_s = 0', "duration_s is 0.0"),
-        ('"kill"', '"upgrade"', "from a `release`, and none is named"),
+        ('name = "small"', 'name = "small"\nduration_s = 0', "duration_s must be above 0, not 0.0"),
+        ('"kill"', '"upgrade"', "upgrade faults require a `release`"),
         ("[topics.orders]", "", "at least one topic"),
         ("[[clients]]", "[[clients", "here"),
     ],
@@ -102,7 +102,7 @@ def test_at_least_five_safeguards_are_proved() -> None:
 def test_an_unknown_name_says_how_to_find_the_others(tmp_path) -> None:
     with pytest.raises(ScenarioError, match="python -m chaos list"):
         load("no-such-scenario")
-    with pytest.raises(ScenarioError, match="there is no scenario"):
+    with pytest.raises(ScenarioError, match="unknown scenario"):
         load(str(tmp_path / "absent.toml"))
     path = tmp_path / "mine.toml"
     path.write_text(GOOD)

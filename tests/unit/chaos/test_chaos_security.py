@@ -56,7 +56,7 @@ def test_the_stranger_may_do_nothing() -> None:
 @pytest.mark.parametrize(("target", "scenario"), [("pods", "leader-kill"), ("processes", "rolling-upgrade")])
 async def test_a_cluster_that_cannot_have_users_is_refused(tmp_path: Path, target: str, scenario: str) -> None:
     run = Run(load(scenario), cast("Target", Nowhere(target)), tmp_path, seed=1, security=Security(tmp_path / "s"))
-    with pytest.raises(FaultFailed, match="clusters have users with"):
+    with pytest.raises(FaultFailed, match="--secure requires --target"):
         await run.execute()
 
 

@@ -51,7 +51,7 @@ def test_an_unknown_option_is_named(workload: str) -> None:
         ("append", {"compression": "brotli"}, r"\$\.compression"),
         ("append", {"acks": 1, "idempotent": True}, "idempotent needs acks all"),
         ("append", {"size_bytes_min": 9, "size_bytes_max": 8}, "size_bytes_min 9 is above"),
-        ("append", {"partitions": []}, "partitions names none"),
+        ("append", {"partitions": []}, "partitions must not be empty"),
         ("append", {"keyed_probability": 1.5}, r"\$\.keyed_probability"),
         ("append", {"topics": [{"name": ""}]}, r"\$\.topics\[0\]"),
         ("append", {"topics": [{"name": "a", "replicas": 3}]}, "replicas"),
@@ -132,4 +132,4 @@ def test_a_history_that_exists_is_not_touched(tmp_path: Path, capsys: pytest.Cap
     assert client.main(command(tmp_path)) == 2
 
     assert path.read_text() == "of a former life\n"
-    assert "a file of its own" in capsys.readouterr().err
+    assert "needs a new file" in capsys.readouterr().err
