@@ -1,10 +1,10 @@
-"""What clients cost a broker that have nothing to read: one JSON object on stdout.
+"""Measures the cost of idle clients to a broker. Prints one JSON object.
 
 python bench/clients.py [--plain N] [--grouped N] [--seconds S] [--processes P]
 
 One broker, and beside it processes with consumers that wait for records which do not come, each with a client, and so
 with connections, of its own. `plain` ones read a topic of one partition; `grouped` ones are members of groups of ten,
-which share a topic of ten. Memory is what the broker has more than before they came, processor time what it spends more
+which share a topic of ten. Memory is what the broker has more than before they came, CPU time what it spends more
 while all of them wait.
 """
 
@@ -75,7 +75,7 @@ class Broker:
         return float(self._process.memory_info().rss) / 1e6
 
     async def spent_s(self, seconds: float) -> float:
-        """Processor time that it spends within so many seconds from now on."""
+        """CPU time that it spends within so many seconds from now on."""
         before = sum(self._process.cpu_times()[:2])
         await asyncio.sleep(seconds)
         return float(sum(self._process.cpu_times()[:2]) - before)

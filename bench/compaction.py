@@ -1,4 +1,4 @@
-"""What compaction costs producers: one JSON object on stdout.
+"""Measures the effect of compaction on producers. Prints one JSON object.
 
 python bench/compaction.py [--pairs N] [--keys N] [--records N] [--processor-percent N]
 
@@ -40,7 +40,7 @@ METRIC = re.compile(r"^logcluster_compaction_(\w+?)(?:_total)? (\S+)$", re.MULTI
 
 
 def busy_s() -> float:
-    """Processor time that all programs together have used, this one's left out."""
+    """CPU time that all programs together have used, this one's left out."""
     times = psutil.cpu_times()  # type: ignore[no-untyped-call]
     busy = times.user + times.nice + times.system + times.irq + times.softirq + times.steal
     return float(busy - time.process_time())

@@ -1,9 +1,9 @@
-"""Measures what it costs to connect, to prove who one is, and to talk over TLS.
+"""Measures the cost of connecting, authenticating and using TLS.
 
     python bench/connecting.py [--seconds 3]
 
 One server process, one client process, over the lane. Prints one JSON object. `connect_…`: a new connection and one
-call on it, the median in ms, and the processor time of both processes together; `first` is with a password whose key
+call on it, the median in ms, and the CPU time of both processes together; `first` is with a password whose key
 has not been derived yet, as in a program that starts. `call_…` and `large_…`: 16 calls in flight on one connection, of
 100 bytes and of 64 KiB.
 """

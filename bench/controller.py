@@ -1,8 +1,8 @@
-"""What a controller costs in a large cluster, in one process: one JSON object on stdout, some minutes of work.
+"""Measures the controller of a large cluster in one process. Takes minutes, and prints one JSON object.
 
 python bench/controller.py [--brokers N] [--topics N] [--partitions N]
 
-Times are processor time. `turn_ms_max` is the longest turn of the event loop: for so long nobody gets a heartbeat.
+Times are CPU time. `turn_ms_max` is the longest turn of the event loop: for so long nobody gets a heartbeat.
 """
 
 from __future__ import annotations

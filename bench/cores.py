@@ -1,4 +1,4 @@
-"""What a second core is worth: one broker on one core against several brokers on a core each, under the same load.
+"""Compares one broker on one core with several brokers on one core each, under the same load.
 
     python bench/cores.py                            # one against two
     python bench/cores.py --brokers 4 --clients 8    # on a machine with room for both
@@ -9,7 +9,7 @@ several / one, the median over the rounds, with its quartiles.
 
 - `per_s`: records that were acknowledged per second. Clients need cores, too: where there are no others, they take them
   from the brokers, and this says little.
-- `capacity_per_s`: records per second of processor time of the busiest broker. It is what the brokers could do if
+- `capacity_per_s`: records per second of CPU time of the busiest broker. It is what the brokers could do if
   clients ran elsewhere, and falls when the load is not spread evenly.
 """
 

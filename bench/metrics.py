@@ -1,11 +1,11 @@
-"""Measures what metrics cost: the same Produce calls with and without them, in one run.
+"""Measures the overhead of metrics by running the same Produce calls with and without them.
 
     python bench/metrics.py [--pairs 600] [--clusters] [--rounds 15]
 
 Two clusters of three nodes, one with metrics and one without, run in this very process, client included. Short slices
-of calls alternate between them; each pair of slices gives a difference in processor time per call, and the median of
+of calls alternate between them; each pair of slices gives a difference in CPU time per call, and the median of
 the differences is what metrics add. Neighbours on the machine disturb both halves of a pair alike, so this is exact
-to a fraction of a microsecond. `ratio` is of all processor time, the client's too.
+to a fraction of a microsecond. `ratio` is of all CPU time, the client's too.
 
 `--clusters` adds loads on two clusters of processes, turn by turn: medians of the rounds' ratios, with quartiles; on a
 busy machine these spread by ten percent and more. With it comes `ratio_of_brokers`: what the pairs have found to be
@@ -68,7 +68,7 @@ async def nodes_in_process(settings: dict[str, dict[str, object]]) -> AsyncItera
 
 
 async def slices(bootstrap: str, stack: AsyncExitStack) -> Slice:
-    """A coroutine that makes `CALLS_PER_SLICE` calls and gives the processor time of each, in microseconds."""
+    """A coroutine that makes `CALLS_PER_SLICE` calls and gives the CPU time of each, in microseconds."""
     client = await stack.enter_async_context(logcluster.connect(bootstrap))
     await client.admin.create_topic(
         "bench", partitions=SHAPE.partitions, replication_factor=3, config={"flush.mode": SHAPE.flush_mode}

@@ -1,4 +1,4 @@
-"""What thousands of partitions cost three brokers: one JSON object on stdout.
+"""Measures three brokers with thousands of partitions. Prints one JSON object.
 
     python bench/partitions.py [create] [failover] [restart] [idle] [--partitions 3000] [--kills 3]
 
@@ -7,7 +7,7 @@ create    the longest wait of another program's writer, on another topic, while 
 failover  a broker that leads a third of them is killed with -9: until a record to each of those is acknowledged,
           from a producer that has written before
 restart   a broker is stopped with SIGTERM and started again, then all are stopped at once
-idle      processor time and memory of brokers with 10,000 partitions that nobody uses
+idle      CPU time and memory of brokers with 10,000 partitions that nobody uses
 
 Each part has a cluster of its own. `loop_lag_ms_max` is a bound that the worst lag of an event loop kept, as
 `logcluster_event_loop_lag_seconds` has them, of all brokers that live through the part.

@@ -3,7 +3,7 @@ acknowledges at once.
 
     python bench/producer.py [--way many --way nowait …] [--size 100] [--records 200000] [--rounds 15]
 
-Prints one JSON object: nanoseconds of processor time for each record, the least of all rounds. The broker's share is
+Prints one JSON object: nanoseconds of CPU time for each record, the least of all rounds. The broker's share is
 that of a request, not of a record; `requests` says how many there were. Instruction counts repeat within 1 % on a busy
 machine; the difference of two runs is that of their records:
 

@@ -1,4 +1,4 @@
-"""What queues do on three real brokers: one JSON object per part.
+"""Measures queues on three real brokers. Prints one JSON object per part.
 
 python -m bench.queue_cluster [batches] [single] [asleep] [killed] [--sessions 100] [--keys 1000] [--seconds 6]
 
@@ -10,7 +10,7 @@ asleep   records come at a steady pace, and wait for a worker; in turns with and
          `held_up` are records with other keys that never got to an application
 killed   the process of half of the workers is killed with -9: until another worker has what they held
 
-`us_per_record` is processor time: of the broker that leads the partition, of the one that keeps the queue's state, of
+`us_per_record` is CPU time: of the broker that leads the partition, of the one that keeps the queue's state, of
 the third one, and of all workers.
 """
 
@@ -128,7 +128,7 @@ class Bench:
         return WorkerProcess(self._cluster.bootstrap, topic, count, kind, prefetch, asleep)
 
     def _spent_s(self) -> dict[str, float]:
-        """Processor time of each broker so far, by what it does."""
+        """CPU time of each broker so far, by what it does."""
         times = {role: psutil.Process(self._cluster.pid(number)).cpu_times() for role, number in self._roles.items()}
         return {role: time.user + time.system for role, time in times.items()}
 

@@ -1,4 +1,4 @@
-"""What handing out a partition's records costs a leader, without network and disk: one JSON object on stdout.
+"""Measures a leader's cost of delivering queue records, without network or disk. Prints one JSON object.
 
 python bench/queues.py [--records N] [--sessions N] [--batch N] [--keys N] [--batch-records N] [--profile]
 
@@ -9,7 +9,7 @@ as with 46,000 a second and writes of five milliseconds.
 With an order by key at most one record of each key is in flight. `ordered` gives each worker a whole batch as long as
 there is one, and the others wait; `ordered_shared` gives each its share, so that all have work, in small portions.
 
-`us_per_record` is processor time of all that, and of this program's own work. `parts` says where it goes, by the
+`us_per_record` is CPU time of all that, and of this program's own work. `parts` says where it goes, by the
 clock on the wall: other programs make them longer.
 """
 

@@ -1,4 +1,4 @@
-"""What comparisons in turns share: processor time, the ratio of each pair of slices with its spread, tables."""
+"""What comparisons in turns share: CPU time, the ratio of each pair of slices with its spread, tables."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ Figures = Mapping[str, float]
 
 
 def processor_s(pids: Iterable[int]) -> float:
-    """Processor time of these processes so far, with all their threads, to the nanosecond.
+    """CPU time of these processes so far, with all their threads, to the nanosecond.
 
     The clocks' numbers are those of clock_getcpuclockid(3), which Python does not offer.
     """

@@ -1,4 +1,4 @@
-"""Measures what it costs to decide whether a caller may do something, and to take a change of the rules.
+"""Measures the cost of an authorization decision and of an ACL change.
 
     python bench/rights.py [--rules 10000] [--users 500]
 

@@ -1,9 +1,9 @@
-"""Measures the carriers: one server process, one client process, the same stubs and servicer.
+"""Measures the transports with one server process and one client process, using the same stubs and servicer.
 
     python bench/rpc.py [--seconds 2] [--carrier lane --carrier grpc] [--uvloop]
 
 Prints one JSON object: per carrier the latency of a unary call alone, calls per second with 16 and 100 in flight,
-messages per second of a stream each way, and MB/s of 64 KiB payloads each way. `…_cpu_us` is the processor time per
+messages per second of a stream each way, and MB/s of 64 KiB payloads each way. `…_cpu_us` is the CPU time per
 call of both processes together, which a busy machine distorts least.
 """
 
@@ -127,7 +127,7 @@ async def measure(carrier: str, port: int, server_pid: int, seconds: float) -> d
 
 
 def cpu_seconds(server_pid: int) -> float:
-    """Processor time used so far by this process and the server's."""
+    """CPU time used so far by this process and the server's."""
     return sum(sum(psutil.Process(pid).cpu_times()[:2]) for pid in (os.getpid(), server_pid))
 
 

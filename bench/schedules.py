@@ -1,4 +1,4 @@
-"""Records that come later, on real brokers of this machine: one JSON object on stdout.
+"""Measures scheduled records on real local brokers. Prints one JSON object.
 
 python bench/schedules.py [--pending N] [--rate N] [--seconds N] [--partitions N] [--brokers N] [--value-bytes N]
 

@@ -1,4 +1,4 @@
-"""What the partition log costs on this machine's disk: one JSON object on stdout, a few seconds of work.
+"""Measures the partition log on this machine's disk. Takes seconds, and prints one JSON object.
 
 python bench/storage.py [--directory DIR] [--seconds S]
 """
@@ -139,7 +139,7 @@ class Bench:
     def compaction(self, record_size_bytes: int, *, key_count: int) -> dict[str, float]:
         """MB/s of log that one pass compacts when every key was written twice, and the longest turns it took.
 
-        `mb_per_cpu_s` is per second of processor time: it says the same on a busy machine.
+        `mb_per_cpu_s` is per second of CPU time: it says the same on a busy machine.
         """
         manager = self.manager()
         log = self.log(manager)

@@ -1,4 +1,4 @@
-"""What transactions cost: time to commit, transactions a second, and throughput beside a producer without them.
+"""Measures commit latency, transactions per second, and throughput relative to a plain producer.
 
 python -m bench.transactions [--flush-mode async] [commit] [many] [batches]
 
@@ -73,7 +73,7 @@ async def commit(_cluster: Cluster, client: Client, flush_mode: str) -> None:
 
 
 def spent_ms(cluster: Cluster) -> tuple[float, float]:
-    """Processor time so far: of all brokers, and of this process."""
+    """CPU time so far: of all brokers, and of this process."""
     brokers = [psutil.Process(cluster.pid(broker_id)).cpu_times() for broker_id in cluster.broker_ids]
     return 1000 * sum(times.user + times.system for times in brokers), 1000 * time.process_time()
 

@@ -1,4 +1,4 @@
-"""Two versions of this project beside each other, in turns: one JSON object on stdout, a table on stderr.
+"""Compares two versions of logcluster in alternating runs. Prints JSON on stdout and a table on stderr.
 
     python bench/versions.py --old COMMIT                          # against the checkout this file is in
     python bench/versions.py --old 4217792 --new DIRECTORY --python INTERPRETER --rounds 20
@@ -7,7 +7,7 @@
 
 Three brokers of each version run all the time. Slices of the same work go to one and then to the other, while that one
 idles; so whatever else the machine does meets both. A ratio is new / old: the median over the rounds, with its
-quartiles. Read those of processor time first. `--old HEAD` with nothing else shows what the ratios are worth.
+quartiles. Read those of CPU time first. `--old HEAD` with nothing else shows what the ratios are worth.
 
 Two kinds of clients do the work:
 

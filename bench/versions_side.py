@@ -152,7 +152,7 @@ class Load:
 
 
 async def measure(load: Load, request: dict[str, Any]) -> dict[str, float]:
-    """One slice of work, with the processor time that the brokers and this process spend on a piece of it."""
+    """One slice of work, with the CPU time that the brokers and this process spend on a piece of it."""
     work: Callable[[str, float], Awaitable[tuple[int, list[float]]]] = getattr(load, request["work"])
     await load.prepare(request["work"], request["flush_mode"])
     brokers_s = processor_s(request["pids"])

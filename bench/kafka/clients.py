@@ -1,4 +1,4 @@
-"""The same Kafka clients against three brokers of ours and of Apache Kafka, in short turns: one JSON object on stdout.
+"""Runs the same Kafka clients alternately against logcluster and Apache Kafka. Prints one JSON object.
 
 python bench/kafka/clients.py [--rounds 3] [--records 1000000] [--only reading] [--directory DIRECTORY]
 

@@ -1,4 +1,4 @@
-"""logcluster beside Apache Kafka, each with its own clients: one JSON object on stdout, a table on stderr.
+"""Compares logcluster and Apache Kafka, each with its own clients. Prints JSON on stdout and a table on stderr.
 
     python -m bench.kafka.compare --kafka DIRECTORY > figures.json     # an unpacked Apache Kafka 4.4; needs Java 17
     python -m bench.kafka.compare > figures.json                       # Maven fetches it

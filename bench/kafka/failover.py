@@ -1,4 +1,4 @@
-"""How long writes stop when a leader is killed with -9, here and with Apache Kafka: one JSON object on stdout.
+"""Measures the write gap after a leader is killed with SIGKILL, in logcluster and Apache Kafka.
 
     python -m bench.kafka.failover --kafka DIRECTORY [--kills 5] [--set broker.session.timeout.ms=3000]
 

@@ -1,4 +1,4 @@
-"""Kafka's figures beside ours, on the same machine: three brokers and its own client, one JSON object on stdout.
+"""Measures three Apache Kafka brokers with the Java client on this machine. Prints one JSON object.
 
 python bench/kafka/run.py [--flush] [--program TransactionFigures]
 

@@ -122,7 +122,7 @@ def read_events(path: Path, record: Record) -> Iterator[Event]:
             else:
                 is_torn = True
     if bad:
-        record.problems.append(f"{path.name}: {len(bad)} lines are not valid events, starting at line {bad[0]}")
+        record.problems.append(f"{path.name}: invalid events: {len(bad)}, the first on line {bad[0]}")
     if is_torn:
         record.notes.append(f"{path.name}: the last line is torn and was ignored")
 

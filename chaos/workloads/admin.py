@@ -1,4 +1,4 @@
-"""`admin`: topics of its own come, grow, change their settings, take a few records, and go, while others work.
+"""`admin`: creates, expands, reconfigures, writes to and deletes its own topics while other clients work.
 
 A name is never used twice, because a partition's name is its identity in a history. What may have been done counts as
 done. Shared topics, those of the options, are only looked at, unless options allow more.

@@ -1,4 +1,4 @@
-"""`append`: writes records in bursts, at a rate, in every way a producer can be asked to.
+"""`append`: produces records in bursts at a given rate, using every producer method.
 
 A record's `send` is written in the same instant in which the client takes the record, before the loop can send anything
 of it, because only then is the partition known that the client chose. Each producer has a voice of its own, so that the

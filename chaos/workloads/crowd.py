@@ -1,4 +1,4 @@
-"""`crowd`: opens connections until no broker takes another client, keeps them, and comes back for every one it loses.
+"""`crowd`: fills every broker's connection limit, and replaces each connection that it loses.
 
 Brokers must find one another all the same, which the run demands at its end in any case. And who comes now must be
 told at once that there is no place, and not wait for its whole timeout: a client that knocks now and then sees to that.

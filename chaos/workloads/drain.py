@@ -1,4 +1,4 @@
-"""`drain`: reads every partition from its beginning past its end, once, and is done.
+"""`drain`: reads every partition once from start to end, then exits.
 
 For the end of a run, when the faults are over. How far a partition must be readable says the log's end at that moment,
 and `ends`, what the histories know (`chaos.histories.promised_ends`). A consumer that comes no further is replaced by

@@ -1,4 +1,4 @@
-"""`flights`: copies the flights of the data set into a topic, each once, in transactions.
+"""`flights`: copies the flights data set into a topic exactly once, in transactions.
 
 With each transaction goes a record that says how far it comes. Who takes over after a kill goes on from there.
 """

@@ -1,4 +1,4 @@
-"""`foreign-append`: a client of Apache Kafka writes records in bursts, and waits for the outcome of each.
+"""`foreign-append`: produces records in bursts with a Kafka client, and waits for each outcome.
 
 All records of a burst are on their way at one time, in several batches and to several partitions.
 """

@@ -1,4 +1,4 @@
-"""`foreign-group`: a client of Apache Kafka is a member of a group, most of the time.
+"""`foreign-group`: joins, consumes in and leaves a group with a Kafka client.
 
 It joins, reads, handles, commits what it has handled, leaves, and joins again. The client says which partitions came or
 went before a poll's records; what was handled of these is then committed by nobody here.

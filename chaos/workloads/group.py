@@ -1,4 +1,4 @@
-"""`group`: a process that is a member of a consumer group, most of the time.
+"""`group`: repeatedly joins a consumer group, consumes, commits and leaves.
 
 It joins, reads, handles, commits by itself beside the automatic commits, leaves, and joins again; killing it without a
 goodbye is the runner's part. A poll is written when its records are with the application. When the membership is lost

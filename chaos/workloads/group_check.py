@@ -1,4 +1,4 @@
-"""`group-check`: waits until groups have done all there was when it began; the members go on meanwhile.
+"""`group-check`: waits until the groups have committed all records that existed when it started.
 
 Offsets are asked of our own client, whoever the members are.
 """

@@ -1,4 +1,4 @@
-"""`idle`: many consumers, each with connections of its own, that wait for records which seldom come.
+"""`idle`: runs many consumers with separate connections, which wait for infrequent records.
 
 It writes these itself, one to each partition at a time. Whoever leads then, and whoever was killed, all consumers must
 have a record soon after its acknowledgement, and none may have one twice. Give it a topic that nobody else writes to.

@@ -1,4 +1,4 @@
-"""`offsets`: sets, reads and takes away committed offsets of groups that have no members.
+"""`offsets`: sets, reads and deletes the committed offsets of groups that have no members.
 
 A committed offset is a register, and several of these clients may use one group: what one was told must not be
 forgotten when another one asks another coordinator. Offsets are numbers that hardly come twice, so that a read says

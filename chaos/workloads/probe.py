@@ -1,4 +1,4 @@
-"""`probe`: one write to every partition each second, so that availability can be said per partition.
+"""`probe`: writes to every partition once per second, to measure availability per partition.
 
 Each probe is a `send` with `acks=all` and `probe` in its meta: its outcome and how long that took are the difference of
 its two events. Probes of one partition do not wait for one another; those that were due while this process stood still

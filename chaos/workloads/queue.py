@@ -1,4 +1,4 @@
-"""`queue`: a worker that shares the records of a topic with others, and says of each how the work on it ended.
+"""`queue`: runs a queue worker, and records the outcome of each delivery.
 
 It accepts most, alone or many at once; some fail, some are rejected, some it keeps until it leaves. Killing it is the
 runner's part. Which ones fail for ever the records themselves say, so that every worker finds the same.

@@ -1,4 +1,4 @@
-"""`queue-check`: waits until a queue has nothing left, and writes down how the records ended that nobody accepted.
+"""`queue-check`: waits until a queue is empty, and records the outcomes of records that were never accepted.
 
 The workers go on meanwhile. Whether each record ended in one way, the checker says.
 """

@@ -1,4 +1,4 @@
-"""`read`: reads partitions by assignment, from their beginning, and follows their ends.
+"""`read`: reads assigned partitions from the beginning, and follows new records.
 
 An `assign` names where each partition begins, as the client resolved it; what follows until the next one is read in
 order. After an error the consumer is made again and goes on behind the last record that was written down. Now and then

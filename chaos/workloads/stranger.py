@@ -1,4 +1,4 @@
-"""`stranger`: a user without any right, who asks every broker for records and gives it some, all the time.
+"""`stranger`: continuously tries to produce to and fetch from every broker as a user without permissions.
 
 It asks brokers directly, because our client would give up at the metadata, and what counts is that those refuse, too,
 that have just started. Now and then it comes without saying who it is. Whatever succeeds is an event `let_in`, which

@@ -1,4 +1,4 @@
-"""`totals`: keeps running totals of flights per carrier, exactly once: reads, adds up and writes in transactions.
+"""`totals`: maintains exactly-once running totals of flights per carrier, in transactions.
 
 What it knows of a partition it has read from the totals themselves, up to their end when it was given the partition, so
 that another process can take over at any moment. After an abort it knows nothing any more.

@@ -1,4 +1,4 @@
-"""`totals-check`: compares running totals with what is computed directly from the data set, once, and is done.
+"""`totals-check`: compares the running totals with totals computed directly from the data set, then exits.
 
 It waits until as many flights are counted as there are. One too many, or a total that goes back, is wrong at once.
 """

@@ -283,7 +283,7 @@ def test_a_run_file_that_says_little_gives_a_page(short: Fixture, tmp_path: Path
 def test_anomalies_whose_events_are_not_there_are_still_named(short: Fixture, tmp_path: Path) -> None:
     files = short.write(tmp_path)
     write_report(files, [Anomaly("lost-write", "orders-9", "gone", (10**9,))])
-    assert "its events are not in the history" in text_of(files)
+    assert "the events are not in the history" in text_of(files)
 
 
 # -- size ------------------------------------------------------------------------------------------------------------
@@ -328,6 +328,6 @@ def test_many_partitions_are_cut_to_the_worst(tmp_path: Path) -> None:
     write_report(files, [])
     text = text_of(files)
     assert f"the {PARTITIONS_SHOWN_MAX} worst of 100" in text
-    drawn = text[text.index("Writable?") : text.index("Throughput")]
+    drawn = text[text.index("Write availability, one probe") : text.index("Throughput")]
     assert "t-77" in drawn
     assert len(re.findall(r"t-\d+", drawn)) == PARTITIONS_SHOWN_MAX
