@@ -262,8 +262,9 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
         else:
             refused = await self._requests.decide(caller, group, item, request.offsets, decision, timeout_ms=timeout_ms)
         response = pb.DecideRecordsResponse()
+        hint = "`logcluster queue describe GROUP` shows the progress of the queue"
         for first_offset, last_offset, reason in refused:
-            detail = error_detail(InvalidRecordState(reason))
+            detail = error_detail(InvalidRecordState(reason, hint=hint))
             response.refused.add(first_offset=first_offset, last_offset=last_offset, error=detail)
         return response
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from logcluster.config.sections import PORT_KEYS, PORT_MAX, PROCESS_ID_STEP, PROCESS_PORT_STEP, TlsSection
-from logcluster.config.values import parse_voter
+from logcluster.config.values import SETTINGS_HINT, parse_voter
 from logcluster.core.rights.principal_rules import PrincipalRules
 from logcluster.model.errors import InvalidConfig
 
@@ -19,6 +19,11 @@ Conflict = tuple[set[str], InvalidConfig]
 
 def find_conflicts(config: NodeConfig) -> Iterator[Conflict]:
     """Yield every conflict in a configuration."""
+    for keys, error in _conflicts(config):
+        yield keys, error if error.hint else InvalidConfig(error.message, hint=SETTINGS_HINT, **error.facts)
+
+
+def _conflicts(config: NodeConfig) -> Iterator[Conflict]:
     yield from _tls_conflicts(config.tls)
     yield from _security_conflicts(config)
     yield from _quorum_conflicts(config)
@@ -26,7 +31,10 @@ def find_conflicts(config: NodeConfig) -> Iterator[Conflict]:
     ports = {f"listeners.{key}": getattr(listeners, key) for key in PORT_KEYS}
     used = [port for port in ports.values() if port]
     if len(set(used)) != len(used):
-        yield {*ports}, InvalidConfig(f"listeners: the ports must differ, got {tuple(used)}")
+        for shared in sorted({port for port in used if used.count(port) > 1}):
+            keys = [key for key, port in ports.items() if port == shared]
+            message = f"{' and '.join(keys)} are {'both' if len(keys) == 2 else 'all'} {shared}"
+            yield {*keys}, InvalidConfig(message, hint="give each listener its own port")
     elif config.node.processes > 1 or config.node.process:
         yield from _process_conflicts(config, used)
     groups = config.groups
@@ -173,12 +181,15 @@ def _security_conflicts(config: NodeConfig) -> Iterator[Conflict]:
             ),
         )
     if security.require_authentication and not config.demands_proof_of_nodes:
+        if security.secret_file or config.tls.node_subjects:
+            problem = "cannot be combined with security.accept_unproven_nodes"
+            hint = "remove security.accept_unproven_nodes when all nodes authenticate"
+        else:
+            problem = "requires security.secret_file or tls.node_subjects"
+            hint = "set one of them, so that nodes can authenticate to each other"
         yield (
             {"security.require_authentication", "security.secret_file", "security.accept_unproven_nodes"},
-            InvalidConfig(
-                "security.require_authentication is set, but nodes are not required to authenticate",
-                hint="set security.secret_file or tls.node_subjects, and remove security.accept_unproven_nodes",
-            ),
+            InvalidConfig(f"security.require_authentication {problem}", hint=hint),
         )
     if security.oidc_issuer and not security.oidc_audience:
         yield (

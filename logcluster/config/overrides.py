@@ -89,7 +89,9 @@ def _toml_value(text: str) -> Any:
 def _part(tree: dict[str, Any], section: str, source: str) -> dict[str, Any]:
     part = tree.setdefault(section, {})
     if not isinstance(part, dict):
-        raise InvalidConfig(f"{source}: {section} is not a section")
+        raise InvalidConfig(
+            f"{source}: {section} is not a section", hint=f"write [{section}] on its own line in the file"
+        )
     return part
 
 

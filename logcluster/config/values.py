@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Collection, Mapping
 from difflib import get_close_matches
 from functools import cache
 from typing import Any, Final, get_type_hints
 
 import msgspec
+from msgspec import inspect
 
+from logcluster.model.abbreviation import truncated
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.ids import Endpoint
 
-_HINT: Final = "see docs/reference/settings.md for valid settings and values"
+SETTINGS_HINT: Final = "see docs/reference/settings.md for valid settings and values"
 _SHOWN_CHARACTERS_MAX: Final = 60
+_WITH_UNIT: Final = re.compile(r"[0-9][0-9.]* ?[A-Za-z]+")
 
 Tree = dict[str, dict[str, Any]]
 
@@ -60,16 +64,20 @@ def take_values(tree: Mapping[str, Any], root: type[msgspec.Struct]) -> tuple[Tr
             key = f"{name}.{field.name}"
             if field.name not in values:
                 if field.required:
-                    wrong[key] = InvalidConfig(f"{key} is missing", hint=_HINT)
+                    wrong[key] = InvalidConfig(f"{key} is missing", hint=SETTINGS_HINT)
                 continue
             try:
                 msgspec.convert(values[field.name], hints[field.name])
                 good[name][field.name] = values[field.name]
-            except msgspec.ValidationError as error:
+            except msgspec.ValidationError:
                 value = values[field.name]
                 is_quoted = isinstance(value, str) and value.strip("-").isdigit()
-                hint = "write numbers without quotation marks" if is_quoted else _HINT
-                wrong[key] = InvalidConfig(f"{key} = {shown(value)}: {_readable(str(error))}", hint=hint)
+                hint = "write numbers without quotation marks" if is_quoted else SETTINGS_HINT
+                if isinstance(value, str) and _WITH_UNIT.fullmatch(value):
+                    hint = "write the number without quotation marks and without a unit"
+                wrong[key] = InvalidConfig(
+                    f"{key} = {shown(value)}: must be {_expected(key, hints[field.name])}", hint=hint
+                )
     return good, wrong
 
 
@@ -84,7 +92,7 @@ def _unknown(what: str, name: str, root: type[msgspec.Struct], section: str = ""
     else:
         elsewhere = [f"{part}.{name}" for part, names in keys.items() if name in names]
         near = elsewhere or [f"[{close}]" for close in _close(name, sections)]
-    hint = f"did you mean {near[0]}?" if near else _HINT
+    hint = f"did you mean {near[0]}?" if near else SETTINGS_HINT
     return InvalidConfig(f"{what} is unknown", hint=hint)
 
 
@@ -95,16 +103,43 @@ def _close(name: str, known: Collection[str]) -> list[str]:
 def shown(value: object) -> str:
     """Format a value as it would appear in a file, truncated if it is long."""
     text = json.dumps(value, ensure_ascii=False, default=str)
-    return text if len(text) <= _SHOWN_CHARACTERS_MAX else text[:_SHOWN_CHARACTERS_MAX] + "..."
+    return truncated(text, _SHOWN_CHARACTERS_MAX)
 
 
-def _readable(message: str) -> str:
-    """Turn msgspec's "Expected `int` <= 9 - at `$[1]`" into "entry 2: expected `int` <= 9"."""
-    text, _, where = message.rpartition(" - at ")
-    text = text or message
-    text = text[0].lower() + text[1:]
-    index = where.strip("`$[]")
-    return f"entry {int(index) + 1}: {text}" if index.isdigit() else text
+def _expected(key: str, annotation: object) -> str:
+    """Describe the values that a setting accepts."""
+    words = re.split(r"[._]", key)
+    unit = " of bytes" if "bytes" in words else " of milliseconds" if "ms" in words else ""
+    return _described(inspect.type_info(annotation), unit)
+
+
+def _described(kind: inspect.Type, unit: str = "") -> str:
+    match kind:
+        case inspect.Metadata():
+            return _described(kind.type, unit)
+        case inspect.UnionType():
+            return " or ".join(_described(one, unit) for one in kind.types if not isinstance(one, inspect.NoneType))
+        case inspect.LiteralType():
+            return " or ".join(map(json.dumps, kind.values))
+        case inspect.IntType():
+            high = kind.le if kind.lt is None else kind.lt - 1
+            return f"a whole number{unit}{_limits(kind.ge, high)}"
+        case inspect.FloatType():
+            return f"a number{unit}{_limits(kind.ge, kind.le)}"
+        case inspect.BoolType():
+            return "true or false, without quotation marks"
+        case inspect.StrType():
+            return f"a quoted string{_limits(kind.min_length, kind.max_length, 'length ')}"
+        case inspect.VarTupleType():
+            length = _limits(kind.min_length, kind.max_length, "length ")
+            return f"a list{length} in which each entry is {_described(kind.item_type)}"
+    return "of another type"
+
+
+def _limits(low: float | None, high: float | None, what: str = "") -> str:
+    if low is None:
+        return "" if high is None else f" ({what}at most {high})"
+    return f" ({what}at least {low})" if high is None else f" ({what}{low} to {high})"
 
 
 def parse_voter(text: str) -> tuple[int, Endpoint]:
@@ -115,8 +150,8 @@ def parse_voter(text: str) -> tuple[int, Endpoint]:
     """
     id_text, separator, address = text.partition("@")
     if not separator or not id_text.isdigit():
-        raise InvalidConfig(f"quorum.voters: {text!r} must have the form ID@HOST:PORT")
+        raise InvalidConfig(f"quorum.voters: {text!r} must have the form ID@HOST:PORT", hint=SETTINGS_HINT)
     try:
         return int(id_text), Endpoint.parse(address)
     except ValueError as error:
-        raise InvalidConfig(f"quorum.voters: {error}") from error
+        raise InvalidConfig(f"quorum.voters: {error}", hint=SETTINGS_HINT) from error

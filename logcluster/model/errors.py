@@ -131,7 +131,6 @@ class InvalidPartitions(RequestError):
     code = 37
     retriable = False
     definite = True
-    default_hint = "use at least 1 partition; the partition count can be increased but not decreased"
 
 
 class InvalidReplicationFactor(RequestError):
@@ -140,7 +139,7 @@ class InvalidReplicationFactor(RequestError):
     code = 38
     retriable = False
     definite = True
-    default_hint = "start more brokers or create the topic with a smaller `-r`"
+    default_hint = "use a replication factor from 1 to the number of brokers that `logcluster broker ls` shows"
 
 
 class InvalidReplicaAssignment(RequestError):
@@ -158,7 +157,6 @@ class InvalidConfig(RequestError):
     code = 40
     retriable = False
     definite = True
-    default_hint = "see docs/reference/settings.md for valid settings and values"
 
 
 class InvalidRequest(RequestError):

@@ -38,6 +38,7 @@ from logcluster.model.rights import (
 
 KEY_SIZES_BYTES: Final[Mapping[str, int]] = {"SCRAM-SHA-256": 32, "SCRAM-SHA-512": 64}
 """Of the keys in a verifier, by its mechanism."""
+_ANOTHER_NAME: Final = "choose another user name"
 _FINGERPRINT: Final = re.compile(r"[0-9a-f]{64}")
 _TOPIC: Final = re.compile(r"[a-zA-Z0-9._-]+")
 _NAME_BYTES_MAX: Final[Mapping[ResourceType, int]] = {
@@ -57,12 +58,13 @@ def check_user_name(name: str) -> None:
     try:
         _check_name(name, "the user name")
     except InvalidRequest as error:
-        raise UnacceptableCredential(error.message) from error
+        raise UnacceptableCredential(error.message, hint=_ANOTHER_NAME) from error
     if name in (ANONYMOUS, KAFKAS_ANONYMOUS, ANY):
-        raise UnacceptableCredential(f"the user name {name!r} is reserved")
+        raise UnacceptableCredential(f"the user name {name!r} is reserved", hint=_ANOTHER_NAME)
     if name.startswith("__"):
         raise UnacceptableCredential(
-            f"the user name {name!r} is reserved: names that start with two underscores are for internal users"
+            f"the user name {name!r} is reserved: names that start with two underscores are for internal users",
+            hint=_ANOTHER_NAME,
         )
     if name.startswith((USER, ROLE)):
         raise UnacceptableCredential(

@@ -5,11 +5,8 @@ from __future__ import annotations
 from logcluster.model.error_families import OverloadedError, RequestError
 
 
-def check_hint(operation: str, option: str, name: str = "NAME") -> str:
-    """The hint that names the command to explain a denial. `option` selects the resource type."""
-    return (
-        f"`logcluster acl check --operation {operation} {option} {name}` shows which ACL applies; see docs/security.md"
-    )
+def _check_hint(option: str) -> str:
+    return f"`logcluster acl check USER --operation OPERATION {option} NAME` shows which ACL applies"
 
 
 class TopicAuthorizationFailed(RequestError):
@@ -18,7 +15,7 @@ class TopicAuthorizationFailed(RequestError):
     code = 29
     retriable = False
     definite = True
-    default_hint = check_hint("read", "--topic")
+    default_hint = _check_hint("--topic")
 
 
 class GroupAuthorizationFailed(RequestError):
@@ -27,7 +24,7 @@ class GroupAuthorizationFailed(RequestError):
     code = 30
     retriable = False
     definite = True
-    default_hint = check_hint("read", "--group")
+    default_hint = _check_hint("--group")
 
 
 class ClusterAuthorizationFailed(RequestError):
@@ -47,7 +44,7 @@ class TransactionalIdAuthorizationFailed(RequestError):
     code = 53
     retriable = False
     definite = True
-    default_hint = check_hint("write", "--transactional-id")
+    default_hint = _check_hint("--transactional-id")
 
 
 class UnsupportedSaslMechanism(RequestError):
@@ -74,7 +71,7 @@ class AuthenticationFailed(RequestError):
     code = 58
     retriable = False
     definite = True
-    default_hint = "check the user name and password; `logcluster user passwd NAME` sets a new password"
+    default_hint = "check the user name and password, or the token; `logcluster user passwd NAME` sets a new password"
 
 
 class UserNotFound(RequestError):
@@ -101,7 +98,6 @@ class UnacceptableCredential(RequestError):
     code = 93
     retriable = False
     definite = True
-    default_hint = "choose another user name or password"
 
 
 class StorageQuotaExceeded(OverloadedError):

@@ -15,6 +15,7 @@ from google.protobuf.message import DecodeError
 from google.rpc import error_details_pb2, status_pb2  # type: ignore[import-untyped]  # ships no stubs
 
 from logcluster.model import errors, limits
+from logcluster.model.abbreviation import truncated
 from logcluster.model.errors import LogClusterError
 from logcluster.wire.gen.logcluster.v1 import errors_pb2
 from logcluster.wire.handshakes import is_handshake_failure, meaning
@@ -23,6 +24,7 @@ StatusCode = grpc.StatusCode
 DETAILS_KEY: Final = "grpc-status-details-bin"
 DOMAIN: Final = "logcluster"
 MESSAGE_LENGTH_MAX: Final = 1_024
+HINT_LENGTH_MAX: Final = 512
 FACT_LENGTH_MAX: Final = 256
 FACTS_MAX: Final = 16
 _DETAILS_SIZE_BYTES_MAX: Final = limits.METADATA_SIZE_BYTES_MAX - 1_024
@@ -88,13 +90,13 @@ def status_code_of(error: LogClusterError) -> grpc.StatusCode:
 def status_from_error(error: LogClusterError) -> tuple[grpc.StatusCode, str, tuple[tuple[str, bytes], ...]]:
     """Build code, message and trailing metadata; long texts are cut so that the metadata stays within its bound."""
     code = status_code_of(error)
-    message = error.message[:MESSAGE_LENGTH_MAX]
+    message = truncated(error.message, MESSAGE_LENGTH_MAX)
     info = error_details_pb2.ErrorInfo(reason=type(error).__name__, domain=DOMAIN)
     info.metadata["code"] = str(error.code)
     info.metadata["retriable"] = _flag(error.retriable)
     info.metadata["definite"] = _flag(error.definite)
     info.metadata["refresh_metadata"] = _flag(error.refresh_metadata)
-    info.metadata["hint"] = error.hint[:FACT_LENGTH_MAX]
+    info.metadata["hint"] = truncated(error.hint, HINT_LENGTH_MAX)
     for name, value in _texts(error.facts).items():
         if name not in _FLAGS:
             info.metadata[name] = value
@@ -164,11 +166,11 @@ def error_detail(error: LogClusterError) -> errors_pb2.ErrorDetail:
     return errors_pb2.ErrorDetail(
         code=error.code,
         name=type(error).__name__,
-        message=error.message[:MESSAGE_LENGTH_MAX],
+        message=truncated(error.message, MESSAGE_LENGTH_MAX),
         retriable=error.retriable,
         definite=error.definite,
         refresh_metadata=error.refresh_metadata,
-        hint=error.hint[:FACT_LENGTH_MAX],
+        hint=truncated(error.hint, HINT_LENGTH_MAX),
         facts=_texts(error.facts),
     )
 

@@ -37,7 +37,7 @@ def test_from_the_first_user_on_a_right_is_needed(tmp_path: Path) -> None:
         cli("acl", "add", "billing", "--operation", "read", "--topic", "orders", user="admin")
         read = cli("consume", "orders", "--until", "end", user="billing")
         assert read.stdout.split("\n")[0] == "from before"
-        assert "does not have WRITE permission" in cli("produce", "orders", user="billing", typed=b"x", code=1).stderr
+        assert "lacks the write permission" in cli("produce", "orders", user="billing", typed=b"x", code=1).stderr
         answers = json.loads(
             cli("acl", "check", "billing", "--operation", "read,write", "--topic", "orders", "-o", "json",
                 user="admin", code=1).stdout

@@ -57,7 +57,7 @@ def test_lag_and_reset_tell_hidden_topics_from_absent_ones() -> None:
         await groups.alter_offsets("g", {("orders-eu", 0): 0, ("payments", 0): 0})
         broker.publish([ROOT, allow(AclOperation.READ, "g", GROUP)])
         for ask in (groups.lag, groups.offsets, groups.describe):
-            with pytest.raises(TopicAuthorizationFailed, match="may not describe"):
+            with pytest.raises(TopicAuthorizationFailed, match="lacks the describe permission on"):
                 await ask("g")
         broker.publish([allow(AclOperation.READ, "orders")])
         total = total_lag(await groups.lag("g"))
@@ -75,7 +75,7 @@ def test_a_transaction_shows_only_participants_that_the_caller_may_describe() ->
             for topic in ("orders-eu", "payments"):
                 await transaction.send(topic, b"value")
             broker.publish([ROOT, allow(AclOperation.WRITE, "shop", ResourceType.TRANSACTIONAL_ID)])
-            with pytest.raises(TopicAuthorizationFailed, match="may not describe"):
+            with pytest.raises(TopicAuthorizationFailed, match="lacks the describe permission on"):
                 await client.admin.transactions.describe("shop")
             broker.publish([allow(AclOperation.DESCRIBE, "orders")])
             (facts,) = await client.admin.transactions.describe("shop")

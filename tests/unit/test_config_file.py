@@ -118,9 +118,9 @@ def test_every_mistake_is_named_at_once(tmp_path: Path) -> None:
         "node.rollen is unknown": "did you mean node.roles?",
         "node.advertised_host is unknown": "did you mean listeners.advertised_host?",
         "listeners.grpc_prot is unknown": "did you mean listeners.grpc_port?",
-        "listeners.lane_port = 99999: expected `int` <= 65535": SEE_REFERENCE,
-        'listeners.http_port = "7072": expected `int`, got `str`': "write numbers without quotation marks",
-        "log.level = \"loud\": invalid enum value 'loud'": SEE_REFERENCE,
+        "listeners.lane_port = 99999: must be a whole number (1 to 65535)": SEE_REFERENCE,
+        'listeners.http_port = "7072": must be a whole number (1 to 65535)': "write numbers without quotation marks",
+        'log.level = "loud": must be "debug" or "error" or "info" or "warning"': SEE_REFERENCE,
         "quorum.voters: node 0 is listed twice": SEE_REFERENCE,
         "quorum.voters: '1' must have the form ID@HOST:PORT": SEE_REFERENCE,
         "broker.session_timeout_ms=100 must be at least twice broker.heartbeat_interval_ms=200": (SEE_REFERENCE),
@@ -136,7 +136,7 @@ def test_wrong_value_is_not_blamed_a_second_time() -> None:
     examined = examine(None, [*good, "node.id=zero", "listeners.grpc_port=0"])
 
     assert [mistake.message for mistake in examined.mistakes] == [
-        'node.id = "zero": expected `int`, got `str`',
-        "listeners.grpc_port = 0: expected `int` >= 1",
+        'node.id = "zero": must be a whole number (0 to 2147483647)',
+        "listeners.grpc_port = 0: must be a whole number (1 to 65535)",
     ]
     assert examined.wrong == {"node.id", "listeners.grpc_port"}

@@ -23,6 +23,7 @@ from logcluster.api.kafka.record_errors import record_errors
 from logcluster.api.kafka.requests import Answer, Handler, HangUp, Request, Served
 from logcluster.broker.requests.append_batcher import Produced
 from logcluster.broker.requests.produce import ProduceCall, ProduceHandler
+from logcluster.broker.requests.visibility import message_without_name
 from logcluster.model.errors import (
     InvalidRecord,
     InvalidRequiredAcks,
@@ -31,6 +32,7 @@ from logcluster.model.errors import (
     TopicAuthorizationFailed,
     UnknownTopicId,
 )
+from logcluster.model.rights import AclOperation
 from logcluster.model.steps import Steps, run_all, run_one
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, LoopBudget
 from logcluster.runtime.step_runner import run_in_turns
@@ -120,7 +122,7 @@ class ProduceRequests:
         if error is not None:
             ack.error_code, ack.message = produce_error_code(error), error.message
             if ack.topic_id and isinstance(error, TopicAuthorizationFailed):
-                ack.message = "not authorized to write to this topic"  # it may know only the id
+                ack.message = message_without_name(error, AclOperation.WRITE)  # it may know only the id
             ack.base_offset = ack.log_append_time_ms = ack.log_start_offset = -1
             ack.leader = leader_of(error)
             if ack.records:

@@ -440,12 +440,22 @@ class QueuePartitionDriver:
         core = self.core
         if core is None or self._writer is None or self.is_over:
             raise self._refusal()
-        refused = [offset for offset in offsets if not core.decide(offset, decision)]
+        refused = [
+            Refusal(offset, offset, self._why_unchanged(offset, core.read_offset))
+            for offset in offsets
+            if not core.decide(offset, decision)
+        ]
         self._touch()
-        why = "the record cannot be changed now: it is finished, held by a worker, or being dead-lettered"
-        self._writer.when_kept(
-            core.pending_change, partial(notify, [Refusal(offset, offset, why) for offset in refused])
-        )
+        self._writer.when_kept(core.pending_change, partial(notify, refused))
+
+    def _why_unchanged(self, offset: int, read_offset: int) -> str:
+        """Explain why an operator's decision was not applied to a record."""
+        end_offset = self.leadership.replica.high_watermark
+        if offset >= end_offset:
+            return f"the partition has no such offset; its end offset is {end_offset}"
+        if offset >= read_offset:
+            return "the queue has not reached the record yet"
+        return "the record cannot be changed now: it is finished, held by a worker, or being dead-lettered"
 
     def settle(self, session_id: str, settlements: Sequence[Settlement], notify: Notify) -> None:
         """Say how deliveries ended.

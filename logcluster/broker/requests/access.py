@@ -7,29 +7,26 @@ the metadata, other callers can only read its status, because their permissions 
 
 from __future__ import annotations
 
-import re
 from collections.abc import Awaitable, Callable, Sequence
 from enum import IntEnum, auto
 from typing import Final, TypeVar
 
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.rights.authorizer import Authorizer, Decision, Question
-from logcluster.model.abbreviation import NAME_LENGTH_MAX, abbreviated
+from logcluster.model.abbreviation import NAME_LENGTH_MAX
 from logcluster.model.caller import ANONYMOUS, Caller
+from logcluster.model.denials import DENIAL_TYPES, denial, grant_hint, lacks
 from logcluster.model.errors import (
     BrokerNotAvailable,
     ClusterAuthorizationFailed,
-    GroupAuthorizationFailed,
     InvalidTopic,
     LogClusterError,
     NotReady,
     TopicAuthorizationFailed,
-    TransactionalIdAuthorizationFailed,
 )
 from logcluster.model.internal_topics import HOLDING_TOPICS, is_internal
 from logcluster.model.names import INTERNAL_TOPIC_HINT
 from logcluster.model.rights import CLUSTER_NAME, OPERATIONS_OF, AclOperation, ResourceType
-from logcluster.model.rights_errors import check_hint
 
 Answer = TypeVar("Answer")
 
@@ -105,14 +102,6 @@ NEEDS: Final[dict[Operation, tuple[tuple[AclOperation, ResourceType], ...]]] = {
     Operation.SEE_STATUS: ((AclOperation.DESCRIBE, _CLUSTER),),
 }
 """The rights of which one is needed. Who may write to any topic may take a producer id, too."""
-_ERRORS: Final[dict[ResourceType, type[LogClusterError]]] = {
-    _TOPIC: TopicAuthorizationFailed,
-    _GROUP: GroupAuthorizationFailed,
-    _TRANSACTIONAL_ID: TransactionalIdAuthorizationFailed,
-    _CLUSTER: ClusterAuthorizationFailed,
-}
-_SHELL_WORD: Final = re.compile(r"\w[\w.-]{0,248}", re.ASCII)
-"""Names that can be pasted into a command as they are."""
 _LOOKING: Final = frozenset(
     {Operation.SEE_STATUS, *(operation for operation in Operation if operation.name.startswith("DESCRIBE_"))}
 )
@@ -267,6 +256,11 @@ class Access:
             self._on_refused(caller, operation.name.lower(), name)
         if self._authorizer.must_authenticate(caller.principal) and operation is not Operation.ACT_AS_NODE:
             return _anonymous_refusal(operation)
+        wanted, kind = NEEDS.get(operation, ((None, _CLUSTER),))[-1]
+        if wanted is AclOperation.DESCRIBE:
+            # The caller's other permissions let a client name the one that it needs; see `denials.restated`.
+            allowed = [other.name for other in OPERATIONS_OF[kind] if self._decide(caller, other, kind, name)]
+            return denial(caller.principal, wanted, kind, name, allowed=",".join(allowed))
         return _refusal(caller, operation, name)
 
     def _is_allowed(self, caller: Caller, operation: Operation, name: str) -> bool:
@@ -323,7 +317,7 @@ def _metadata_not_loaded(error_type: type[LogClusterError]) -> LogClusterError:
 def _anonymous_refusal(operation: Operation) -> LogClusterError:
     """Of the type that clients expect for the operation."""
     kind = NEEDS[operation][-1][1] if operation in NEEDS else _CLUSTER
-    return _ERRORS[kind](
+    return DENIAL_TYPES[kind](
         "this node requires authentication (`security.require_authentication`), but the client is anonymous",
         principal=ANONYMOUS,
         hint="connect with a password, a token or a certificate. To create the first user: "
@@ -334,7 +328,9 @@ def _anonymous_refusal(operation: Operation) -> LogClusterError:
 def _refusal(caller: Caller, operation: Operation, name: str) -> LogClusterError:
     if operation is Operation.ACT_AS_NODE:
         return ClusterAuthorizationFailed(
-            f"only cluster nodes may make this call, and {caller.principal} is not a node", principal=caller.principal
+            f"only cluster nodes may make this call, and {caller.principal} is not a node",
+            principal=caller.principal,
+            hint="no ACL grants this; nodes authenticate with the cluster secret or a node certificate",
         )
     if operation is Operation.CONNECT:
         return ClusterAuthorizationFailed(
@@ -344,24 +340,17 @@ def _refusal(caller: Caller, operation: Operation, name: str) -> LogClusterError
         )
     if operation is Operation.IDEMPOTENT_WRITE:
         return ClusterAuthorizationFailed(
-            f"{caller.principal} does not have WRITE permission on any topic",
+            lacks(caller.principal, AclOperation.WRITE, "any topic"),
             principal=caller.principal,
             operation=AclOperation.IDEMPOTENT_WRITE.name,
-            hint="grant it with `logcluster acl add NAME --operation write --topic TOPIC`; see docs/security.md",
+            hint=grant_hint(caller.principal, AclOperation.WRITE, _TOPIC),
         )
     if operation is Operation.READ_TOPIC and name in HOLDING_TOPICS:
         return TopicAuthorizationFailed(
-            f"{caller.principal} may not read topic {name!r}, which contains records of all topics",
+            lacks(caller.principal, AclOperation.READ, f"topic {name!r}, which contains records of all topics"),
             principal=caller.principal,
             operation=AclOperation.READ.name,
-            hint="reading it requires READ permission on topic '*', and no ACL that denies READ on any topic",
+            hint="reading it requires the read permission on topic '*', and no ACL that denies read on any topic",
         )
     wanted, kind = NEEDS[operation][-1]
-    thing = "the cluster" if kind is _CLUSTER else f"{kind.name.lower().replace('_', ' ')} {abbreviated(name)!r}"
-    verb, option = wanted.name.lower().replace("_", "-"), "--" + kind.name.lower().replace("_", "-")
-    return _ERRORS[kind](
-        f"{caller.principal} may not {verb} {thing}",
-        hint=None if kind is _CLUSTER else check_hint(verb, option, name if _SHELL_WORD.fullmatch(name) else "NAME"),
-        principal=caller.principal,
-        operation=wanted.name,
-    )
+    return denial(caller.principal, wanted, kind, name)

@@ -376,7 +376,7 @@ class GroupRequests:
             try:
                 self._access.check(caller, operation, name)
             except TopicAuthorizationFailed as error:
-                return error if topic or topic_id is None else refusal_by_id(caller, topic_id)
+                return error if topic or topic_id is None else refusal_by_id(caller, topic_id, error)
             except LogClusterError as error:
                 return error
         return None

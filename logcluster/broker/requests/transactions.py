@@ -26,8 +26,8 @@ from logcluster.core.coordinators.transactions.requests import (
 )
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.caller import Caller
+from logcluster.model.denials import DENIAL_TYPES, grant_hint, lacks
 from logcluster.model.errors import (
-    GroupAuthorizationFailed,
     InvalidRequest,
     LogClusterError,
     TopicAuthorizationFailed,
@@ -36,6 +36,7 @@ from logcluster.model.errors import (
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.limits import PREPARED_SIZE_BYTES_MAX, TRANSACTIONS_PER_REQUEST_MAX
 from logcluster.model.queues import QueuePartitionKey
+from logcluster.model.rights import AclOperation, ResourceType
 from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.record.batch import validate_batch
 from logcluster.wire.gen.logcluster.v1.transactions_pb2 import PreparedRecords
@@ -262,9 +263,11 @@ class TransactionRequests:
             queues=tuple(item for item in whole.queues if item.topic_id not in hidden and may_see(item.group)),
         )
         if refuses_if_hidden and _participant_count(whole) and not _participant_count(shown):
-            raise (TopicAuthorizationFailed if hidden else GroupAuthorizationFailed)(
-                f"the transaction of {transactional_id!r} uses only {'topics' if hidden else 'groups'}"
-                f" that {caller.principal} may not describe",
+            kind = ResourceType.TOPIC if hidden else ResourceType.GROUP
+            resources = f"the {kind.name.lower()}s in the transaction of {transactional_id!r}"
+            raise DENIAL_TYPES[kind](
+                lacks(caller.principal, AclOperation.DESCRIBE, resources),
+                hint=grant_hint(caller.principal, AclOperation.DESCRIBE, kind),
                 principal=caller.principal,
                 operation="DESCRIBE",
             )
@@ -344,7 +347,8 @@ class PreparedRequests:
         for topic in dict.fromkeys(item.topic for item in records.batches):
             if not may(caller, Operation.WRITE_TOPIC, topic) and not may(caller, Operation.READ_TOPIC, topic):
                 raise TopicAuthorizationFailed(
-                    f"the prepared transaction has records for a topic that {caller.principal} may not write or read",
+                    lacks(caller.principal, AclOperation.WRITE, "a topic of the prepared transaction"),
+                    hint=grant_hint(caller.principal, AclOperation.WRITE, ResourceType.TOPIC),
                     principal=caller.principal,
                     operation="WRITE",
                 )

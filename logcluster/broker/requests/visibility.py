@@ -13,9 +13,11 @@ from typing import Final
 
 from logcluster.core.coordinators.groups.classic_requests import ClassicMemberDescription
 from logcluster.core.coordinators.groups.requests import GroupDescription, GroupEvents, MemberDescription
-from logcluster.model.caller import Caller
-from logcluster.model.errors import TopicAuthorizationFailed
+from logcluster.model.caller import ANONYMOUS, Caller
+from logcluster.model.denials import grant_hint, lacks
+from logcluster.model.errors import LogClusterError, TopicAuthorizationFailed
 from logcluster.model.ids import TopicId
+from logcluster.model.rights import AclOperation, ResourceType
 
 MaySee = Callable[[str], bool]
 HIDDEN: Final = "(hidden topic)"
@@ -30,17 +32,26 @@ _TOPIC_IN_REASON: Final = re.compile(
 def hidden_topics_error(caller: Caller, what: str) -> TopicAuthorizationFailed:
     """The refusal to describe `what` (such as "group 'billing'"); it does not name the topics."""
     return TopicAuthorizationFailed(
-        f"{what} uses topics that {caller.principal} may not describe",
+        lacks(caller.principal, AclOperation.DESCRIBE, f"topics that {what} uses"),
+        hint=grant_hint(caller.principal, AclOperation.DESCRIBE, ResourceType.TOPIC),
         principal=caller.principal,
         operation="DESCRIBE",
     )
 
 
-def refusal_by_id(caller: Caller, topic_id: TopicId) -> TopicAuthorizationFailed:
-    """The refusal of a topic that the caller identified by its id; it does not reveal the name."""
+def refusal_by_id(caller: Caller, topic_id: TopicId, denied: LogClusterError) -> TopicAuthorizationFailed:
+    """Restate `denied` for a topic that the caller identified by its id, without revealing the name."""
+    operation = AclOperation[str(denied.facts.get("operation", AclOperation.DESCRIBE.name))]
     return TopicAuthorizationFailed(
-        f"{caller.principal} may not use the topic with id {topic_id.hex()}", principal=caller.principal
+        lacks(caller.principal, operation, f"the topic with id {topic_id.hex()}"),
+        hint=grant_hint(caller.principal, operation, ResourceType.TOPIC),
+        principal=caller.principal,
     )
+
+
+def message_without_name(denied: TopicAuthorizationFailed, operation: AclOperation) -> str:
+    """The message of `denied` for a response that identifies the topic by its id."""
+    return lacks(str(denied.facts.get("principal", ANONYMOUS)), operation, "this topic")
 
 
 def topics_of(group: GroupDescription) -> set[str]:

@@ -56,6 +56,7 @@ def node_checks(config: NodeConfig | None) -> list[Check]:
     found = [data_directory(directory), disk_space(directory), open_files(), interpreter()]
     if config.tls.is_on:
         found.append(certificate(config.tls, SystemClock().now_ms()))
+        found += certificate_host(config)
     if config.security.secret_file:
         found.append(cluster_secret(config.security.secret_file))
     return found
@@ -118,6 +119,25 @@ def certificate(files: TlsSection, now_ms: int) -> Check:
     if days < CERTIFICATE_DAYS_WARNED:
         return warned(name, subject, f"expires in {days:.0f} days", step)
     return passed(name, subject, f"matches its key, expires in {days:.0f} days")
+
+
+def certificate_host(config: NodeConfig) -> list[Check]:
+    """Warn if the node's certificate does not cover the host that it advertises. `certificate` reports a bad file."""
+    from logcluster.rpc.certificate_names import covers, host_names
+
+    path, host = config.tls.cert_file, config.listeners.public_host
+    try:
+        names = host_names(Path(path).read_bytes())
+    except (OSError, ValueError):
+        return []
+    if covers(names, host):
+        return []
+    found = f"{path} does not cover the advertised host {host}; it covers {', '.join(names) or 'no host'}"
+    step = (
+        f"reissue the certificate with {host} as a subject alternative name, or correct listeners.advertised_host; "
+        "otherwise clients and other nodes will reject this node"
+    )
+    return [warned("tls-certificate", path, found, step)]
 
 
 def data_directory(directory: Path) -> Check:

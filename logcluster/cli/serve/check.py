@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 import typer
 
 from logcluster.cli.command import ExitCode, Settings
-from logcluster.cli.doctor.node import certificate, cluster_secret, data_directory, token_checks
+from logcluster.cli.doctor.node import certificate, certificate_host, cluster_secret, data_directory, token_checks
 from logcluster.cli.output import print_json
 from logcluster.cli.terminal import echo
 from logcluster.model.errors import CorruptLog, InconsistentClusterId, InvalidConfig, StorageFailure
@@ -100,6 +100,7 @@ async def machine_checks(examined: Examined, config: NodeConfig, *, timeout_ms: 
         found += left_behind(config)
     if config.tls.is_on and not any(key.startswith("tls.") for key in wrong):
         found += certificates(config.tls)
+        found += certificate_host(config) if wrong.isdisjoint({"listeners.advertised_host", "listeners.host"}) else []
     if config.security.secret_file and "security.secret_file" not in wrong:
         found.append(cluster_secret(config.security.secret_file))
     if config.security.oidc_issuer and not any(key.startswith("security.oidc_") for key in wrong):
@@ -245,12 +246,16 @@ def certificates(files: TlsSection) -> list[Check]:
     found = []
     for key in ("cert_file", "key_file", "ca_file"):
         path = getattr(files, key)
+        if not path:
+            continue  # already reported as a conflict between settings
         try:
             Path(path).read_bytes()
         except OSError as error:
             step = f"correct tls.{key}, or make the file readable by this user"
             found.append(failed("tls-file", path, f"tls.{key}: cannot read {path}: {error.strerror}", step))
-    return found or [certificate(files, SystemClock().now_ms())]
+    if found or not (files.key_file and files.ca_file):
+        return found
+    return [certificate(files, SystemClock().now_ms())]
 
 
 def voter_hosts(config: NodeConfig) -> Iterable[str]:

@@ -94,7 +94,10 @@ class Brokers:
             probe("controller.register.same_process_again")
             return self._amend(request, before)
         if before is None and len(self._state.image.brokers) >= BROKERS_MAX:
-            raise Overloaded(f"the cluster has reached the limit of {BROKERS_MAX} brokers")
+            raise Overloaded(
+                f"the cluster has reached the limit of {BROKERS_MAX} brokers",
+                hint="remove unused brokers with `logcluster broker unregister ID`",
+            )
         if before is not None and self._sessions.is_live(request.broker_id, now_ms=now_ms):
             probe("controller.register.refused_while_earlier_lives")
             raise DuplicateBrokerRegistration(
@@ -304,20 +307,21 @@ class Brokers:
             InvalidRequest: it is alive, or hosts replicas.
         """
         broker = self._find(request.broker_id)
+        # Checked first: the advice to stop the broker is harmful while it hosts replicas.
+        hosted = self._state.hosted_count(request.broker_id)
+        if hosted:
+            raise InvalidRequest(
+                f"broker {request.broker_id} hosts {hosted} replica{'' if hosted == 1 else 's'} and cannot be removed",
+                hint=(
+                    "replicas cannot be reassigned; keep the broker running (it can restart with an empty disk), or "
+                    "first delete the topics that `logcluster partition ls` shows on it"
+                ),
+                replicas=hosted,
+            )
         session = self._sessions.get(request.broker_id)
         is_connected = session is not None and session.is_connected
         if not broker.is_fenced or is_connected or (self._sessions.is_live(request.broker_id, now_ms=now_ms)):
             raise InvalidRequest(f"broker {request.broker_id} is still running", hint="stop it first")
-        hosted = self._state.hosted_count(request.broker_id)
-        if hosted:
-            raise InvalidRequest(
-                f"broker {request.broker_id} still hosts {hosted} replicas",
-                hint=(
-                    "replicas cannot be reassigned; restart the broker (an empty disk works), or delete the "
-                    "topics that `logcluster partition ls` shows on it"
-                ),
-                replicas=hosted,
-            )
         self._sessions.forget(request.broker_id)
         record = UnregisterBrokerRecord(broker_id=broker.broker_id, broker_epoch=broker.broker_epoch)
         return Result(records=(record,), response=None)

@@ -152,7 +152,9 @@ class Rights:
         if self._rights.is_open:
             self._check_nodes(request.voters, now_ms)
         elif len(self._rights.users) >= USERS_MAX:
-            raise Overloaded(f"the cluster has reached the limit of {USERS_MAX} users", limit=USERS_MAX)
+            raise Overloaded(
+                f"the cluster has reached the limit of {USERS_MAX} users", hint="delete unused users", limit=USERS_MAX
+            )
         user = User(
             name=request.name,
             verifiers=verifiers,
@@ -310,7 +312,11 @@ class Rights:
             records[key, name] = QuotaRecord(key=key, name=name, value=value)
             added += value is not None and name not in quotas.get(key, {})
         if added and sum(map(len, quotas.values())) + added > QUOTAS_MAX:
-            raise Overloaded(f"the change would exceed the cluster's limit of {QUOTAS_MAX} quotas", limit=QUOTAS_MAX)
+            raise Overloaded(
+                f"the change would exceed the cluster's limit of {QUOTAS_MAX} quotas",
+                hint="remove unused quotas",
+                limit=QUOTAS_MAX,
+            )
         changed = tuple(
             record for record in records.values() if quotas.get(record.key, {}).get(record.name) != record.value
         )

@@ -177,7 +177,8 @@ class Topics:
         total = self._state.partition_count + pending + count
         if total > PARTITIONS_PER_CLUSTER_MAX:
             raise InvalidPartitions(
-                f"the cluster would have {total} partitions; the limit is {PARTITIONS_PER_CLUSTER_MAX}"
+                f"the cluster would have {total} partitions; the limit is {PARTITIONS_PER_CLUSTER_MAX}",
+                hint="use fewer partitions, or delete unused topics",
             )
 
     def _replication_factor(self, wanted: int) -> int:
@@ -302,7 +303,8 @@ class Topics:
         if added <= 0:
             raise InvalidPartitions(
                 f"topic {topic.name!r} already has {present} partitions; the new count must be larger, but is "
-                f"{request.partitions}"
+                f"{request.partitions}",
+                hint=f"use more than {present}; partitions cannot be removed",
             )
         self._check_count(added, pending=0)
         if request.partitions > PARTITIONS_PER_TOPIC_MAX or added > METADATA_BATCH_RECORDS_MAX:

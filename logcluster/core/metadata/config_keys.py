@@ -17,6 +17,9 @@ HOUR_MS: Final = 60 * 60 * 1000
 DAY_MS: Final = 24 * HOUR_MS
 INT64_MAX: Final = 2**63 - 1
 _DECIMAL: Final = re.compile(r"[0-9]+(\.[0-9]+)?")
+_WITH_UNIT: Final = re.compile(r"([0-9]{1,18}) ?([A-Za-z]+)")
+_MILLISECONDS: Final = {"ms": 1, "s": 1000, "m": 60_000, "h": HOUR_MS, "d": DAY_MS, "w": 7 * DAY_MS}
+_BYTES: Final = {"kb": 10**3, "mb": 10**6, "gb": 10**9, "kib": 2**10, "mib": 2**20, "gib": 2**30}
 
 ConfigValue = int | float | bool | str | tuple[object, ...]
 
@@ -68,13 +71,17 @@ class ConfigKey:
 
 
 def integer(low: int, high: int) -> Parser[int]:
+    allowed = f"of at least {low}" if high == INT64_MAX else f"from {low} to {high}"
+
     def parse(text: str) -> int:
         try:
             value = int(text)
         except ValueError:
-            raise ValueError(f"must be an integer from {low} to {high}") from None
+            raise ValueError(f"must be an integer {allowed}") from None
         if not low <= value <= high:
-            raise ValueError(f"must be from {low} to {high}")
+            raise ValueError(
+                f"must be at least {low}" if value < low and high == INT64_MAX else f"must be from {low} to {high}"
+            )
         return value
 
     return Parser("integer", f"at least {low}" if high == INT64_MAX else f"{low} to {high}", parse)
@@ -116,7 +123,7 @@ def parse_value(keys: Mapping[str, ConfigKey], owner: str, name: str, text: str)
         owner: whose settings `keys` are, in a word: "topic".
 
     Raises:
-        InvalidConfig: the key is unknown (the hint names those there are) or the value not allowed; says what is.
+        InvalidConfig: the key is unknown (the hint names the closest one) or the value not allowed; says what is.
     """
     key = keys.get(name)
     if key is None:
@@ -124,13 +131,27 @@ def parse_value(keys: Mapping[str, ConfigKey], owner: str, name: str, text: str)
     try:
         return key.parse(text)
     except ValueError as error:
-        raise InvalidConfig(f"{name}={text!r} {error}", key=name, value=text) from error
+        raise InvalidConfig(f"{name}={text!r} {error}", hint=_unit_hint(name, text), key=name, value=text) from error
+
+
+def _unit_hint(name: str, text: str) -> str:
+    """Return advice for a duration or size that is not a plain number, with the converted value if there is one."""
+    for suffix, unit, factors in ((".ms", "milliseconds", _MILLISECONDS), (".bytes", "bytes", _BYTES)):
+        if name.endswith(suffix) and not text.removeprefix("-").isdigit():
+            found = _WITH_UNIT.fullmatch(text)
+            factor = factors.get(found[2].lower()) if found else None
+            example = f": {text} is {int(found[1]) * factor}" if found and factor else ""
+            return f"use a number of {unit} without a unit{example}"
+    return ""
 
 
 def unknown_key(keys: Mapping[str, ConfigKey], owner: str, name: str) -> InvalidConfig:
-    """The error for a setting that nobody knows; its hint is cut on its way, so the nearest names come first."""
-    names = dict.fromkeys([*get_close_matches(name, keys), *sorted(keys)])
-    return InvalidConfig(f"unknown {owner} setting {name!r}", hint=f"known settings: {', '.join(names)}", key=name)
+    """Return the error for an unknown setting. Its hint has the closest name and the command that lists all names."""
+    command = "queue policy show GROUP" if owner == "group" else "topic describe TOPIC"
+    hint = f"`logcluster {command}` lists the settings"
+    if close := get_close_matches(name, keys, n=1):
+        hint = f"did you mean {close[0]}? {hint}"
+    return InvalidConfig(f"unknown {owner} setting {name!r}", hint=hint, key=name)
 
 
 def check_overrides(

@@ -59,8 +59,8 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             name="compression.type",
             default="producer",
             parse=choice("producer", "none", "gzip", "snappy", "lz4", "zstd"),
-            description="Codec for batches that the broker builds from typed records; producer means zstd for "
-            "these. Batches that a producer builds are stored unchanged.",
+            description="Codec for records that are sent individually over gRPC; the value `producer` selects zstd. "
+            "Batches that a producer builds are stored unchanged.",
         ),
         ConfigKey(
             name="delete.retention.ms",
@@ -74,8 +74,8 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             name="flush.mode",
             default="sync",
             parse=choice("sync", "async"),
-            description="When a replica acknowledges a record: sync after it is flushed to disk, async after it is "
-            "written to the page cache.",
+            description="When a replica acknowledges a record: `sync` after it is flushed to disk, `async` after it "
+            "is written to the page cache.",
         ),
         ConfigKey(
             name="max.compaction.lag.ms",

@@ -10,6 +10,7 @@ from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.records import AclRecord, FeatureLevelRecord, RegisterBrokerRecord, UserRecord
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.model.caller import ANONYMOUS, Caller
+from logcluster.model.denials import restated
 from logcluster.model.errors import (
     BrokerNotAvailable,
     ClusterAuthorizationFailed,
@@ -211,11 +212,42 @@ def test_super_users_and_nodes_see_all_without_a_look_at_each_thing() -> None:
     [
         (Operation.WRITE_TOPIC, "orders", "--operation write --topic orders"),
         (Operation.WRITE_TRANSACTIONAL_ID, "t-1", "--operation write --transactional-id t-1"),
-        (Operation.READ_GROUP, "a; b", "--operation read --group NAME"),
+        (Operation.READ_GROUP, "a; b", "--operation read --group 'a; b'"),
+        (Operation.READ_GROUP, "a\nb", "--operation read --group NAME"),
+        (Operation.ALTER_CLUSTER, "", "--operation alter --cluster"),
     ],
 )
 def test_a_refusal_names_the_whole_command_that_explains_it(operation: Operation, name: str, options: str) -> None:
     image = rights()
     with pytest.raises(LogClusterError) as caught:
         Access(rights=lambda: image).check(ALICE, operation, name)
-    assert f"`logcluster acl check {options}`" in caught.value.hint
+    assert f"`logcluster acl check alice {options}`" in caught.value.hint
+    assert f"`logcluster acl add alice {options}`" in caught.value.hint
+
+
+@pytest.mark.parametrize(
+    ("operation", "lacking"),
+    [
+        (Operation.WRITE_TOPIC, "write permission on topic 'x'"),
+        (Operation.DESCRIBE_GROUP_CONFIG, "describe-configs permission on group 'x'"),
+        (Operation.WRITE_TRANSACTIONAL_ID, "write permission on transactional id 'x'"),
+        (Operation.ALTER_CLUSTER, "alter permission on the cluster"),
+        (Operation.IDEMPOTENT_WRITE, "write permission on any topic"),
+    ],
+)
+def test_denials_have_one_wording(operation: Operation, lacking: str) -> None:
+    image = rights()
+    with pytest.raises(LogClusterError) as caught:
+        Access(rights=lambda: image).check(ALICE, operation, "x")
+    assert caught.value.message == f"user 'alice' lacks the {lacking}"
+
+
+@pytest.mark.parametrize(("may_read", "lacking"), [(False, "read"), (True, "describe")])
+def test_a_denied_lookup_is_restated_only_if_the_user_lacks_the_permission(may_read: bool, lacking: str) -> None:
+    acls = [allow(AclOperation.DESCRIBE, ResourceType.GROUP, "g", deny=True)]
+    acls += [allow(AclOperation.READ, ResourceType.GROUP, "g")] if may_read else []
+    image = rights(*acls)
+    with pytest.raises(GroupAuthorizationFailed) as caught:
+        Access(rights=lambda: image).check(ALICE, Operation.DESCRIBE_GROUP, "g")
+    error = restated(caught.value, AclOperation.READ, ResourceType.GROUP, "g")
+    assert error.message == f"user 'alice' lacks the {lacking} permission on group 'g'"

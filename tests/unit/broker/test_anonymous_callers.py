@@ -43,5 +43,6 @@ def test_the_setting_needs_nodes_that_authenticate():
     settings = ["cluster.id=c", "node.id=0", "data.dir=/data", 'quorum.voters=["0@127.0.0.1:7071"]']
     settings.append("security.require_authentication=true")
     assert load(None, [*settings, "security.secret_file=/secret"]).security.require_authentication
-    with pytest.raises(InvalidConfig, match="nodes are not required to authenticate"):
+    with pytest.raises(InvalidConfig, match=r"requires security\.secret_file or tls\.node_subjects") as caught:
         load(None, settings)
+    assert "accept_unproven_nodes" not in caught.value.hint

@@ -17,6 +17,7 @@ from logcluster.cli.app import app
 from logcluster.devcluster.layout import NodePlan, free_ports, plan_nodes, write_configs
 from logcluster.storage.log_directory import identify_directory
 from logcluster.storage.posix_filesystem import PosixFilesystem
+from tests.support.cluster.certificate_files import Files
 
 
 @pytest.fixture
@@ -75,7 +76,7 @@ def test_all_mistakes_are_named_at_once(node: NodePlan, tmp_path: Path, monkeypa
     found = "\n".join(mistakes(told))
     assert told["failed"] == len(mistakes(told)) == 7
     assert "section [brokker] is unknown" in found
-    assert "broker.session_timeout_ms = 0: expected `int` >= 1" in found
+    assert "broker.session_timeout_ms = 0: must be a whole number of milliseconds (1 to 86400000)" in found
     assert f"{node.data_directory} belongs to cluster another, but this node is configured for cluster c" in found
     assert f"listeners.http_port: {node.host}:{node.ports.http} is in use by another process" in found
     assert "tls.cert_file: cannot read /nowhere/a.crt: No such file or directory" in found
@@ -164,3 +165,31 @@ def test_an_event_loop_that_is_not_installed_is_a_mistake(node: NodePlan, monkey
     exit_code, told = check(node, "--set", "node.event_loop=uvloop")
     assert (exit_code, mistakes(told)) == (2, ["node.event_loop is uvloop, which is not installed"])
     assert check(node, "--set", "node.event_loop=auto")[0] == 0
+
+
+def test_tls_files_that_are_not_set_are_not_read(node: NodePlan) -> None:
+    _, told = check(node, f"--set=tls.cert_file={node.config_path}")
+    assert mistakes(told) == ["tls.cert_file is set, but tls.key_file and tls.ca_file are not"]
+
+
+@pytest.mark.parametrize(
+    ("name", "host", "is_covered"),
+    [
+        ("127.0.0.1", "127.0.0.1", True),
+        ("localhost", "127.0.0.1", False),
+        ("localhost", "LOCALHOST", True),
+        ("*.example.net", "a.example.net", True),
+        ("*.example.net", "a.b.example.net", False),
+    ],
+)
+def test_certificate_must_cover_the_advertised_host(node, tmp_path, monkeypatch, name, host, is_covered) -> None:
+    resolve = socket.getaddrinfo
+    monkeypatch.setattr(socket, "getaddrinfo", lambda _, *rest, **options: resolve("127.0.0.1", *rest, **options))
+    certificate, key = Files(tmp_path).issue("node", name)
+    files = {"cert_file": certificate, "key_file": key, "ca_file": certificate}
+    settings = [f"--set=tls.{setting}={path}" for setting, path in files.items()]
+    exit_code, told = check(node, *settings, f"--set=listeners.advertised_host={host}")
+
+    warnings = [row for row in told["checks"] if f"does not cover the advertised host {host}" in row["found"]]
+    assert exit_code == 0
+    assert [row["status"] for row in warnings] == ([] if is_covered else ["warning"])

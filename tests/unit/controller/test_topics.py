@@ -202,8 +202,9 @@ def test_partitions_are_added_and_never_taken(bench):
     assert sorted(after) == [0, 1, 2, 3, 4]
     assert {index: after[index] for index in before} == before
     for count in (5, 4, 0):
-        with pytest.raises(InvalidPartitions):
+        with pytest.raises(InvalidPartitions) as caught:
             bench.do(CreatePartitions(topic="t", partitions=count))
+        assert caught.value.hint == "use more than 5; partitions cannot be removed"
     with pytest.raises(InvalidReplicaAssignment):
         bench.do(CreatePartitions(topic="t", partitions=6, assignments=((0,),)))
     with pytest.raises(InvalidReplicaAssignment):

@@ -94,8 +94,13 @@ def test_a_bad_value_is_refused_with_what_is_allowed(key, value, said):
 def test_an_unknown_setting_is_refused_with_the_nearest_first():
     with pytest.raises(InvalidConfig, match=r"unknown group setting 'queue\.pause'") as caught:
         check_overrides(GROUP_CONFIG_KEYS, "group", {"queue.pause": "true"}, feature_level=2)
-    assert caught.value.hint.startswith("known settings: queue.paused, ")
-    assert all(name in caught.value.hint for name in GROUP_CONFIG_KEYS)
+    assert caught.value.hint == "did you mean queue.paused? `logcluster queue policy show GROUP` lists the settings"
+
+
+def test_a_duration_with_a_unit_is_converted_in_the_hint():
+    with pytest.raises(InvalidConfig) as caught:
+        check_overrides(GROUP_CONFIG_KEYS, "group", {"queue.retry.backoff.ms": "7d"}, feature_level=2)
+    assert caught.value.hint == "use a number of milliseconds without a unit: 7d is 604800000"
 
 
 def test_a_committed_setting_of_another_version_changes_nothing():

@@ -144,3 +144,13 @@ def test_details_of_another_domain_are_not_ours() -> None:
     _code, _message, ((key, value),) = status_from_error(errors.Overloaded())
     foreign = value.replace(b"logcluster", b"somebodyxx")
     assert type(error_from_rpc(failed_call(StatusCode.UNAVAILABLE, "x", ((key, foreign),)))) is errors.Disconnected
+
+
+def test_long_texts_are_cut_between_words() -> None:
+    error = errors.InvalidRequest("retention " * 500, hint="compaction " * 500)
+    for back in (
+        status.error_from_detail(status.error_detail(error)),
+        error_from_rpc(failed_call(*status_from_error(error))),
+    ):
+        assert set(back.message.split()) == {"retention", "..."}
+        assert set(back.hint.split()) == {"compaction", "..."}

@@ -120,7 +120,7 @@ class TopicRequests:
                 self._changes.check(request.caller, DeleteTopics(names=(name,)))
             except LogClusterError as error:
                 is_hidden = topic.name is None and isinstance(error, TopicAuthorizationFailed)
-                shown = refusal_by_id(request.caller, TopicId(from_uuid(topic.topic_id))) if is_hidden else error
+                shown = refusal_by_id(request.caller, TopicId(from_uuid(topic.topic_id)), error) if is_hidden else error
                 answers.append(answer(name=topic.name, topic_id=topic.topic_id, **error_fields(shown)))
                 continue
             names.append(name)
@@ -222,7 +222,10 @@ def _new_topic(asked: Any, partitions_default: int) -> NewTopic:
     """Raises: InvalidPartitions, InvalidReplicationFactor, InvalidReplicaAssignment, InvalidRequest, InvalidConfig."""
     without_value = [entry.name for entry in asked.configs if entry.value is None]
     if without_value:
-        raise InvalidConfig(f"null value not supported for topic configs: {', '.join(without_value)}")
+        raise InvalidConfig(
+            f"null value not supported for topic configs: {', '.join(without_value)}",
+            hint="give each config a value, or omit it",
+        )
     config = dict(filter(None, (OF_TOPICS.take(entry.name, entry.value) for entry in asked.configs)))
     if asked.assignments:
         if asked.num_partitions != UNSET or asked.replication_factor != UNSET:

@@ -19,6 +19,7 @@ from logcluster.api.kafka.share.sessions import FINAL_EPOCH, OPENING_EPOCH, Shar
 from logcluster.broker.queues.responses import AcquiredPart, Limits
 from logcluster.broker.requests.fetch import FetchPartition
 from logcluster.broker.requests.queues import Acquisition, QueueRequests, QueueWorker
+from logcluster.broker.requests.visibility import message_without_name
 from logcluster.core.queues.deliveries import Refusal
 from logcluster.model.errors import (
     InvalidQueueSessionEpoch,
@@ -32,6 +33,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.limits import FETCH_SIZE_BYTES_MAX
+from logcluster.model.rights import AclOperation
 
 SHARE_FETCH: Final = MessageApi("ShareFetch", (1, 2))
 SHARE_ACKNOWLEDGE: Final = MessageApi("ShareAcknowledge", (1, 2))
@@ -262,5 +264,7 @@ def _told(error: LogClusterError | None, prefix: str = "") -> dict[str, Any]:
     if error is None:
         return {}
     # The member named the topic by its id, so a refusal must not reveal the name.
-    message = "not authorized to read this topic" if isinstance(error, TopicAuthorizationFailed) else error.message
+    message = (
+        message_without_name(error, AclOperation.READ) if isinstance(error, TopicAuthorizationFailed) else error.message
+    )
     return {f"{prefix}error_code": error_code(error), f"{prefix}error_message": message}

@@ -192,7 +192,11 @@ class AdminRequests:
         with audited(caller, "delete_records", f"{topic}-{partition}", before_offset=before_offset):
             found = self._loader.image.topic_by_name(topic) if obeys_cleanup_policy else None
             if found is not None and not is_internal(topic) and not TopicConfig.from_overrides(found.config).is_deleted:
-                raise InvalidConfig(f"the cleanup.policy of {topic!r} does not allow deleting records", topic=topic)
+                raise InvalidConfig(
+                    f"the cleanup.policy of {topic!r} does not allow deleting records",
+                    hint="set cleanup.policy to delete or compact,delete first",
+                    topic=topic,
+                )
             return await self._replicas.delete_records(topic, partition, before_offset)
 
     async def _at_controller(self, caller: Caller, request: AdminRequest, *, is_forwarded: bool) -> AdminResult:

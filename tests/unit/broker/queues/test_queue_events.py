@@ -70,3 +70,18 @@ async def test_a_pause_is_told(caplog: pytest.LogCaptureFixture) -> None:
         group.set_policy(QueuePolicy(is_paused=True, lock_duration_ms=5_000))
         group.set_policy(QueuePolicy())
         assert told(caplog) == ["queue_paused group=g", "queue_resumed group=g"]
+
+
+@in_virtual_time
+async def test_a_decision_about_an_offset_that_does_not_exist_says_so() -> None:
+    async with QueueBroker() as bench:
+        bench.produce(b"a", b"b")
+        await bench.join()
+        await bench.take()
+        (queue,) = bench.queues.group("g").queues.values()
+        refusals = []
+        queue.decide([0, 99], "retry", lambda refused, error: refusals.extend(refused))
+        await bench.pass_time()
+        held, missing = (reason for _, _, reason in refusals)
+        assert "held by a worker" in held
+        assert missing == "the partition has no such offset; its end offset is 2"

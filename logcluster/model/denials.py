@@ -1,0 +1,76 @@
+"""Builds the errors for requests that the ACLs deny, so that all of them have the same wording."""
+
+from __future__ import annotations
+
+import shlex
+from typing import Final
+
+from logcluster.model.abbreviation import NAME_LENGTH_MAX, abbreviated
+from logcluster.model.errors import (
+    ClusterAuthorizationFailed,
+    GroupAuthorizationFailed,
+    LogClusterError,
+    TopicAuthorizationFailed,
+    TransactionalIdAuthorizationFailed,
+)
+from logcluster.model.rights import AclOperation, ResourceType
+
+DENIAL_TYPES: Final[dict[ResourceType, type[LogClusterError]]] = {
+    ResourceType.TOPIC: TopicAuthorizationFailed,
+    ResourceType.GROUP: GroupAuthorizationFailed,
+    ResourceType.TRANSACTIONAL_ID: TransactionalIdAuthorizationFailed,
+    ResourceType.CLUSTER: ClusterAuthorizationFailed,
+}
+
+
+def denial(principal: str, operation: AclOperation, kind: ResourceType, name: str, **facts: object) -> LogClusterError:
+    """Return the error for a denied operation. `name` must come from the caller, because the error repeats it."""
+    resource = f"{kind.name.lower().replace('_', ' ')} {abbreviated(name)!r}"
+    return DENIAL_TYPES[kind](
+        lacks(principal, operation, "the cluster" if kind is ResourceType.CLUSTER else resource),
+        hint=grant_hint(principal, operation, kind, name),
+        principal=principal,
+        operation=operation.name,
+        **facts,
+    )
+
+
+def lacks(principal: str, operation: AclOperation, resource: str) -> str:
+    """Return the message of a denial. `resource` is a phrase, such as "topic 'orders'" or "any topic"."""
+    return f"user {principal!r} lacks the {_word(operation)} permission on {resource}"
+
+
+def grant_hint(principal: str, operation: AclOperation, kind: ResourceType, name: str = "") -> str:
+    """Return the hint of a denial, with commands that can be pasted. An empty name becomes a placeholder."""
+    options = f"{_argument(principal, 'USER')} --operation {_word(operation)} --{_word(kind)}"
+    if kind is not ResourceType.CLUSTER:
+        options += f" {_argument(name, 'NAME')}"
+    return (
+        f"an administrator can grant it with `logcluster acl add {options}`; "
+        f"`logcluster acl check {options}` shows which ACL applies"
+    )
+
+
+def restated(error: LogClusterError, operation: AclOperation, kind: ResourceType, name: str = "") -> LogClusterError:
+    """Restate the denial of a preliminary lookup as a denial of the operation that the lookup was for.
+
+    A client looks up a coordinator or a topic before it uses it. The lookup requires only the describe permission, but
+    granting that would not be enough. Any other error is returned unchanged, as is a denial whose `allowed` fact shows
+    that the user has `operation`: in that case, an ACL denies the describe permission itself.
+    """
+    facts = error.facts
+    if type(error) is not DENIAL_TYPES[kind] or facts.get("operation") != AclOperation.DESCRIBE.name:
+        return error
+    if "allowed" not in facts or operation.name in str(facts["allowed"]).split(","):
+        return error
+    return denial(str(facts["principal"]), operation, kind, name)
+
+
+def _word(value: AclOperation | ResourceType) -> str:
+    return value.name.lower().replace("_", "-")
+
+
+def _argument(text: str, placeholder: str) -> str:
+    """Quote a name for a shell, or return the placeholder if the name cannot be shown in a command."""
+    is_usable = 0 < len(text) <= NAME_LENGTH_MAX and text.isprintable() and "`" not in text and text[0] != "-"
+    return shlex.quote(text) if is_usable else placeholder
