@@ -148,4 +148,4 @@ def test_what_leads_nowhere_is_seen(tmp_path: Path) -> None:
     assert problem(page, "other.md") == "there is no other.md"
     assert LINK.findall(without_code("[a](b.md) `[c](d.md)`\n```\n[e](f.md)\n```\n")) == ["b.md"]
     assert missing_page("protocols.md", "") == "there is no protocols.md"
-    assert missing_page("docs/promises.md", "#p1-acknowledged-is-durable") is None
+    assert missing_page("docs/promises.md", "#p1-acknowledged-records-are-durable") is None
