@@ -12,6 +12,7 @@ from typing import Any, Final
 from logcluster.client.connections import Stubs, call
 from logcluster.client.context import Context
 from logcluster.client.retry import is_transient, retry
+from logcluster.model.denials import restated
 from logcluster.model.errors import (
     BrokerNotAvailable,
     Disconnected,
@@ -22,6 +23,7 @@ from logcluster.model.errors import (
     UnavailableError,
     UnknownServerError,
 )
+from logcluster.model.rights import AclOperation, ResourceType
 from logcluster.wire.status import error_from_detail
 
 Method = Callable[[Any], Callable[..., Awaitable[Any]]]
@@ -31,10 +33,17 @@ ATTEMPT_MS: Final = 3_000
 
 
 class Coordinators(ABC):
-    """The coordinators of one kind, such as those of groups. A key, such as a group name, selects one."""
+    """The coordinators of one kind, such as those of groups. A key, such as a group name, selects one.
 
-    def __init__(self, context: Context) -> None:
+    Args:
+        needs: the permission that the calls require. A denied lookup is reported as a lack of this permission.
+    """
+
+    _resource_type = ResourceType.GROUP
+
+    def __init__(self, context: Context, *, needs: AclOperation = AclOperation.DESCRIBE) -> None:
         self._context = context
+        self._needs = needs
         self._broker_ids: dict[str, int] = {}
 
     @abstractmethod
@@ -80,7 +89,7 @@ class Coordinators(ABC):
             raise UnknownServerError(f"the broker's response contains no coordinator for {key!r}")
         found = response.coordinators[0]
         if found.HasField("error") and found.error.code:
-            raise error_from_detail(found.error)
+            raise restated(error_from_detail(found.error), self._needs, self._resource_type, key)
         return int(found.broker_id)
 
     async def call(

@@ -25,8 +25,10 @@ from logcluster.client.metadata_cache import (
     TopicFacts,
     TopicNews,
 )
+from logcluster.model.denials import restated
 from logcluster.model.errors import LogClusterError, ShuttingDown, UnknownServerError, UnknownTopicOrPartition
 from logcluster.model.limits import TOPIC_NAME_LENGTH_MAX
+from logcluster.model.rights import AclOperation, ResourceType
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2
@@ -238,8 +240,11 @@ class Metadata:
         if self._last_error is not None:
             raise self._last_error
 
-    async def topic(self, name: str) -> TopicFacts:
+    async def topic(self, name: str, *, needs: AclOperation = AclOperation.DESCRIBE) -> TopicFacts:
         """The topic as known, or as a broker says now.
+
+        Args:
+            needs: the permission that the caller is about to use. A denial is reported as a lack of this permission.
 
         Raises:
             UnknownTopicOrPartition: it does not exist after the time to wait for it.
@@ -263,7 +268,9 @@ class Metadata:
             refusal = self.cache.refusal(name)
             if refusal is not None or self._clock.monotonic_ms() + _TOPIC_POLL_MS > deadline_ms:
                 self._topics.pop(name, None)
-                raise refusal or UnknownTopicOrPartition(f"topic {name!r} does not exist", topic=name)
+                if refusal is not None:
+                    raise restated(refusal, needs, ResourceType.TOPIC, name)
+                raise UnknownTopicOrPartition(f"topic {name!r} does not exist", topic=name)
             await self._clock.sleep_ms(_TOPIC_POLL_MS)
 
     async def _run(self) -> None:

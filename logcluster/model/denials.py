@@ -66,6 +66,14 @@ def restated(error: LogClusterError, operation: AclOperation, kind: ResourceType
     return denial(str(facts["principal"]), operation, kind, name)
 
 
+def producer_denial(error: LogClusterError, topic: str) -> LogClusterError:
+    """Name the topic in the denial of a producer id, which the broker cannot do. Other errors are unchanged."""
+    if error.facts.get("operation") != AclOperation.IDEMPOTENT_WRITE.name:
+        return error
+    named = denial(str(error.facts["principal"]), AclOperation.WRITE, ResourceType.TOPIC, topic)
+    return type(error)(named.message, hint=named.hint, **error.facts)
+
+
 def _word(value: AclOperation | ResourceType) -> str:
     return value.name.lower().replace("_", "-")
 

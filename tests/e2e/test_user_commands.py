@@ -37,7 +37,10 @@ def test_from_the_first_user_on_a_right_is_needed(tmp_path: Path) -> None:
         cli("acl", "add", "billing", "--operation", "read", "--topic", "orders", user="admin")
         read = cli("consume", "orders", "--until", "end", user="billing")
         assert read.stdout.split("\n")[0] == "from before"
-        assert "lacks the write permission" in cli("produce", "orders", user="billing", typed=b"x", code=1).stderr
+        denied = cli("produce", "orders", user="billing", typed=b"x", code=1)
+        assert "user 'billing' lacks the write permission on topic 'orders'" in denied.stderr
+        denied = cli("user", "create", "eve", "--no-password", user="billing", code=1)
+        assert "user 'billing' lacks the alter permission on the cluster" in denied.stderr
         answers = json.loads(
             cli("acl", "check", "billing", "--operation", "read,write", "--topic", "orders", "-o", "json",
                 user="admin", code=1).stdout

@@ -14,6 +14,7 @@ from logcluster.model.errors import (
     GroupAuthorizationFailed,
     Overloaded,
     TopicAuthorizationFailed,
+    TransactionalIdAuthorizationFailed,
     UnknownTopicOrPartition,
 )
 from logcluster.model.rights import AclOperation, QuotaKey, ResourceType
@@ -198,5 +199,29 @@ def test_a_full_limit_is_an_immediate_error(monkeypatch: pytest.MonkeyPatch) -> 
             await client.admin.set_quotas({QuotaKey(user=""): {"producer_byte_rate": 1_000_000}})
         assert caught.value.definite
         assert world.now_ms - began_ms < 1_000
+
+    play(script)
+
+
+def test_a_denial_names_the_permission_that_the_call_needs() -> None:
+    async def script(world: World, client: Client, broker: JudgedBroker) -> None:
+        broker.publish([ROOT, allow(AclOperation.READ, "orders")])
+        with pytest.raises(GroupAuthorizationFailed, match="lacks the read permission on group 'g'") as caught:
+            async with client.consumer("orders-eu", group="g") as consumer:
+                await anext(aiter(consumer))
+        assert "--operation read --group g`" in caught.value.hint
+        with pytest.raises(TopicAuthorizationFailed, match="lacks the read permission on topic 'payments'"):
+            async with client.consumer("payments"):
+                pass
+        with pytest.raises(TransactionalIdAuthorizationFailed, match="the write permission on transactional id 't'"):
+            async with client.producer(transactional_id="t") as producer, producer.transaction():
+                pass
+        with pytest.raises(ClusterAuthorizationFailed, match="lacks the write permission on topic 'orders-eu'"):
+            async with client.producer() as producer:
+                await producer.send("orders-eu", b"value")
+        broker.publish([allow(AclOperation.WRITE, "orders")])
+        async with client.producer() as producer:
+            with pytest.raises(TopicAuthorizationFailed, match="lacks the write permission on topic 'payments'"):
+                await producer.send("payments", b"value")
 
     play(script)

@@ -19,8 +19,9 @@ from logcluster.cli.output import done, note, print_facts, print_json, print_row
 from logcluster.cli.passwords import NewPasswordFileOption, login_options, new_password, split_new_password_file
 from logcluster.cli.terminal import echo
 from logcluster.model.caller import KAFKAS_ANONYMOUS
+from logcluster.model.denials import restated
 from logcluster.model.errors import LogClusterError, UserNotFound
-from logcluster.model.rights import EVERYBODY, ROLE, USER, Acl
+from logcluster.model.rights import EVERYBODY, ROLE, USER, Acl, AclOperation, ResourceType
 
 if TYPE_CHECKING:
     from logcluster.client.admin.rights import UserFacts
@@ -78,7 +79,10 @@ async def create(
         raise typer.BadParameter("--no-password and --new-password-file cannot be combined")
     settings, new_password_file = split_new_password_file(settings, new_password_file)
     async with client_within(settings) as client:
-        is_first = not await client.admin.users()
+        try:
+            is_first = not await client.admin.users()
+        except LogClusterError as error:
+            raise restated(error, AclOperation.ALTER, ResourceType.CLUSTER) from None
         kept = [] if not is_first else await client.admin.acls(principal=EVERYBODY)
     if is_first and not keep_open:
         note(

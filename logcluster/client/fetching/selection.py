@@ -14,6 +14,7 @@ from logcluster.client.records import PartitionKey, Point, Points, Timestamp, no
 from logcluster.client.retry import retry
 from logcluster.model.errors import InvalidRequest, UnknownTopicOrPartition
 from logcluster.model.ids import TopicPartition
+from logcluster.model.rights import AclOperation
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,7 +48,7 @@ class Selection(PartitionSource):
             LogClusterError: a topic or partition does not exist, or a leader could not be asked.
         """
         for topic in self._range.topics:
-            await self._metadata.topic(topic)
+            await self._metadata.topic(topic, needs=AclOperation.READ)
         self._metadata.add_topics(*self._range.topics)
         states = self.add_partitions(self._range.start)
         for state in states:

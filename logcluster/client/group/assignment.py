@@ -37,6 +37,7 @@ from logcluster.model.errors import (
     UnknownTopicOrPartition,
 )
 from logcluster.model.ids import TopicPartition
+from logcluster.model.rights import AclOperation
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.runtime.background_loop import BackgroundLoop
 from logcluster.runtime.entropy import uuid_of
@@ -70,7 +71,7 @@ class Assignment(PartitionSource):
         on_failed: Callable[[LogClusterError], None],
     ) -> None:
         self.partitions: dict[AssignedPartition, PartitionState] = {}
-        self.calls = CoordinatorCalls(context)
+        self.calls = CoordinatorCalls(context, needs=AclOperation.READ)
         self.membership = Membership(options.member, lambda: uuid_of(context.generator.getrandbits(128)))
         self.commits = Commits(self.membership, self.calls)
         self.member = Member(self.membership, self, calls=self.calls, context=context, scope=scope)

@@ -24,6 +24,7 @@ from logcluster.client.group.application import LOOK_MS, Application
 from logcluster.client.group.coordinator import CoordinatorCalls
 from logcluster.client.group.membership import Membership
 from logcluster.model.errors import FencedError, LogClusterError
+from logcluster.model.rights import AclOperation
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb
@@ -99,7 +100,9 @@ class BackgroundHeartbeat:
                     continue
                 try:
                     if calls is None:
-                        calls = CoordinatorCalls(await stack.enter_async_context(self._connect()))
+                        calls = CoordinatorCalls(
+                            await stack.enter_async_context(self._connect()), needs=AclOperation.READ
+                        )
                         await stack.enter_async_context(scope)
                     await self._send(last, calls, scope)
                 except LogClusterError as error:

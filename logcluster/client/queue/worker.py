@@ -36,6 +36,7 @@ from logcluster.model.errors import (
     UnknownTopicOrPartition,
 )
 from logcluster.model.queues import QueueStall
+from logcluster.model.rights import AclOperation
 from logcluster.runtime.background_loop import BackgroundLoop
 from logcluster.runtime.entropy import uuid_of
 from logcluster.runtime.scope import TaskScope
@@ -127,7 +128,7 @@ class Worker:
             LogClusterError: a topic does not exist, the group refuses this worker, or no broker has answered.
         """
         for topic in self._options.topics:
-            await self._metadata.topic(topic)
+            await self._metadata.topic(topic, needs=AclOperation.READ)
         self._metadata.add_topics(*self._options.topics)
         self._metadata.listen(self._follow_metadata)
         self._follow_metadata()

@@ -18,6 +18,7 @@ from logcluster.client.sending.batch import Batch
 from logcluster.client.sending.partitioner import key_hash
 from logcluster.model.errors import LogClusterError, RequestError, StorageQuotaExceeded, UnknownTopicOrPartition
 from logcluster.model.limits import SCHEDULED_SIZE_BYTES_MAX, SCHEDULES_PER_REQUEST_MAX
+from logcluster.model.rights import AclOperation
 from logcluster.record.compression import Compression
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import record_pb2, schedules_pb2 as pb
@@ -148,7 +149,7 @@ class Scheduler:
     async def _route(self, topic: str) -> None:
         """Find the partitions of the records that wait for their topic."""
         try:
-            count = len((await self._context.metadata.topic(topic)).partitions)
+            count = len((await self._context.metadata.topic(topic, needs=AclOperation.WRITE)).partitions)
         except LogClusterError as error:
             self._settle([scheduled.batch for scheduled in self._unrouted.pop(topic, ())], error)
             return

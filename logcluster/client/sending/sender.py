@@ -26,6 +26,7 @@ from logcluster.client.sending.outages import Outages
 from logcluster.client.sending.produce_requests import encode_partition, encode_place, encode_rest
 from logcluster.client.throttling import Throttling, retry_after_ms
 from logcluster.client.transactions.losses import sequel_error
+from logcluster.model.denials import producer_denial
 from logcluster.model.errors import (
     Disconnected,
     LogClusterError,
@@ -485,4 +486,4 @@ class Sender:
             if error.retriable:
                 queue.expire(now_ms)
             else:
-                queue.abandon(error)
+                queue.abandon(producer_denial(error, queue.topic))

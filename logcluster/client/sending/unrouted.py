@@ -16,6 +16,7 @@ from logcluster.client.sending.accumulator import Accumulator
 from logcluster.client.sending.batch import Batch, Part
 from logcluster.client.sending.routes import Routes
 from logcluster.model.errors import InvalidRecord, LogClusterError, UnknownTopicOrPartition
+from logcluster.model.rights import AclOperation
 from logcluster.runtime.scope import TaskScope
 
 
@@ -138,7 +139,7 @@ class UnroutedRecords:
     async def _route(self, topic: str, waiting: _Waiting) -> None:
         """Move the records to their partitions as soon as these are known."""
         try:
-            await self._context.metadata.topic(topic)
+            await self._context.metadata.topic(topic, needs=AclOperation.WRITE)
             if self._routes.find(topic) is None:
                 raise UnknownTopicOrPartition(f"topic {topic!r} has no partitions")
         except LogClusterError as error:

@@ -21,6 +21,7 @@ from logcluster.client.coordinators import ATTEMPT_MS
 from logcluster.client.transactions.coordinator import TransactionCoordinators
 from logcluster.client.transactions.prepared import PreparedTransaction
 from logcluster.model.errors import InvalidRequest, InvalidTransactionState, LogClusterError, ProducerFenced
+from logcluster.model.rights import AclOperation
 from logcluster.runtime.disk import ThreadedDisk
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as pb
@@ -60,7 +61,7 @@ class CheckBack:
         """The check-back name."""
         self._decide = decide
         self._context = context
-        self._coordinators = TransactionCoordinators(context)
+        self._coordinators = TransactionCoordinators(context, needs=AclOperation.WRITE)
         self._scope = TaskScope("client/check-back")
         self._threads: ThreadedDisk | None = None
         """For functions that block."""

@@ -17,6 +17,7 @@ from logcluster.client.transactions.continuity import Continuity, Place
 from logcluster.client.transactions.coordinator import TransactionCoordinators
 from logcluster.model.errors import InvalidTransactionState, LogClusterError, ProducerFenced, TransactionAborted
 from logcluster.model.probes import probe
+from logcluster.model.rights import AclOperation
 from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as pb
 from logcluster.wire.transaction_identity import OUTCOME_TO_MESSAGE, transaction_to_message
@@ -51,7 +52,7 @@ class Instance:
         self._is_prepared = is_prepared
         self._timeout_ms = timeout_ms
         self._context = context
-        self._coordinators = TransactionCoordinators(context)
+        self._coordinators = TransactionCoordinators(context, needs=AclOperation.WRITE)
         self._instance_id = context.generator.randbytes(16).hex()
         self._next: TransactionIdentity | None = None
         self._newest: TransactionIdentity | None = None

@@ -27,6 +27,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.limits import MIB
 from logcluster.model.probes import probe
+from logcluster.model.rights import AclOperation
 from logcluster.model.transactions import Outcome, is_token
 from logcluster.record.batch import decode_records
 from logcluster.record.compression import Compression
@@ -80,7 +81,7 @@ class PreparedTransaction:
             )
         self._token = token
         self._context = context
-        self._coordinators = TransactionCoordinators(context)
+        self._coordinators = TransactionCoordinators(context, needs=AclOperation.WRITE)
         self._doubt = Doubt("the prepared transaction was committed", hint="call `commit()` again")
 
     @property

@@ -10,6 +10,7 @@ from logcluster.client.sending.accumulator import WrittenBatch
 from logcluster.client.transactions.coordinator import TransactionCoordinators
 from logcluster.model.errors import InvalidTransactionState
 from logcluster.model.limits import PREPARED_SIZE_BYTES_MAX
+from logcluster.model.rights import AclOperation
 from logcluster.model.transactions import new_token
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as pb
 
@@ -46,7 +47,7 @@ async def put_aside(written: Sequence[WrittenBatch], *, name: str, context: Cont
         "the transaction was prepared",
         hint=f"treat the transaction as aborted; if the cluster checks back for {token}, return False",
     ) as doubt:
-        await TransactionCoordinators(context).call(
+        await TransactionCoordinators(context, needs=AclOperation.WRITE).call(
             token, lambda transactions: transactions.PrepareTransaction, request, on_failure=doubt.note
         )
     return token
