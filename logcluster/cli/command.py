@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 from typer.models import ParameterInfo
 
+from logcluster.cli.client_advice import client_warnings_for_commands, command_hint, command_message
 from logcluster.cli.completion import BY_PARAMETER
 from logcluster.cli.failures import (
     CommandFailed as CommandFailed,
@@ -31,7 +32,7 @@ from logcluster.cli.failures import (
     silence,
 )
 from logcluster.cli.help_layout import GLOBAL_PANEL, Command, Group
-from logcluster.cli.terminal import echo, echo_json, hanging
+from logcluster.cli.terminal import echo, echo_error, echo_json
 from logcluster.cli.values import duration_ms
 from logcluster.model.errors import LogClusterError
 
@@ -116,7 +117,10 @@ TimeoutOption = Annotated[
     _global_option(
         "--timeout",
         metavar="DURATION",
-        help=f"Time limit for the command, such as 500ms, 10s or 2m. [default: {TIMEOUT_DEFAULT}]",
+        help=(
+            "Time limit for the command, such as 500ms, 10s or 2m. Some commands state another meaning or default in "
+            f"their help. [default: {TIMEOUT_DEFAULT}]"
+        ),
     ),
 ]
 TlsOption = Annotated[
@@ -366,9 +370,10 @@ def run_reporting(settings: Settings, work: Callable[[], object]) -> None:
         typer.Exit: the work failed.
     """
     try:
-        result = work()
-        if inspect.iscoroutine(result):
-            run_coroutine(result)
+        with client_warnings_for_commands():
+            result = work()
+            if inspect.iscoroutine(result):
+                run_coroutine(result)
         if sys.stdout is not None:
             sys.stdout.flush()
     except LogClusterError as error:
@@ -411,17 +416,15 @@ def report_error(settings: Settings, error: LogClusterError) -> None:
         silence(sys.stderr)
 
 
-_INDENT = " " * len("error: ")
-
-
 def _print_error(settings: Settings, error: LogClusterError) -> None:
+    message, hint = command_message(error.message), command_hint(error.hint)
     if settings.is_json:
         document = {
             "error": {
                 "name": type(error).__name__,
                 "code": error.code,
-                "message": error.message,
-                "hint": error.hint,
+                "message": message,
+                "hint": hint,
                 "retriable": error.retriable,
                 "definite": error.definite,
                 "facts": {name: str(value) for name, value in error.facts.items()},
@@ -429,10 +432,9 @@ def _print_error(settings: Settings, error: LogClusterError) -> None:
         }
         echo_json(document, err=True)
         return
-    echo("error: ", fg="red", bold=True, err=True, nl=False)
-    name = "" if isinstance(error, CommandFailed) else f" ({type(error).__name__}, code {error.code})"
-    echo(*hanging(f"{error.message}{name}", _INDENT), err=True)
-    if not error.definite and not isinstance(error, CommandFailed):
-        echo(f"{_INDENT}it is not known whether the request was applied", err=True)
-    if error.hint:
-        echo(*hanging(f"next:  {error.hint}", _INDENT), err=True)
+    is_own = isinstance(error, CommandFailed)
+    echo_error(
+        message if is_own else f"{message} ({type(error).__name__}, code {error.code})",
+        remark="" if error.definite or is_own else "it is not known whether the request was applied",
+        hint=hint,
+    )

@@ -97,10 +97,9 @@ def complete_principals(context: typer.Context, incomplete: str) -> Offered:
 
 def complete_operations(incomplete: str) -> Offered:
     """What rules of the access list are about."""
-    from logcluster.cli.admin.acl_text import word
-    from logcluster.model.rights import AclOperation
+    from logcluster.cli.admin.acl_text import CLIENT_OPERATIONS, word
 
-    return _beginning_with(incomplete, [(word(operation), "") for operation in AclOperation])
+    return _beginning_with(incomplete, [(word(operation), "") for operation in CLIENT_OPERATIONS])
 
 
 def complete_quotas(incomplete: str) -> Offered:

@@ -90,8 +90,8 @@ async def up(
 ) -> None:
     """Start a local cluster and wait until it is ready.
 
-    Broker i listens for gRPC on port + 10*i, and on the next three ports for the lane, HTTP and Kafka clients. The
-    first three nodes are controllers and brokers; further nodes are brokers only.
+    Broker i listens for gRPC on port + 10*i. Its lane port is 1 higher, its HTTP port 2 higher, and its port for Kafka
+    clients 3 higher. The first three nodes are controllers and brokers; further nodes are brokers only.
 
     The directory contains `dev.json`, `cluster.secret` and, for each node, `node.toml`, `node.log` and `data/`. Data
     from an earlier run is reused; `dev down --purge` deletes it.
@@ -236,7 +236,7 @@ async def _report_up(settings: Settings, cluster: DevCluster, ready_ms: int, *, 
     for row in rows:
         echo(f"  broker {row['broker_id']}  gRPC {row['grpc']}  lane {row['lane_port']}  HTTP {row['http_port']}")
     echo(f"  bootstrap {cluster.bootstrap_servers}")
-    echo(f"  for clients of Apache Kafka: {cluster.kafka_bootstrap_servers}")
+    echo(f"  Kafka clients: {cluster.kafka_bootstrap_servers}")
     echo(f"  data in {cluster.directory}")
     prefix = _hint_prefix(cluster)
     echo(f"  next: {prefix}logcluster topic create orders -p 6 -r {min(3, len(rows))}")

@@ -2,23 +2,35 @@
 
 from __future__ import annotations
 
+import textwrap
 from typing import Any, Final
 
 from typer.core import TyperCommand, TyperGroup
 
+from logcluster.cli.usage_errors import reporting_usage_errors
+
 GLOBAL_PANEL: Final = "Global options"
 """The `rich_help_panel` of the options that every command accepts. Plain help uses it as a section title."""
+_SEE_ROOT: Final = "`logcluster --help` describes them."
 
 
 class Command(TyperCommand):
-    """A command whose help lists the global options last."""
+    """A command whose help only names the global options, after its own."""
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
         _write_parameters(self, ctx, formatter)
 
 
 class Group(TyperGroup):
-    """A command group whose help lists the commands before the options."""
+    """A command group whose help lists the commands before the options. It also reports usage errors."""
+
+    def make_context(self, *args: Any, **kwargs: Any) -> Any:
+        with reporting_usage_errors():
+            return super().make_context(*args, **kwargs)
+
+    def invoke(self, ctx: Any) -> Any:
+        with reporting_usage_errors():
+            return super().invoke(ctx)
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
         self.format_commands(ctx, formatter)
@@ -40,4 +52,15 @@ def _write_parameters(command: TyperCommand | TyperGroup, context: Any, formatte
     for title, records in sections.items():
         if records:
             with formatter.section(title):
-                formatter.write_dl(records)
+                if title == GLOBAL_PANEL and context.parent is not None:
+                    _write_global_names(command, formatter)
+                else:
+                    formatter.write_dl(records)
+
+
+def _write_global_names(command: TyperCommand | TyperGroup, formatter: Any) -> None:
+    """Only the help of the root command describes the global options."""
+    names = ", ".join("/".join(option.opts) for option in command.params if is_global(option))
+    indent = " " * formatter.current_indent
+    for line in [*textwrap.wrap(names, formatter.width - len(indent), break_on_hyphens=False), _SEE_ROOT]:
+        formatter.write(f"{indent}{line}\n")

@@ -36,3 +36,14 @@ def hanging(text: str, indent: str) -> list[str]:
     """The lines of a message, with all but the first indented so that none can pass for a message of its own."""
     first, *others = text.split("\n")
     return [first, *(indent + line for line in others)]
+
+
+def echo_error(message: str, *, remark: str = "", hint: str = "") -> None:
+    """Print an error to standard error, followed by a remark and a hint if there are any."""
+    indent = " " * len("error: ")
+    echo("error: ", fg="red", bold=True, err=True, nl=False)
+    echo(*hanging(message, indent), err=True)
+    if remark:
+        echo(f"{indent}{remark}", err=True)
+    if hint:
+        echo(*hanging(f"next:  {hint}", indent), err=True)

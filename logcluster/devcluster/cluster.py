@@ -256,8 +256,10 @@ def check_ports(plans: Sequence[NodePlan]) -> None:
     taken = [port for plan in plans for port in plan.ports if not port_is_free(plan.host, port)]
     if taken:
         names = ", ".join(str(port) for port in taken)
+        host = plans[0].host
+        subject = f"port {names} of {host} is" if len(taken) == 1 else f"ports {names} of {host} are"
         raise InvalidRequest(
-            f"port {names} of {plans[0].host} is in use by another process",
+            f"{subject} in use by another process",
             hint="choose other ports with --port, or stop that process",
             ports=names,
         )

@@ -297,9 +297,13 @@ def needs_min_in_sync(topics: Iterable[TopicFacts]) -> list[str]:
     ]
 
 
+FIX_OTHERS_FIRST: Final = "fix the failed checks first"
+"""The next step of a check that could not run."""
+
+
 def not_checked(name: str, why: str = "no broker responded") -> Check:
     """A check for which something is missing that another check has already found to fail."""
-    return warned(name, "", f"not checked: {why}", "fix the failed checks first")
+    return warned(name, "", f"not checked: {why}", FIX_OTHERS_FIRST)
 
 
 def names(values: Sequence[str]) -> str:

@@ -262,6 +262,8 @@ async def check(
                     "decided_by": answer.reason if answer.rule is None else rule_text(answer.rule),
                 }
             )
+        if not who and not all(row["allowed"] for row in rows):
+            who = USER + (await client.admin.who_am_i()).principal
     _print_answers(settings, rows, who)
 
 
@@ -284,13 +286,13 @@ def _print_answers(settings: Settings, rows: Sequence[dict[str, Any]], who: str)
         hint = "remove the deny ACL with `logcluster acl rm`"
     else:
         name = "" if first["resource_type"] == "cluster" else f" {shlex.quote(first['resource_name'])}"
-        whom = shlex.quote(who or "NAME")
+        whom = shlex.quote(who)
         hint = (
             f"allow it with `logcluster acl add {whom} --operation {first['operation']} "
             f"--{first['resource_type']}{name}`"
         )
-    what = ", ".join(f"{row['operation']} {row['resource']}" for row in refused)
-    raise CommandFailed(f"{who or 'you'} may not {what}", hint=hint)
+    what = ", ".join(f"the {row['operation']} permission on {row['resource']}" for row in refused)
+    raise CommandFailed(f"{who.removeprefix(USER)} lacks {what}", hint=hint)
 
 
 def _filters(

@@ -22,6 +22,8 @@ from logcluster.model.rights import (
     ResourceType,
 )
 
+CLIENT_OPERATIONS: Final = tuple(one for one in AclOperation if one is not AclOperation.CLUSTER_ACTION)
+"""The operations that an ACL can name."""
 _OF_CLUSTER_FOR_CLIENTS: Final = (
     AclOperation.DESCRIBE,
     AclOperation.CREATE,
@@ -68,7 +70,7 @@ def operations_of(texts: Iterable[str]) -> list[AclOperation]:
         operation = known.get(text.upper().replace("_", "").replace("-", ""))
         if operation is None:
             raise typer.BadParameter(
-                f"unknown operation {text!r}; valid operations: {', '.join(map(word, AclOperation))}"
+                f"unknown operation {text!r}; valid operations: {', '.join(map(word, CLIENT_OPERATIONS))}"
             )
         found[operation] = None
     return list(found)
@@ -117,7 +119,7 @@ def pairs_of(operations: Sequence[AclOperation], resources: Sequence[Resource]) 
             raise typer.BadParameter(f"--operation {word(operation)} does not apply to {kinds}")
     for resource in resources:
         if all(used is not resource for _, used in pairs):
-            known = ", ".join(word(one) for one in AclOperation if one in OPERATIONS_OF[resource.resource_type])
+            known = ", ".join(word(one) for one in CLIENT_OPERATIONS if one in OPERATIONS_OF[resource.resource_type])
             raise typer.BadParameter(
                 f"none of the operations applies to a {kind_text(resource.resource_type)}; "
                 f"valid operations: {known}, all"

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from logcluster.cli.admin.absence import note_hidden, note_unknown_source
 from logcluster.cli.admin.group_text import count_text, time_text
 from logcluster.cli.admin.topics import DryRunOption
 from logcluster.cli.command import Settings, command, new_group
@@ -53,6 +54,7 @@ async def ls(settings: Settings) -> None:
     """
     async with open_client(settings) as client:
         found = await client.dead_letters.groups()
+        await note_hidden(client, "dead-letter topics")
     print_rows(settings, [_listing(listing, is_json=settings.is_json) for listing in found], LIST_COLUMNS)
 
 
@@ -77,6 +79,8 @@ async def show(
                 has_more = True
                 break
             found.append(letter)
+        if not found:
+            await note_unknown_source(client, group, topic)
     rows = [letter_facts(letter) if settings.is_json else _row(letter) for letter in found]
     print_rows(settings, rows, SHOW_COLUMNS)
     if has_more:
@@ -149,6 +153,8 @@ async def redrive(
                 require_yes(settings, "Also send the records to these groups?", yes=yes)
             with _reporting_progress(f"redriving dead letters of {group}", "redrove") as on_progress:
                 receipt = await send(dry_run=False, on_progress=on_progress)
+        if not receipt.count and not receipt.left:
+            await note_unknown_source(client, group, topic)
     verb = "would redrive" if dry_run else "redrove"
     _report(settings, receipt, verb, "to", other_groups={name: list(groups) for name, groups in other_groups.items()})
 
@@ -187,6 +193,8 @@ async def purge(
             receipt = await client.dead_letters.purge(
                 group, where=chosen, topic=topic, dry_run=dry_run, on_progress=on_progress
             )
+        if not receipt.count and not receipt.left:
+            await note_unknown_source(client, group, topic)
     _report(settings, receipt, "would purge" if dry_run else "purged", "from")
 
 

@@ -107,9 +107,9 @@ SelfOption = Annotated[
     typer.Option(
         "--self",
         help=(
-            "Drain all brokers of the local node, as configured for `serve`. The drain is undone when the "
-            "command exits, so the node leads partitions again after its restart. Requires --wait. Intended "
-            "for a pod's preStop hook."
+            "Drain all brokers of the local node, as configured for `serve`. The drain lasts only until the "
+            "command exits, so stop the node immediately afterwards. Leadership can return before the stop; "
+            "the controlled shutdown then moves it away again. Requires --wait. Intended for a pod's preStop hook."
         ),
     ),
 ]
@@ -139,8 +139,8 @@ async def broker_drain(
     The broker gets no new leaderships until you run the command with --undo.
 
     --wait returns when the broker leads no partition that another in-sync replica could lead, and every partition has
-    `min.insync.replicas` in-sync replicas without it. With --self and `node.processes`, this must hold without all
-    brokers of the node. Partitions that have too few other replicas are reported and not waited for. If --timeout
+    `min.insync.replicas` in-sync replicas without it. With --self and `node.processes`, all of the node's brokers are
+    excluded from that count. Partitions that have too few other replicas are reported and not waited for. If --timeout
     expires, the command lists the remaining partitions and exits with code 7.
     """
     if is_self == (broker_id is not None):

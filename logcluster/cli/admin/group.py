@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from logcluster.cli.admin.absence import naming_other_kind, note_hidden
 from logcluster.cli.admin.group_reset import check_reset_offset, plain_offset, reset_point, reset_topics
 from logcluster.cli.admin.group_text import (
     CHANGE_COLUMNS,
@@ -94,6 +95,8 @@ async def ls(
     """
     async with client_within(settings) as client:
         found = await client.admin.groups.list(states=[state.value for state in states or ()])
+        if not found:
+            await note_hidden(client, "groups")
     print_rows(settings, [listing_row(listing) for listing in found], GROUP_COLUMNS)
 
 
@@ -106,7 +109,7 @@ async def describe(settings: Settings, group: GroupArgument) -> None:
     records, which reveals a stuck handler.
     """
     clock = SystemClock()
-    async with client_within(settings) as client:
+    async with client_within(settings) as client, naming_other_kind(client, group):
         (facts,) = await client.admin.groups.describe(group)
         lags = await client.admin.groups.lag(group)
     total = total_lag(lags)
@@ -160,10 +163,10 @@ async def lag_command(
     interval_ms = interval(interval_text, is_watch=watch)
     clock = SystemClock()
     if watch:
-        async with open_client(settings) as client:
+        async with open_client(settings) as client, naming_other_kind(client, group):
             await watch_lag(settings, client, group, clock, interval_ms=interval_ms)
         return
-    async with client_within(settings, pause_ms=interval_ms) as client:
+    async with client_within(settings, pause_ms=interval_ms) as client, naming_other_kind(client, group):
         report = await lag_report(client, group, clock, interval_ms=interval_ms)
     if settings.is_json:
         print_json(report_json(group, report))
@@ -214,7 +217,7 @@ async def reset(
     say_local_day(settings, "--to", to, now_ms=clock.now_ms())
     offset = plain_offset(to)
     is_asking = not (dry_run or yes or settings.is_json) and sys.stdin.isatty()
-    async with client_within(settings) as client:
+    async with client_within(settings) as client, naming_other_kind(client, group):
         if is_asking or dry_run or offset is not None:
             changes = await client.admin.groups.reset(group, to=point, topics=chosen, dry_run=True)
             if offset is not None:
@@ -226,7 +229,7 @@ async def reset(
         if not changes or not confirm(f"Reset these offsets of {group}?"):
             raise CommandFailed("nothing was changed", exit_code=ExitCode.FAILED)
         # A new client, so that the time at the prompt does not count against --timeout.
-        async with client_within(settings) as client:
+        async with client_within(settings) as client, naming_other_kind(client, group):
             changes = await client.admin.groups.reset(group, to=point, topics=chosen, dry_run=False)
     _print_changes(settings, group, changes, dry_run=dry_run)
 
@@ -254,7 +257,7 @@ async def delete(settings: Settings, group: GroupArgument, yes: YesOption = Fals
         typed = ask(f"This deletes the committed offsets of {group}. Type the group name to confirm")
         if typed != group:
             raise CommandFailed("not deleted: the name does not match", exit_code=ExitCode.FAILED)
-    async with client_within(settings) as client:
+    async with client_within(settings) as client, naming_other_kind(client, group):
         await client.admin.groups.delete(group)
     done(settings, {"group": group, "deleted": True}, f"deleted {group}")
 
@@ -272,7 +275,7 @@ async def watch_command(
     If the output is not a terminal, prints one line for each change.
     """
     interval_ms = interval(interval_text, is_watch=True)
-    async with open_client(settings) as client:
+    async with open_client(settings) as client, naming_other_kind(client, group):
         await watch_group(settings, client, group, SystemClock(), interval_ms=interval_ms)
 
 
@@ -295,7 +298,7 @@ async def events_command(
     with --follow.
     """
     interval_ms = interval(interval_text, is_watch=follow)
-    async with open_client(settings) if follow else client_within(settings) as client:
+    async with open_client(settings) if follow else client_within(settings) as client, naming_other_kind(client, group):
         found = await client.admin.groups.events(group, limit=count)
         if settings.is_json and not follow:
             print_json([event_json(event) for event in found])

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from logcluster.cli.admin.absence import naming_other_kind, note_hidden
 from logcluster.cli.admin.group import YesOption, interval
 from logcluster.cli.admin.group_text import time_text
 from logcluster.cli.admin.group_watch import open_screen, print_json_line
@@ -65,6 +66,8 @@ async def ls(settings: Settings) -> None:
     """List the queues by group and topic."""
     async with client_within(settings) as client:
         found = await client.admin.queues.list()
+        if not found:
+            await note_hidden(client, "queues")
     rows: list[dict[str, object]] = [
         {"group": queue.group, "topic": queue.topic, "partitions": list(queue.partitions)} for queue in found
     ]
@@ -114,7 +117,7 @@ async def lag(
     interval_ms = interval(interval_text, is_watch=watch)
     clock = SystemClock()
     if not watch:
-        async with client_within(settings) as client:
+        async with client_within(settings) as client, naming_other_kind(client, group):
             facts = await client.admin.queues.describe(group)
         if settings.is_json:
             print_json(total_json(facts, now_ms=clock.now_ms()))
@@ -122,7 +125,7 @@ async def lag(
             echo(f"{group}  {total_line(facts, now_ms=clock.now_ms())}")
         return
     screen = open_screen(settings)
-    async with open_client(settings) as client:
+    async with open_client(settings) as client, naming_other_kind(client, group):
         while True:
             facts = await client.admin.queues.describe(group)
             now_ms = clock.now_ms()
@@ -155,7 +158,7 @@ async def peek(
     Shows each record's state, delivery count and last failure reason. A record that stops its partition has the state
     `blocked`.
     """
-    async with client_within(settings) as client:
+    async with client_within(settings) as client, naming_other_kind(client, group):
         found = await client.admin.queues.peek(group, topic, partition=partition, from_offset=from_offset, limit=limit)
     now_ms = SystemClock().now_ms()
     rows = [queued_json(item) if settings.is_json else queued_row(item, now_ms=now_ms) for item in found]
@@ -210,7 +213,7 @@ async def dead_letter(
 async def _decide(
     settings: Settings, group: str, topic: str, partition: int, offsets: list[int], decision: Decision
 ) -> None:
-    async with client_within(settings) as client:
+    async with client_within(settings) as client, naming_other_kind(client, group):
         await client.admin.queues.decide(group, topic, partition, *offsets, decision=decision)
     said = {"retry": "will be delivered", "drop": "dropped", "dead-letter": "will be dead-lettered"}[decision]
     facts = {"group": group, "topic": topic, "partition": partition, "offsets": offsets, "decision": decision}
@@ -235,7 +238,7 @@ async def delete(
         typed = ask(f"This deletes the delivery state of {group}. Type the group name to confirm")
         if typed != group:
             raise CommandFailed("not deleted: the name does not match", exit_code=ExitCode.FAILED)
-    async with client_within(settings) as client:
+    async with client_within(settings) as client, naming_other_kind(client, group):
         await client.admin.queues.delete(group, *(topics or ()))
     done(settings, {"group": group, "topics": topics or [], "deleted": True}, f"deleted the queues of {group}")
 

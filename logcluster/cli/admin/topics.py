@@ -6,6 +6,7 @@ from typing import Annotated, Final
 
 import typer
 
+from logcluster.cli.admin.absence import note_hidden
 from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
 from logcluster.cli.completion import complete_setting_names, complete_settings, complete_topics
 from logcluster.cli.connection import client_within, config_rows, partition_row, topic_row
@@ -70,6 +71,7 @@ async def create(
     row = topic_row(facts)
     if dry_run:
         row |= {"partitions": partitions, "replication_factor": replicas}
+    _note_capped_minimum(values, row)
     verb = "would create" if dry_run else "created"
     text = f"{verb} {name}   {_shape(row)}"
     done(settings, {**row, "dry_run": dry_run}, text if dry_run else f"{text}   (try: logcluster produce {name})")
@@ -83,6 +85,8 @@ async def ls(
     """List the topics."""
     async with client_within(settings) as client:
         found = await client.admin.list_topics(include_internal=internal)
+        if not found:
+            await note_hidden(client, "topics")
     rows = [topic_row(facts) for facts in found.values()]
     print_rows(settings, rows, ["name", "partitions", "replication_factor", "under_replicated", "offline"])
 
@@ -158,6 +162,7 @@ async def alter(
         if partitions is not None:
             await client.admin.create_partitions(name, partitions, validate_only=dry_run)
         facts = await client.admin.describe_topic(name)
+    _note_capped_minimum(changes, topic_row(facts))
     verb = "would change" if dry_run else "changed"
     parts = [f"{key}={value}" for key, value in changes.items()] + [
         f"{key} reset to its default" for key in unset or ()
@@ -186,6 +191,13 @@ async def delete(
     async with client_within(settings) as client:
         await client.admin.delete_topic(name, missing_ok=if_exists)
     done(settings, {"name": name, "deleted": True}, f"deleted {name}")
+
+
+def _note_capped_minimum(values: dict[str, str], row: dict[str, object]) -> None:
+    """Note a `min.insync.replicas` that the brokers accept but cap at the replication factor."""
+    wanted, replicas = values.get("min.insync.replicas", "").strip(), row["replication_factor"]
+    if wanted.isdecimal() and isinstance(replicas, int) and int(wanted) > replicas:
+        note(f"note: min.insync.replicas={wanted} exceeds the replication factor, so the effective value is {replicas}")
 
 
 def _shape(row: dict[str, object]) -> str:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from logcluster.cli.admin.absence import note_hidden
 from logcluster.cli.admin.group_text import count_text, partitions_text, time_text
 from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
 from logcluster.cli.connection import client_within
@@ -71,6 +72,8 @@ async def ls(
         return
     async with client_within(settings) as client:
         found = await client.admin.transactions.list(states=[state.value for state in states or ()])
+        if not found:
+            await note_hidden(client, "transactional ids")
     rows = [listing_json(listing) for listing in found]
     if not settings.is_json:
         rows = [row | {"open_for": span_text(row["open_ms"])} for row in rows]  # type: ignore[arg-type]

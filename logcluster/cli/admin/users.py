@@ -72,8 +72,8 @@ async def create(
 
     The first user is always a super user, and creating it enables access control: all other clients then need ACLs.
 
-    With --keep-open, anonymous clients keep their access, except that they cannot alter the cluster. When all clients
-    have credentials, remove this access with `logcluster acl rm 'User:*'`.
+    With --keep-open, all clients, including anonymous ones, keep their access, except that they cannot alter the
+    cluster. When all clients have credentials and ACLs, remove this access with `logcluster acl rm 'User:*'`.
     """
     if no_password and new_password_file is not None:
         raise typer.BadParameter("--no-password and --new-password-file cannot be combined")

@@ -14,8 +14,10 @@ from logcluster.cli.data.formats import compile_format, json_line, value_per_lin
 from logcluster.cli.data.input_records import JSON_LINE_BYTES_MAX, JsonReader, LineReader, ReadRecord
 from logcluster.cli.data.lines import LINE_BYTES_MAX
 from logcluster.cli.file_text import CarriageReturns, Say
+from logcluster.cli.output import note
 from logcluster.cli.positions import PositionKind, position, say_local_day, time_ms
 from logcluster.cli.values import duration_ms, header_pairs, separator_bytes
+from logcluster.model.errors import InvalidRequest
 from logcluster.runtime.clock import SystemClock
 
 
@@ -367,10 +369,19 @@ async def consume_command(
     start_position = position(start, now_ms=now_ms)
     if group is not None and start_position.kind is PositionKind.LAST:
         raise typer.BadParameter("with --group, --from must be beginning, end, an offset or a time")
+    if group is not None and until is not None:
+        raise InvalidRequest("--until cannot be combined with --group", hint="use -n to stop after a number of records")
+    if group is not None and partitions:
+        raise InvalidRequest(
+            "--partition cannot be combined with --group, because the group assigns the partitions",
+            hint="omit one of the two options",
+        )
     for option, text in (("--from", start), ("--until", until or "")):
         say_local_day(settings, option, text, now_ms=now_ms)
     if record_format is not None:
         format_record = compile_format(record_format)
+        if "%" not in record_format and record_format.isalpha():
+            note(f"note: --format is a template, so every record prints as {record_format!r}; for JSON, use -o json")
     else:
         format_record = json_line if settings.is_json else value_per_line
     options = ConsumeOptions(

@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
+from shlex import quote
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from logcluster.cli.command import CommandFailed, ExitCode, Settings
@@ -18,7 +20,7 @@ from logcluster.cli.data.formats import Formatter
 from logcluster.cli.failures import is_closed_pipe
 from logcluster.cli.output import note
 from logcluster.cli.positions import Position, PositionKind
-from logcluster.model.errors import OffsetOutOfRange
+from logcluster.model.errors import LogClusterError, OffsetOutOfRange
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client
@@ -70,7 +72,31 @@ async def consume(settings: Settings, options: ConsumeOptions) -> None:
         except OffsetOutOfRange as error:
             if options.start.looks_like_a_time:
                 raise OffsetOutOfRange(error.message, hint=options.start.hint, **error.facts) from error
+            if "partition" in error.facts:  # raised by the consumer, with advice for a program
+                raise OffsetOutOfRange(error.message, hint=_range_hint(options), **error.facts) from error
             raise
+        except CommandFailed as error:
+            # The client retries an offset beyond the end for a few seconds, so a short timeout expires first.
+            problem = await _start_beyond_end(client, options)
+            if problem is not None:
+                error.message, error.hint = f"{problem}; {error.message}", _range_hint(options)
+            raise
+
+
+def _range_hint(options: ConsumeOptions) -> str:
+    if options.group is not None:
+        return f"move the group's offsets with `logcluster group reset {quote(options.group)} --to beginning`"
+    return f"use --from beginning, or an offset in the range that `logcluster topic describe {options.topic}` shows"
+
+
+async def _start_beyond_end(client: Client, options: ConsumeOptions) -> str | None:
+    """Describe the first partition that ends before the start offset, if that is why no records arrive."""
+    if options.start.kind is PositionKind.OFFSET and options.group is None and options.until is None:
+        with suppress(LogClusterError):
+            for partition, end in (await _ends(client, options, "read_uncommitted")).items():
+                if options.start.value > end:
+                    return f"offset {options.start.typed} is beyond the end of {options.topic}-{partition} ({end})"
+    return None
 
 
 async def _check_start(client: Client, options: ConsumeOptions) -> None:
@@ -133,12 +159,11 @@ async def _copy(consumer: Consumer, format_record: Formatter, silence_ms_max: in
             return
         elif silence_ms_max is not None and clock.monotonic_ms() - last_ms >= silence_ms_max:
             raise CommandFailed(
-                f"no record arrived for {silence_ms_max / 1000:g} s before the end was reached; records printed: "
-                f"{count}",
+                f"no record arrived for {silence_ms_max / 1000:g} s; records printed: {count}",
                 exit_code=ExitCode.TIMEOUT,
                 hint=(
-                    "check for partitions without a leader with `logcluster partition ls --unhealthy`, or "
-                    "increase --timeout"
+                    "if more records are expected, increase --timeout, or check for partitions without a leader with "
+                    "`logcluster partition ls --unhealthy`"
                 ),
                 printed=count,
             )

@@ -87,7 +87,10 @@ class JsonReader:
             self._fields.update(unknown)
             self._say(f"ignoring unknown fields: {', '.join(map(repr, unknown))}")
         if "value" not in document and "value_base64" not in document:
-            raise InputRefused("the value field is missing", hint='use "value": null for a tombstone')
+            raise InputRefused(
+                "the value field is missing",
+                hint="to send each line as the value, omit --format json; otherwise add the field to each object",
+            )
         partition = self._partition
         if self._is_partition_kept:
             partition = _integer(document, "partition", 2**31 - 1)

@@ -272,7 +272,7 @@ def _report(settings: Settings, options: ProduceOptions, tally: Tally, *, second
     }
     if settings.is_json:
         print_json(facts)
-    else:
+    elif tally.sent or tally.refusal is None:
         note(
             f"{tally.acked:,} of {tally.sent:,} records acknowledged in {seconds:.2f} s   "
             f"{facts['records_per_s']:,} rec/s   acks={options.producer['acks']}"

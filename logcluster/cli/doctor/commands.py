@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -23,7 +23,7 @@ from logcluster.cli.output import print_json, print_table
 from logcluster.cli.passwords import login_options
 from logcluster.cli.server_extra import require_server_extra
 from logcluster.cli.terminal import echo
-from logcluster.overview.cluster_checks import Check, Status, count, failed, names
+from logcluster.overview.cluster_checks import FIX_OTHERS_FIRST, Check, Status, count, failed, names, warned
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import ThreadedDisk
 
@@ -108,6 +108,13 @@ async def _own_node(settings: Settings, path: Path, timeout_ms: int) -> tuple[Se
     return settings, [check, *found, *await token_checks(node, timeout_ms)]
 
 
+def _merged(checks: Sequence[Check]) -> Iterator[Check]:
+    """One result for each distinct finding."""
+    for found in dict.fromkeys(check.found for check in checks):
+        first, *others = (check for check in checks if check.found == found)
+        yield warned(count(len(others) + 1, "check"), "", found, first.next_step) if others else first
+
+
 def report(settings: Settings, results: Sequence[Check]) -> None:
     """Print what was found.
 
@@ -120,8 +127,11 @@ def report(settings: Settings, results: Sequence[Check]) -> None:
         rows = [check.row() for check in results]
         print_json({"healthy": not bad, "failed": len(bad), "warnings": warnings, "checks": rows})
     else:
-        print_table(["status", "check", "subject", "found"], [check.row() for check in results])
-        for check in results:
+        # Checks that a failure prevented share one row per reason, so that they do not bury the failure.
+        skipped = [check for check in results if bad and check.next_step == FIX_OTHERS_FIRST]
+        shown = [check for check in results if check not in skipped]
+        print_table(["status", "check", "subject", "found"], [check.row() for check in (*shown, *_merged(skipped))])
+        for check in shown:
             if check.next_step:
                 echo()
                 echo(f"{check.status.value}: ", fg=COLOURS[check.status], nl=False)

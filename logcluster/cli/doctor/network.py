@@ -205,5 +205,7 @@ def reason_of(error: OSError | UnicodeError | LogClusterError, timeout_ms: int) 
     if isinstance(error, LogClusterError):
         # gRPC wraps what happened twice: "failed to connect to all addresses; last error: UNKNOWN: …".
         text = error.message.rpartition("; last error: ")[2].removeprefix("UNKNOWN: ")
+        if "Failed parsing HTTP/2" in text:
+            text = "the response is not gRPC; this may be an HTTP port"
         return f"{text} ({type(error).__name__})"
     return error.strerror or str(error)

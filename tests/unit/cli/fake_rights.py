@@ -28,6 +28,9 @@ class FakeRights:
         self.refusal: Exception | None = None
         """Of the next user."""
 
+    async def who_am_i(self) -> SimpleNamespace:
+        return SimpleNamespace(principal="bob", rights_apply=True, is_super=False)
+
     async def users(self) -> list[SimpleNamespace]:
         return list(self.accounts.values())
 

@@ -112,3 +112,15 @@ def test_check_says_which_rule_decides(rights: FakeRights) -> None:
         "principal": "User:*", "permission": "deny", "operation": "read", "resource_type": "topic",
         "resource_name": "bills", "pattern_type": "literal", "host": "*",
     }  # fmt: skip
+
+
+def test_check_of_the_current_user_names_that_user(rights):
+    shown = run("check", "--operation", "write", "--topic", "orders")
+    assert "bob lacks the write permission on topic orders" in shown.stderr
+    assert "acl add User:bob --operation write --topic orders" in shown.stderr
+
+
+@pytest.mark.parametrize("words", [["consume", "--topic", "x"], ["read", "--topic", "x", "--cluster"]])
+def test_only_operations_that_an_acl_can_name_are_offered(rights, words):
+    said = run("add", "alice", "--operation", *words).stderr
+    assert "valid operations" in said and "cluster-action" not in said

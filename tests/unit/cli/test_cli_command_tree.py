@@ -149,7 +149,7 @@ def test_misuse_ends_with_exit_code_2_and_no_traceback(arguments: list[str]) -> 
 
     assert shown.exit_code == 2
     assert "Traceback" not in shown.output
-    assert "Error" in shown.stderr
+    assert shown.stderr.startswith("error: ") and "\nnext:  " in shown.stderr
 
 
 def test_help_imports_neither_client_nor_rich_nor_server_code() -> None:
@@ -165,3 +165,26 @@ def test_help_imports_neither_client_nor_rich_nor_server_code() -> None:
     finished = subprocess.run([sys.executable, "-c", source], capture_output=True, text=True, check=True)
 
     assert finished.stderr.strip() == "[]"
+
+
+@pytest.mark.parametrize(
+    ("words", "advice"),
+    [
+        ("consume x --from-beginning", "use --from beginning; "),
+        ("broker unregister 1 --yes", "omit --yes: this command does not ask for confirmation; "),
+        ("topic create x --partitons", "try --partitions; "),
+        ("topic ls --from-beginning", ""),
+    ],
+)
+def test_unknown_option_gets_only_advice_that_applies(words, advice):
+    shown = CliRunner().invoke(app, words.split())
+
+    assert shown.exit_code == 2
+    assert shown.stderr.startswith(f"error: no such option: {words.split()[-1]}\nnext:  {advice}see `logcluster ")
+
+
+def test_only_the_root_help_describes_the_global_options():
+    root, own = (CliRunner().invoke(app, [*path, "--help"]).stdout for path in ((), ("produce",)))
+
+    assert "30s" in root and "30s" not in own, "produce has its own default for --timeout"
+    assert len(own.partition("Global options:")[2].strip().splitlines()) <= 4

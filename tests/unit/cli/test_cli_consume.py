@@ -112,7 +112,7 @@ def test_end_that_is_not_reached_in_time_gives_code_7(cluster: FakeCluster, argu
     assert shown.exit_code == 7
     assert len(shown.stdout.splitlines()) == 14
     error = json.loads(shown.stderr)["error"]
-    assert error["message"] == "no record arrived for 0.3 s before the end was reached; records printed: 14"
+    assert error["message"] == "no record arrived for 0.3 s; records printed: 14"
     assert error["facts"] == {"printed": "14"}
 
 
@@ -184,3 +184,37 @@ async def test_quiet_topic_ends_with_the_reader_of_the_output(
 
         async with asyncio.timeout(60):
             await work
+
+
+def test_offset_beyond_the_end_is_reported_once_with_advice_for_the_command(cluster, monkeypatch, caplog):
+    monkeypatch.setattr(consume_module, "open_client", lambda settings: cluster.client(topic_wait_ms=100))
+
+    shown = run("--from", "9999")
+
+    assert shown.exit_code == 1
+    assert "next:  use --from beginning, or an offset in the range" in shown.stderr
+    assert caplog.messages == []
+
+
+def test_timeout_names_an_offset_beyond_the_end(cluster, monkeypatch):
+    monkeypatch.setattr(consume_module, "open_client", lambda settings: cluster.client(topic_wait_ms=600_000))
+
+    shown = run("--from", "9999", "-n", "1", "--timeout", "100ms")
+
+    assert shown.exit_code == 7
+    assert "offset 9999 is beyond the end of t-0 (10)" in shown.stderr and "leader" not in shown.stderr
+
+
+@pytest.mark.parametrize("option", ["--until", "--partition"])
+def test_conflict_with_group_names_the_options(cluster, option):
+    shown = run("-g", "g", option, "1")
+
+    assert shown.exit_code == 1
+    assert f"{option} cannot be combined with --group" in shown.stderr
+
+
+def test_format_json_is_a_template_and_says_so(cluster):
+    shown = run("-f", "json", "-n", "1")
+
+    assert shown.stdout == "json"
+    assert "for JSON, use -o json" in shown.stderr

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from types import SimpleNamespace
 from typing import Any, Self
+from unittest.mock import AsyncMock
 
 import pytest
 import typer
@@ -78,7 +79,8 @@ class FakeClient(SimpleNamespace):
 @pytest.fixture
 def letters(monkeypatch: pytest.MonkeyPatch) -> FakeLetters:
     fake = FakeLetters()
-    monkeypatch.setattr(dlq, "open_client", lambda settings: FakeClient(dead_letters=fake))
+    admin = SimpleNamespace(who_am_i=AsyncMock(return_value=SimpleNamespace(rights_apply=False)))
+    monkeypatch.setattr(dlq, "open_client", lambda settings: FakeClient(dead_letters=fake, admin=admin))
     return fake
 
 

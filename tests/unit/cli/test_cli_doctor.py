@@ -709,3 +709,14 @@ def test_hidden_dead_letters_are_not_taken_for_a_timeout(network: FakeNetwork) -
 def test_a_refusal_is_not_reported_as_silence(network: FakeNetwork, refusal: LogClusterError) -> None:
     network.refusal = refusal
     assert checks(exit_code=1)["cluster-id", ""]["found"] == "not checked: access was denied"
+
+
+def test_checks_that_could_not_run_share_one_row(network):
+    network.dead_calls.update(network.addresses)
+    said = run().stdout
+    assert said.count("not checked") == 1 and "9 checks" in said
+
+
+def test_a_response_that_is_not_grpc_is_described_plainly():
+    error = BrokerNotAvailable("Failed parsing HTTP/2 (Expected SETTINGS frame as the first frame, got frame type 80)")
+    assert reason_of(error, 1_000) == "the response is not gRPC; this may be an HTTP port (BrokerNotAvailable)"

@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any, Self
+from unittest.mock import AsyncMock
 
 import pytest
 import typer
@@ -135,7 +136,7 @@ class FakeGroups:
 
 class FakeClient:
     def __init__(self, groups: FakeGroups) -> None:
-        self.admin = SimpleNamespace(groups=groups)
+        self.admin = SimpleNamespace(groups=groups, queues=SimpleNamespace(list=AsyncMock(return_value=[])))
 
     async def __aenter__(self) -> Self:
         return self

@@ -370,3 +370,19 @@ async def test_failure_is_noticed_while_the_input_gives_nothing(
         async with asyncio.timeout(60):
             with pytest.raises(CommandFailed, match="unknown outcome"):
                 await produce(settings, options)
+
+
+@pytest.mark.parametrize(
+    ("options", "advice"),
+    [
+        (["--delay", "400d"], "next:  use a --delay or --deliver-at that is at most one year from now"),
+        (["-p", "9"], "omit --partition"),
+        (["--format", "json"], "next:  to send each line as the value, omit --format json"),
+    ],
+)
+def test_advice_names_options(cluster, tmp_path, options, advice):
+    assert advice in run(*options, data=b'{"id": 1}\n', folder=tmp_path).stderr
+
+
+def test_no_summary_precedes_an_error_in_the_first_line(cluster, tmp_path):
+    assert run("--format", "json", data=b"a\n", folder=tmp_path).stderr.startswith("error: line 1: invalid JSON")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from types import SimpleNamespace
 from typing import Any, Self
+from unittest.mock import AsyncMock
 
 import pytest
 from typer.testing import CliRunner, Result
@@ -94,6 +95,7 @@ class FakeQueues:
 class FakeAdmin:
     def __init__(self) -> None:
         self.queues = FakeQueues()
+        self.groups = SimpleNamespace(list=AsyncMock(return_value=[]))
         self.calls: list[tuple[Any, ...]] = []
         self.error: Exception | None = None
 

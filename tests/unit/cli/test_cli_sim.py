@@ -157,7 +157,7 @@ def test_misuse_is_exit_code_2(sim: Invoke, arguments: tuple[str, ...]) -> None:
     shown = sim(*arguments)
 
     assert shown.exit_code == 2
-    assert "Error" in shown.stderr
+    assert "error: " in shown.stderr
     assert "Traceback" not in shown.output
 
 

@@ -1,0 +1,71 @@
+"""Explains why a list is empty or a group was not found.
+
+Each explanation takes additional requests. If they fail or are slow, the explanation is omitted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from shlex import quote
+from typing import TYPE_CHECKING, Final
+
+from logcluster.cli.output import note
+from logcluster.model.errors import GroupIdNotFound, LogClusterError, QueueNotFound
+
+if TYPE_CHECKING:
+    from logcluster.client.client import Client
+
+
+_TIMEOUT_MS: Final = 3_000
+
+
+@asynccontextmanager
+async def _best_effort() -> AsyncIterator[None]:
+    with suppress(LogClusterError, TimeoutError):
+        async with asyncio.timeout(_TIMEOUT_MS / 1000):
+            yield
+
+
+async def note_hidden(client: Client, plural: str) -> None:
+    """If ACLs apply to the caller, note that the list may be incomplete."""
+    async with _best_effort():
+        caller = await client.admin.who_am_i()
+        if caller.rights_apply and not caller.is_super:
+            note(f"note: only {plural} that {caller.principal} may describe are listed")
+
+
+async def note_unknown_source(client: Client, group: str, topic: str | None) -> None:
+    """Note a group or dead-letter topic that was not found, so that a typo does not look like "no dead letters"."""
+    async with _best_effort():
+        if topic is not None and topic not in await client.admin.list_topics():
+            note(f"note: topic {topic!r} was not found; check the name with `logcluster dlq ls`")
+        elif not await _has_queue(client, group) and not await _is_consumer_group(client, group):
+            note(f"note: no queue or consumer group {group!r} was found; check the name with `logcluster dlq ls`")
+
+
+@asynccontextmanager
+async def naming_other_kind(client: Client, group: str) -> AsyncIterator[None]:
+    """If the block mistakes a queue's group for a consumer group, or the reverse, correct the hint of its error."""
+    try:
+        yield
+    except GroupIdNotFound as error:
+        async with _best_effort():
+            if await _has_queue(client, group):
+                error.message = f"group {group!r} has a queue, but is not a consumer group"
+                error.hint = f"use the queue commands, such as `logcluster queue describe {quote(group)}`"
+        raise
+    except QueueNotFound as error:
+        async with _best_effort():
+            if await _is_consumer_group(client, group) and not await _has_queue(client, group):
+                error.hint = f"it is a consumer group; use `logcluster group describe {quote(group)}`"
+        raise
+
+
+async def _has_queue(client: Client, group: str) -> bool:
+    return any(queue.group == group for queue in await client.admin.queues.list())
+
+
+async def _is_consumer_group(client: Client, group: str) -> bool:
+    return any(listing.group == group for listing in await client.admin.groups.list())
