@@ -86,7 +86,7 @@ async def describe(settings: Settings, group: GroupArgument) -> None:
     With `queue.end.action=block`, a partition stops at a record that has failed too often. BLOCKED-AT shows its offset.
     Resolve it with `queue retry`, `queue drop` or `queue dead-letter`.
     """
-    async with client_within(settings) as client:
+    async with client_within(settings) as client, naming_other_kind(client, group):
         facts = await client.admin.queues.describe(group)
         policy = await client.admin.describe_group_config(group)
     now_ms = SystemClock().now_ms()
