@@ -35,8 +35,8 @@ def _delete_offsets(session: Session, situation: str, group: str, topic: str, pa
 def coordinators(session: Session) -> None:
     for situation, key, key_type in (
         ("group", session.new_name(), 0),
-        ("transactional id", session.new_name(), 1),
-        ("empty group id", "", 0),
+        ("transactional ID", session.new_name(), 1),
+        ("empty group ID", "", 0),
         ("unknown key type", "k", 9),
     ):
         session.compare(
@@ -60,13 +60,13 @@ def offsets(session: Session) -> None:
     ):
         commit(session, situation, group, topic, offset, part)
         committed(session, "after a commit", group, random.choice((topic, None)))
-    commit(session, "member id without a generation", group, topic, 7, member_id="standalone")
-    committed(session, "member id without an epoch", group, topic, {"member_id": "standalone"}, since=9)
+    commit(session, "member ID without a generation", group, topic, 7, member_id="standalone")
+    committed(session, "member ID without an epoch", group, topic, {"member_id": "standalone"}, since=9)
     commit(session, "generation in an empty group", group, topic, 8, generation_id_or_member_epoch=3, member_id="m")
     commit(session, "unknown topic", group, session.new_name(), 1)
     commit(session, "no topics", group, topic, 1, topics=[])
-    commit(session, "empty group id", "", topic, 1)
-    commit(session, "unusual group id", f"{group} é/\t", topic, 1)
+    commit(session, "empty group ID", "", topic, 1)
+    commit(session, "unusual group ID", f"{group} é/\t", topic, 1)
     committed(session, "unknown topic", group, session.new_name())
     session.compare("DescribeGroups", "group with only offsets", groups=[group])
     _delete_offsets(session, "unknown topic", group, session.new_name())
@@ -106,7 +106,7 @@ def _leave(session: Session, situation: str, group: str, member_id: str, instanc
 def classic_group(session: Session) -> None:
     topic, group = session.topic(2), session.new_name()
     for situation, fields in {
-        "empty group id": {"group_id": ""},
+        "empty group ID": {"group_id": ""},
         "session timeout of 0": {"session_timeout_ms": 0},
         "session timeout of 20 minutes": {"session_timeout_ms": 1_200_000, "until": 3},
         "no protocols": {"protocols": []},
@@ -167,7 +167,7 @@ def static_members(session: Session) -> None:
     fenced = {"member_id": old["member_id"], "generation_id_or_member_epoch": old["generation_id"]}
     commit(session, "fenced static member", group, topic, 1, **fenced, group_instance_id="instance", since=7)
     _leave(session, "fenced static member", group, old["member_id"], "instance", since=3)
-    _leave(session, "by instance id", group, "", "instance", since=3)
+    _leave(session, "by instance ID", group, "", "instance", since=3)
 
 
 def consumer_group(session: Session) -> None:
@@ -184,8 +184,8 @@ def consumer_group(session: Session) -> None:
         return session.compare("ConsumerGroupHeartbeat", situation, **fields)
 
     for situation, fields in {
-        "empty group id": {"group_id": ""},
-        "empty member id": {"member_id": "", "since": 1},
+        "empty group ID": {"group_id": ""},
+        "empty member ID": {"member_id": "", "since": 1},
         "join without a subscription": {"subscribed_topic_names": None},
         "join without a rebalance timeout": {"rebalance_timeout_ms": -1},
         "unknown assignor": {"server_assignor": "missing"},

@@ -54,7 +54,7 @@ def invalid_batches(session: Session) -> None:
         "data that does not decompress": batch(records, flags=gzip),
         "control batch": batch(records, flags=0x20),
         "log append time flag": batch(records, flags=0x08),
-        "transactional flag without a producer id": batch(records, flags=TRANSACTIONAL),
+        "transactional flag without a producer ID": batch(records, flags=TRANSACTIONAL),
         "header name that is not UTF-8": batch([(session.now_ms, b"k", b"v", [(b"\xff", b"")])]),
         "no timestamp": batch([(-1, b"k", b"v", [])]),
         "timestamp below -1": batch([(-5, b"k", b"v", [])]),
@@ -111,7 +111,7 @@ def topic_rules(session: Session) -> None:
 def idempotence(session: Session) -> None:
     topic = session.topic(3)
     init = {"transactional_id": None, "transaction_timeout_ms": -1}
-    producer_id = session.compare("InitProducerId", "without a transactional id", **init)["producer_id"]
+    producer_id = session.compare("InitProducerId", "without a transactional ID", **init)["producer_id"]
     records = some_records(session, 2)
 
     def send(situation: str, epoch: int, sequence: int, partition: int = 0) -> None:
@@ -155,7 +155,7 @@ def fetches(session: Session) -> None:
     fetch(session, "future leader epoch", topic, part={"current_leader_epoch": 3}, since=9)
     fetch(session, "last fetched epoch", topic, end, part={"last_fetched_epoch": 0}, since=12)
     fetch(session, "diverging log", topic, end + 5, part={"last_fetched_epoch": 0}, since=12)
-    fetch(session, "full fetch with a session id", topic, session_id=random.choice((-1, 77)), since=7)
+    fetch(session, "full fetch with a session ID", topic, session_id=random.choice((-1, 77)), since=7)
     fetch(session, "request for a session", topic, session_epoch=0, since=7)
     fetch(session, "unknown session", topic, session_id=77, session_epoch=3, since=7)
     fetch(session, "session epoch without a session", topic, session_epoch=3, since=7)

@@ -18,7 +18,7 @@ class Producer:
         self.suffix = " (KIP-890)" if is_implicit else ""
         self.name = session.new_name()
         self.sequence = 0
-        self.init("new transactional id")
+        self.init("new transactional ID")
 
     def init(self, situation: str) -> None:
         found = self.session.compare(
@@ -105,21 +105,21 @@ def implicit_transactions(session: Session) -> None:
 
 def misused_transactions(session: Session) -> None:
     for situation, fields in {
-        "empty transactional id": {"transactional_id": ""},
+        "empty transactional ID": {"transactional_id": ""},
         "timeout of 0": {"transaction_timeout_ms": 0},
         "timeout above the maximum": {"transaction_timeout_ms": 10**9},
-        "producer id without an epoch": {"producer_id": 5, "since": 3},
+        "producer ID without an epoch": {"producer_id": 5, "since": 3},
     }.items():
         fields = {"transactional_id": session.new_name(), "transaction_timeout_ms": 60_000, **fields}
         session.compare("InitProducerId", situation, **fields)
-    session.compare("DescribeTransactions", "unknown id", transactional_ids=[session.new_name()])
+    session.compare("DescribeTransactions", "unknown ID", transactional_ids=[session.new_name()])
     topic, group = session.topic(), session.new_name()
     for is_implicit in (False, True):
         Producer(session, is_implicit=is_implicit).end("commit without a transaction", commits=True)
         Producer(session, is_implicit=is_implicit).end("abort without a transaction", commits=False)
         for situation, changes in {
-            "unknown transactional id": {"transactional_id": session.new_name()},
-            "wrong producer id": {"producer_id": 2**40},
+            "unknown transactional ID": {"transactional_id": session.new_name()},
+            "wrong producer ID": {"producer_id": 2**40},
             "future epoch": {"producer_epoch": 77},
         }.items():
             producer = Producer(session, is_implicit=is_implicit)
@@ -134,7 +134,7 @@ def misused_transactions(session: Session) -> None:
     producer.add("unknown partition", topic, (0, 5))
     producer.add("unknown topic", session.new_name())
     producer.add("valid partition", topic)
-    producer.send("transactional batch without a transactional id", topic, transactional_id=None)
+    producer.send("transactional batch without a transactional ID", topic, transactional_id=None)
     producer.send("in a transaction", topic)
     producer.send("plain batch in a transaction", topic, flags=0, transactional_id=None)
     producer.send("transactional batch with acks=1", topic, acks=1)
@@ -148,7 +148,7 @@ def fenced_producers(session: Session) -> None:
             producer.add("valid partition", topic)
         producer.send("in a transaction", topic)
         old = {"producer_epoch": producer.epoch}
-        producer.init("id with an open transaction")
+        producer.init("ID with an open transaction")
         session.wait(
             lambda topic=topic: session.call(
                 "ListOffsets",
