@@ -261,7 +261,7 @@ async def whoami(settings: Settings) -> None:
             "superuser": found.is_super,
             "roles": list(found.roles),
             "address": found.address,
-            "rights_apply": found.rights_apply,
+            "rights_apply" if settings.is_json else "ACLs enforced": found.rights_apply,
         },
     )
 

@@ -21,7 +21,9 @@ def client(monkeypatch):
     fake = AsyncMock()
     fake.__aenter__.return_value, fake.__aexit__.return_value = fake, False
     admin, letters = fake.admin, fake.dead_letters
-    admin.who_am_i.return_value = SimpleNamespace(principal="bob", rights_apply=True, is_super=False)
+    admin.who_am_i.return_value = SimpleNamespace(
+        principal="bob", roles=(), address="::1", rights_apply=True, is_super=False
+    )
     admin.list_topics.return_value = {}
     for listing in (admin.groups.list, admin.queues.list, admin.transactions.list, letters.groups):
         listing.return_value = []
@@ -90,3 +92,8 @@ def test_dev_up_names_the_ports_in_use(monkeypatch, ports, subject):
     monkeypatch.setattr(dev_cluster, "port_is_free", lambda host, port: False)
     with pytest.raises(InvalidRequest, match=f"{subject} in use"):
         dev_cluster.check_ports([SimpleNamespace(host="h", ports=ports)])
+
+
+def test_whoami_says_whether_acls_are_enforced(client):
+    assert "ACLs enforced  yes" in run("user whoami").stdout
+    assert json.loads(run("user whoami -o json").stdout)["rights_apply"] is True
