@@ -5,17 +5,13 @@ from __future__ import annotations
 from logcluster.model.error_families import OverloadedError, RequestError
 
 
-def _check_hint(option: str) -> str:
-    return f"`logcluster acl check USER --operation OPERATION {option} NAME` shows which ACL applies"
-
-
 class TopicAuthorizationFailed(RequestError):
     """The caller is not authorized to perform this operation on the topic."""
 
     code = 29
     retriable = False
     definite = True
-    default_hint = _check_hint("--topic")
+    default_hint = "`logcluster acl check USER --operation OPERATION --topic NAME` shows which ACL applies"
 
 
 class GroupAuthorizationFailed(RequestError):
@@ -24,7 +20,7 @@ class GroupAuthorizationFailed(RequestError):
     code = 30
     retriable = False
     definite = True
-    default_hint = _check_hint("--group")
+    default_hint = "`logcluster acl check USER --operation OPERATION --group NAME` shows which ACL applies"
 
 
 class ClusterAuthorizationFailed(RequestError):
@@ -44,7 +40,7 @@ class TransactionalIdAuthorizationFailed(RequestError):
     code = 53
     retriable = False
     definite = True
-    default_hint = _check_hint("--transactional-id")
+    default_hint = "`logcluster acl check USER --operation OPERATION --transactional-id NAME` shows which ACL applies"
 
 
 class UnsupportedSaslMechanism(RequestError):
