@@ -1,4 +1,4 @@
-"""Reads the hosts that a certificate is valid for, and matches them as a TLS client does."""
+"""Reads the hosts and purposes that a certificate is valid for, and matches hosts as a TLS client does."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Collection
 from ipaddress import ip_address
 
 from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 
 def host_names(chain: bytes) -> list[str]:
@@ -19,6 +20,20 @@ def host_names(chain: bytes) -> list[str]:
     except x509.ExtensionNotFound:
         return []
     return [*names.value.get_values_for_type(x509.DNSName), *map(str, names.value.get_values_for_type(x509.IPAddress))]
+
+
+def missing_usages(chain: bytes) -> list[str]:
+    """Return which of `serverAuth` and `clientAuth` the extended key usage of the first certificate excludes.
+
+    Raises:
+        ValueError: `chain` does not contain a PEM certificate.
+    """
+    try:
+        usages = x509.load_pem_x509_certificate(chain).extensions.get_extension_for_class(x509.ExtendedKeyUsage)
+    except x509.ExtensionNotFound:
+        return []
+    wanted = {"serverAuth": ExtendedKeyUsageOID.SERVER_AUTH, "clientAuth": ExtendedKeyUsageOID.CLIENT_AUTH}
+    return [name for name, oid in wanted.items() if oid not in usages.value]
 
 
 def covers(names: Collection[str], host: str) -> bool:

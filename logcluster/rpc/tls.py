@@ -22,7 +22,7 @@ from logcluster.model.errors import InvalidConfig, TlsHandshakeFailed
 from logcluster.model.ids import Endpoint
 from logcluster.model.pem import normalised_pem
 from logcluster.model.tls import Tls
-from logcluster.wire.handshakes import meaning
+from logcluster.wire.handshakes import advice, meaning
 
 ContextSource = ssl.SSLContext | Callable[[], ssl.SSLContext]
 """A context, or what gives the one to use for the next connection."""
@@ -33,7 +33,8 @@ _NO_TLS: Final = frozenset({"wrong version number", "record layer failure", "pac
 _CA_BUNDLE_BYTES_MAX: Final = 16 * 1024 * 1024
 
 CLOSED_AFTER_HANDSHAKE: Final = (
-    "the peer closed the connection right after the TLS handshake: it rejected this side's certificate, or requires one"
+    "the peer closed the connection right after the TLS handshake: it rejected this side's certificate, or requires "
+    "one, or the port is not a gRPC or lane port"
 )
 PEER_SPEAKS_TLS: Final = "the peer uses TLS, but this side does not"
 
@@ -234,7 +235,7 @@ async def diagnose(endpoint: Endpoint, tls: Tls | None) -> TlsHandshakeFailed | 
 
 
 def _failed(endpoint: Endpoint, told: str, *, hint: str | None = None) -> TlsHandshakeFailed:
-    return TlsHandshakeFailed(f"cannot connect to {endpoint}: {told}", hint=hint)
+    return TlsHandshakeFailed(f"cannot connect to {endpoint}: {told}", hint=hint or advice(told))
 
 
 def _unverified() -> ssl.SSLContext:

@@ -35,6 +35,13 @@ def meaning(words: str) -> str:
     return f"{told} ({words})"
 
 
+def advice(explanation: str) -> str | None:
+    """Return the hint for a result of `meaning`, or None if the default hint of `TlsHandshakeFailed` fits."""
+    if "certificate is not valid for this" in explanation:
+        return "connect with a name that is in the peer's certificate, or reissue the certificate with this host"
+    return None
+
+
 def is_handshake_failure(details: str) -> bool:
     """Whether a grpc channel says by these details that it found its peer, and they could not agree on TLS."""
     lowered = details.lower()

@@ -18,7 +18,7 @@ from logcluster.model import errors, limits
 from logcluster.model.abbreviation import truncated
 from logcluster.model.errors import LogClusterError
 from logcluster.wire.gen.logcluster.v1 import errors_pb2
-from logcluster.wire.handshakes import is_handshake_failure, meaning
+from logcluster.wire.handshakes import advice, is_handshake_failure, meaning
 
 StatusCode = grpc.StatusCode
 DETAILS_KEY: Final = "grpc-status-details-bin"
@@ -145,7 +145,8 @@ def error_from_rpc(error: grpc.aio.AioRpcError) -> LogClusterError:
 def _unavailable(details: str, *, not_sent: bool) -> LogClusterError:
     status = StatusCode.UNAVAILABLE.name
     if is_handshake_failure(details):
-        return errors.TlsHandshakeFailed(meaning(details), status=status)
+        explanation = meaning(details)
+        return errors.TlsHandshakeFailed(explanation, hint=advice(explanation), status=status)
     if not_sent:
         return errors.BrokerNotAvailable(details, status=status)
     return errors.Disconnected(details, status=status)

@@ -56,7 +56,7 @@ def node_checks(config: NodeConfig | None) -> list[Check]:
     found = [data_directory(directory), disk_space(directory), open_files(), interpreter()]
     if config.tls.is_on:
         found.append(certificate(config.tls, SystemClock().now_ms()))
-        found += certificate_host(config)
+        found += certificate_usage(config.tls) + certificate_host(config)
     if config.security.secret_file:
         found.append(cluster_secret(config.security.secret_file))
     return found
@@ -138,6 +138,22 @@ def certificate_host(config: NodeConfig) -> list[Check]:
         "otherwise clients and other nodes will reject this node"
     )
     return [warned("tls-certificate", path, found, step)]
+
+
+def certificate_usage(files: TlsSection) -> list[Check]:
+    """Warn if the node's certificate is not issued for the roles that it has in a handshake."""
+    from logcluster.rpc.certificate_names import missing_usages
+
+    try:
+        missing = missing_usages(Path(files.cert_file).read_bytes())
+    except (OSError, ValueError):
+        return []
+    missing = [usage for usage in missing if usage == "serverAuth" or files.client_auth == "required"]
+    if not missing:
+        return []
+    found = f"{files.cert_file} lacks the extended key usage {' and '.join(missing)}, so other nodes will reject it"
+    step = "reissue the certificate with extendedKeyUsage=serverAuth,clientAuth; a node is both a server and a client"
+    return [warned("tls-certificate", files.cert_file, found, step)]
 
 
 def data_directory(directory: Path) -> Check:

@@ -11,13 +11,21 @@ import errno
 import os
 import socket
 from collections.abc import Iterable, Sequence
+from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import typer
 
 from logcluster.cli.command import ExitCode, Settings
-from logcluster.cli.doctor.node import certificate, certificate_host, cluster_secret, data_directory, token_checks
+from logcluster.cli.doctor.node import (
+    certificate,
+    certificate_host,
+    certificate_usage,
+    cluster_secret,
+    data_directory,
+    token_checks,
+)
 from logcluster.cli.output import print_json
 from logcluster.cli.terminal import echo
 from logcluster.model.errors import CorruptLog, InconsistentClusterId, InvalidConfig, StorageFailure
@@ -99,7 +107,7 @@ async def machine_checks(examined: Examined, config: NodeConfig, *, timeout_ms: 
             found += beside(other, wrong)
         found += left_behind(config)
     if config.tls.is_on and not any(key.startswith("tls.") for key in wrong):
-        found += certificates(config.tls)
+        found += certificates(config.tls) + certificate_usage(config.tls)
         found += certificate_host(config) if wrong.isdisjoint({"listeners.advertised_host", "listeners.host"}) else []
     if config.security.secret_file and "security.secret_file" not in wrong:
         found.append(cluster_secret(config.security.secret_file))
@@ -108,7 +116,7 @@ async def machine_checks(examined: Examined, config: NodeConfig, *, timeout_ms: 
     names = {} if "listeners.advertised_host" in wrong else {config.listeners.public_host: "listeners.advertised_host"}
     if "quorum.voters" not in wrong:
         names |= dict.fromkeys(voter_hosts(config), "quorum.voters")
-        found += own_voter(config, wrong)
+        found += own_voter(config, wrong) + advertised_address(config, wrong)
     async with TaskScope("names") as scope:
         tasks = [scope.spawn(resolves(host, key, timeout_ms), name=host) for host, key in names.items()]
         return [*found, *[await task for task in tasks]]
@@ -279,6 +287,35 @@ def own_voter(config: NodeConfig, wrong: frozenset[str]) -> list[Check]:
         return []
     found = f"quorum.voters lists this node as {own}, but listeners.lane_port is {config.listeners.lane_port}"
     return [warned("own-voter", str(own), found, "use the same port in both, unless port mapping is in use")]
+
+
+def advertised_address(config: NodeConfig, wrong: frozenset[str]) -> list[Check]:
+    """Warn if the node advertises the address of another voter, or a loopback address to voters on other machines."""
+    if not wrong.isdisjoint({"node.id", "listeners.lane_port", "listeners.host", "listeners.advertised_host"}):
+        return []
+    try:
+        voters = config.voter_endpoints()
+    except InvalidConfig:
+        return []
+    others = {node_id: endpoint for node_id, endpoint in voters.items() if node_id != config.node.id}
+    own = Endpoint(config.listeners.public_host, config.listeners.lane_port)
+    for node_id, endpoint in others.items():
+        if (endpoint.host.lower(), endpoint.port) == (own.host.lower(), own.port):
+            found = f"node.id is {config.node.id}, but quorum.voters lists this node's address {own} as node {node_id}"
+            step = f"set node.id to {node_id}, or correct listeners.advertised_host"
+            return [warned("own-voter", str(own), found, step)]
+    if _is_loopback(own.host) and not all(_is_loopback(endpoint.host) for endpoint in others.values()):
+        found = f"this node advertises {own.host}, which the voters on other machines cannot reach"
+        step = "set listeners.advertised_host to a name or address of this machine that other nodes can reach"
+        return [warned("listeners", own.host, found, step)]
+    return []
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host.lower() == "localhost"
 
 
 async def resolves(host: str, key: str, timeout_ms: int) -> Check:

@@ -39,6 +39,7 @@ from logcluster.rpc.tls import CLOSED_AFTER_HANDSHAKE, ContextSource, handshake_
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import authentication_pb2 as pb
+from logcluster.wire.handshakes import advice
 from logcluster.wire.status import is_connection_refused, status_from_error
 
 __all__ = ["LaneChannel", "is_connection_refused"]
@@ -411,7 +412,7 @@ class LaneChannel:
         trouble = _tls_trouble(error, is_after_handshake=is_after_handshake)
         if trouble is not None:
             code, details, trailing = status_from_error(  # type: ignore[assignment]  # a longer tuple than ()
-                errors.TlsHandshakeFailed(f"cannot connect to {self.endpoint}: {trouble}")
+                errors.TlsHandshakeFailed(f"cannot connect to {self.endpoint}: {trouble}", hint=advice(trouble))
             )
         elif isinstance(error, frames.VersionMismatch):
             code, details, trailing = status_from_error(  # type: ignore[assignment]  # a longer tuple than ()

@@ -8,9 +8,12 @@ import random
 import resource
 import socket
 import sys
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
 from typer.testing import CliRunner
 
 from logcluster.cli.app import app
@@ -193,3 +196,44 @@ def test_certificate_must_cover_the_advertised_host(node, tmp_path, monkeypatch,
     warnings = [row for row in told["checks"] if f"does not cover the advertised host {host}" in row["found"]]
     assert exit_code == 0
     assert [row["status"] for row in warnings] == ([] if is_covered else ["warning"])
+
+
+def warnings_of(told) -> str:
+    return "\n".join(row["found"] for row in told["checks"] if row["status"] == "warning")
+
+
+def test_an_advertised_address_that_contradicts_the_voters_is_a_warning(node: NodePlan, monkeypatch) -> None:
+    resolve = socket.getaddrinfo
+    monkeypatch.setattr(socket, "getaddrinfo", lambda _, *rest, **options: resolve("127.0.0.1", *rest, **options))
+    port = node.ports.lane
+    voters = f'--set=quorum.voters=["0@a.example:{port}", "1@b.example:{port}"]'
+
+    def warnings(host: str) -> str:
+        return warnings_of(check(node, voters, f"--set=listeners.advertised_host={host}")[1])
+
+    assert "advertises localhost, which the voters on other machines cannot reach" in warnings("localhost")
+    assert f"node.id is 0, but quorum.voters lists this node's address b.example:{port} as node 1" in warnings(
+        "b.example"
+    )
+    assert "voters" not in warnings("a.example")
+    assert "voters" not in warnings_of(check(node)[1])
+
+
+@pytest.mark.parametrize(("client_auth", "is_warned"), [("required", True), ("none", False)])
+def test_a_server_only_certificate_is_a_warning_with_mutual_tls(node, tmp_path, client_auth, is_warned) -> None:
+    certificate, key_file = Files(tmp_path).issue("node", node.host)
+    issued = x509.load_pem_x509_certificate(certificate.read_bytes())
+    key = serialization.load_pem_private_key(key_file.read_bytes(), None)
+    builder = x509.CertificateBuilder(
+        issued.subject,
+        issued.subject,
+        key.public_key(),
+        1,
+        datetime(2000, 1, 1, tzinfo=UTC),
+        datetime(2999, 1, 1, tzinfo=UTC),
+    ).add_extension(x509.ExtendedKeyUsage([x509.oid.ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+    certificate.write_bytes(builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
+    files = {"cert_file": certificate, "key_file": key_file, "ca_file": certificate, "client_auth": client_auth}
+
+    _, told = check(node, *(f"--set=tls.{setting}={value}" for setting, value in files.items()))
+    assert ("lacks the extended key usage clientAuth" in warnings_of(told)) is is_warned

@@ -154,3 +154,10 @@ def test_long_texts_are_cut_between_words() -> None:
     ):
         assert set(back.message.split()) == {"retention", "..."}
         assert set(back.hint.split()) == {"compaction", "..."}
+
+
+def test_a_name_mismatch_has_its_own_hint() -> None:
+    details = "failed to connect to all addresses; last error: Hostname Verification Check failed"
+    error = error_from_rpc(failed_call(StatusCode.UNAVAILABLE, details, ()))
+    assert type(error) is errors.TlsHandshakeFailed
+    assert error.hint.startswith("connect with a name that is in the peer's certificate")
