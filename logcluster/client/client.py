@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Literal, NoReturn, Self, Unpack, overload
+from typing import TYPE_CHECKING, Literal, NoReturn, Self, Unpack, overload
 
 from logcluster.client.admin.cluster import Admin
 from logcluster.client.admin.dead_letter_topics import ensure_dead_letter_topic
@@ -28,10 +28,10 @@ from logcluster.client.group.dead_letters import PRODUCER_OPTIONS, DeadLetterPro
 from logcluster.client.group.options import ConsumerGroupOptions, group_options as read_group_options
 from logcluster.client.metadata import Metadata, answer_from_wire
 from logcluster.client.metadata_cache import MetadataCache
-from logcluster.client.misuse import misuse
+from logcluster.client.misuse import RequiresAsyncWith, misuse
 from logcluster.client.offsets import Isolation, isolation_to_wire
 from logcluster.client.open_producers import OpenProducers
-from logcluster.client.option_checks import addresses_of, check_range, check_traces, check_transactional
+from logcluster.client.option_checks import addresses_of, check_range, check_tls, check_traces, check_transactional
 from logcluster.client.option_names import explains_options
 from logcluster.client.producer import Acks, Producer
 from logcluster.client.queue.options import Ordered, queue_options
@@ -74,7 +74,7 @@ _ACKS: dict[object, int] = {
 @explains_options("logcluster.connect")
 def connect(  # noqa: PLR0913 - what a client can be told
     *bootstrap: str | Iterable[str],
-    transport: Carrier = "lane",
+    transport: Literal["lane", "grpc"] = "lane",
     connect_timeout_ms: int = 2_000,
     request_timeout_ms: int = 30_000,
     topic_wait_ms: int = 3_000,
@@ -114,7 +114,8 @@ def connect(  # noqa: PLR0913 - what a client can be told
         A client that is not connected yet.
 
     Raises:
-        InvalidConfig: An address or the transport is invalid, the credential options conflict, or `traces` is set and
+        InvalidConfig: An address, the transport or `tls` is invalid, the credential options conflict, or `traces` is
+        set and
             OpenTelemetry is not installed.
     """
     try:
@@ -123,12 +124,14 @@ def connect(  # noqa: PLR0913 - what a client can be told
         raise InvalidConfig(str(error), hint="write addresses as HOST:PORT, for example 127.0.0.1:7070") from None
     if transport not in {"lane", "grpc"}:
         raise InvalidConfig(f"transport must be 'lane' or 'grpc', not {transport!r}")
+    check_tls(tls)
     options = ClientOptions(
         connect_timeout_ms=connect_timeout_ms,
         request_timeout_ms=request_timeout_ms,
         topic_wait_ms=topic_wait_ms,
         metadata_age_ms_max=metadata_age_ms_max,
         traces=traces,
+        checks_group_topics=True,
     )
     files = Tls() if tls is True else tls or None
     identity = credentials_of(
@@ -153,7 +156,7 @@ class Client:
         self,
         bootstrap: Sequence[Endpoint],
         *,
-        transport: Carrier = "lane",
+        transport: Literal["lane", "grpc"] = "lane",
         options: ClientOptions | None = None,
         tls: Tls | None = None,
         identity: Credentials | None = None,
@@ -188,6 +191,9 @@ class Client:
         self._scope: TaskScope | None = None
         self._context: Context | None = None
         self._admin: Admin | None = None
+
+    if not TYPE_CHECKING:
+        __enter__ = RequiresAsyncWith()
 
     async def __aenter__(self) -> Self:
         """Connect to the cluster.
@@ -330,7 +336,7 @@ class Client:
         buffer_size_bytes: int = 64 * 1024 * 1024,
         delivery_timeout_ms: int = 120_000,
         idempotent: bool | None = None,
-        max_in_flight: int = IN_FLIGHT_BATCHES_PER_PARTITION_MAX,
+        max_in_flight: int = 5,
         transactional_id: str | None = None,
         transaction_timeout_ms: int = 60_000,
     ) -> Producer:
@@ -449,7 +455,8 @@ class Client:
         """Create a consumer. Open it with `async with`, and read with `async for`.
 
         Args:
-            *topics: The topics to read. At least one is required, unless a group consumer has a `pattern`.
+            *topics: The topics to read. At least one is required, unless a group consumer has a `pattern`. A group
+                consumer logs a warning for a topic that does not exist, and waits until it is created.
             start: Where to start: `"earliest"`, `"latest"`, an offset, a `datetime` or a `Timestamp`. Defaults to
                 `"latest"`. A mapping from partition to position also selects the partitions to read. In a group,
                 `start` applies to partitions without a committed offset, defaults to `"earliest"` and cannot be a
@@ -614,13 +621,14 @@ class Client:
             topic: The topic to read. Required.
             *topics: Additional topics to read.
             group: The name of the group whose workers share the records. Required.
-            ordered: With `"key"`, a record is delivered only after all earlier records with the same key are settled.
+            ordered: With `"key"`, a record is delivered only after all earlier records with the same key are finished.
+                A record that waits for a retry is not finished.
                 All workers of a group must use the same value. By default, there is no ordering.
             prefetch: The maximum number of records to buffer in this worker, up to 10,000; each broker may send at
                 least one. By default, the number adapts to the processing speed, and prefetched records that wait
                 longer than one second are returned to the queue, which does not count as a failure.
-            processing_timeout_ms: How long the application may hold a record, in milliseconds, before it is released as
-                failed. By default, there is no limit, and locks are renewed as long as the process runs.
+            processing_timeout_ms: How long the application may hold a record, in milliseconds, before its delivery
+                fails. By default, there is no limit, and locks are renewed as long as the process runs.
 
         Raises:
             InvalidRequest: The topic or group is missing, or an argument is out of range.

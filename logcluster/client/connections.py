@@ -18,6 +18,7 @@ from logcluster.client.metadata_cache import BrokerFacts, MetadataCache
 from logcluster.client.origin import Origin
 from logcluster.client.retry import RetryPolicy, retry
 from logcluster.client.sending import produce_requests
+from logcluster.client.unreachable import unreachable
 from logcluster.model.errors import (
     BrokerNotAvailable,
     LogClusterError,
@@ -183,6 +184,8 @@ class Connections:
         self._diagnose = diagnose
         self._stubs: dict[tuple[Carrier, Endpoint], Stubs] = {}
         self._failed_at_ms: dict[tuple[Carrier, Endpoint], int] = {}
+        self._last_failures: dict[tuple[Carrier, Endpoint], LogClusterError] = {}
+        """For the error of `connect`. Timeouts are omitted: the last attempt is often cut short."""
         self._refusals_logged_ms: dict[int, int] = {}
         self.is_closed = False
 
@@ -278,10 +281,11 @@ class Connections:
         except (UnavailableError, UnsupportedVersion) as error:
             if has_no_place(error):
                 raise
-            addresses = ", ".join(str(endpoint) for endpoint in self._bootstrap)
-            raise BrokerNotAvailable(
-                f"no broker can be reached; bootstrap addresses: {addresses} ({error.message})", addresses=addresses
-            ) from error
+            by_address = {
+                endpoint: [failure for (_, tried), failure in self._last_failures.items() if tried == endpoint]
+                for endpoint in self._bootstrap
+            }
+            raise unreachable(by_address) from error
 
     async def _tls_trouble(self, failures: Sequence[LogClusterError]) -> TlsHandshakeFailed | None:
         """Whether TLS is why nobody could be talked to, given how all attempts of a round failed."""
@@ -401,6 +405,7 @@ class Connections:
                     brokers = self._active_brokers()
                     if brokers and too_old.issuperset(brokers):
                         raise
+                self._remember(carrier, endpoint, error)
                 if on_failure is not None:
                     on_failure(error)
                 if isinstance(error, RequestTimedOut) or error.refresh_metadata:
@@ -421,6 +426,10 @@ class Connections:
         ):
             raise BrokerNotAvailable("no broker can be reached", addresses=addresses) from failure
         raise failure
+
+    def _remember(self, carrier: Carrier, endpoint: Endpoint, error: LogClusterError) -> None:
+        if not self._cache.brokers and error.facts.get("status") != "DEADLINE_EXCEEDED":
+            self._last_failures[carrier, endpoint] = error
 
     async def close(self) -> None:
         """End all calls and connections."""

@@ -15,7 +15,7 @@ import asyncio
 import logging
 from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
 from types import TracebackType
-from typing import Self, TypeVar
+from typing import TYPE_CHECKING, Final, NoReturn, Self, TypeVar
 
 from logcluster.client.context import Context
 from logcluster.client.error_text import add_note
@@ -27,7 +27,7 @@ from logcluster.client.fetching.selection import find_positions
 from logcluster.client.fetching.subscription import PartitionState, Subscription
 from logcluster.client.handler_threads import call_and_wait, is_handler_thread
 from logcluster.client.loop_yield import LoopYield
-from logcluster.client.misuse import misuse
+from logcluster.client.misuse import RequiresAsyncWith, misuse
 from logcluster.client.option_checks import check_batch_bound
 from logcluster.client.record_columns import RecordColumns
 from logcluster.client.records import ConsumerRecord, PartitionKey, Points, normalize_point, place_of
@@ -39,6 +39,13 @@ from logcluster.runtime.scope import TaskScope
 logger = logging.getLogger("logcluster.client")
 
 Taken = TypeVar("Taken", list[ConsumerRecord], RecordColumns)
+_ADVICE: Final = {
+    **dict.fromkeys(
+        ("commit", "committed", "process"), 'it requires a group, as in `client.consumer("orders", group="billing")`'
+    ),
+    **dict.fromkeys(("poll", "getone", "getmany"), "use `read(max_records, timeout_ms=...)`, or iterate over it"),
+}
+"""What to use instead of the methods of a group consumer, and of Kafka's clients."""
 
 
 class Consumer:
@@ -80,6 +87,13 @@ class Consumer:
         self._is_stopping = False
         self._chunk: Chunk | None = None
 
+    if not TYPE_CHECKING:
+        __enter__ = RequiresAsyncWith()
+
+        def __getattr__(self, name: str) -> NoReturn:
+            advice = f": {_ADVICE[name]}" if name in _ADVICE else ""
+            raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}{advice}")
+
     async def __aenter__(self) -> Self:
         if self._scope.is_closed:
             self._start_over()
@@ -118,8 +132,8 @@ class Consumer:
     def stop(self) -> None:
         """Stop delivering records. Iteration, `read` and `process` then end normally.
 
-        A group consumer waits for running handlers and commits the processed records. It also handles any record that
-        precedes one whose handler has started, so that no record is handled twice.
+        A group consumer waits for running handlers and commits the processed records. It first finishes the earlier
+        records of each partition, so that the commit has no gaps and no record is handled twice.
 
         This method can be called at any time, including from a signal handler. Calling it again has no effect.
         """

@@ -27,6 +27,8 @@ class ClientOptions:
     metadata_age_ms_max: int = 30_000
     stall_ms: int = 1_000
     traces: bool = False
+    checks_group_topics: bool = False
+    """Whether group consumers look up their topics to warn of missing ones. Simulated clients do not."""
 
 
 Connect = Callable[[], AbstractAsyncContextManager["Context"]]

@@ -282,5 +282,8 @@ def lost_records(losses: Iterable[tuple[Batch, int]]) -> RecordsLost | None:
         text = f"{place}: {count} record{'s' if count != 1 else ''} {certainty}: {message}"
         errors.append(error_of(error_type, text, error, topic=topic, partition=partition, record_count=count))
     total = sum(count for _, count in groups.values())
+    if len(errors) == 1:
+        verb = "may not have been" if not error.definite else "was not" if total == 1 else "were not"
+        return RecordsLost(f"{total} record{'s' if total != 1 else ''} {verb} written to {place}: {message}", errors)
     details = "; ".join(error.message for error in errors[:10])
-    return RecordsLost(f"{total} record{'s' if total != 1 else ''} not acknowledged: {details}", errors)
+    return RecordsLost(f"{total} records were not acknowledged: {details}", errors)

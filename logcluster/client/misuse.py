@@ -7,7 +7,7 @@ must not stop the worker. So the code that detects the mistake marks the error.
 
 from __future__ import annotations
 
-from typing import Final, TypeVar
+from typing import Final, NoReturn, TypeVar
 
 Error = TypeVar("Error", bound=Exception)
 _MARK: Final = "_logcluster_misuse"
@@ -35,3 +35,20 @@ def is_misuse(error: BaseException) -> bool:
         if current.__cause__ is not None:
             pending.append(current.__cause__)
     return False
+
+
+class NotAContextManager(TypeError, AttributeError):
+    """`with` was used instead of `async with`. It is also an `AttributeError`, so that `hasattr` returns false."""
+
+
+class RequiresAsyncWith:
+    """The `__enter__` of an asynchronous context manager. Looking it up fails with advice.
+
+    The class must not define `__exit__`, so that it is not an instance of `contextlib.AbstractContextManager`.
+    """
+
+    def __get__(self, instance: object, owner: type) -> NoReturn:
+        raise NotAContextManager(
+            f"{owner.__name__!r} object does not support the context manager protocol: "
+            "use `async with`, or the blocking client from `logcluster.sync.connect`"
+        )

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 
 from logcluster.model.errors import InvalidConfig, InvalidRequiredAcks
+from logcluster.model.tls import Tls
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 
 
@@ -14,6 +16,15 @@ def check_traces() -> None:
         import logcluster.client.tracing  # noqa: F401
     except ImportError as error:
         raise InvalidConfig(str(error), hint="pip install 'logcluster[traces]', or omit `traces`") from error
+
+
+def check_tls(tls: object) -> None:
+    """Raise `InvalidConfig` if TLS is requested with anything other than `True` or a `Tls`, such as a file name."""
+    if tls and not isinstance(tls, bool | Tls):
+        raise InvalidConfig(
+            f"tls must be True, False or a logcluster.Tls, not {type(tls).__name__}",
+            hint='to trust a certificate authority, use `tls=logcluster.Tls(ca_file="ca.crt")`',
+        )
 
 
 def check_transactional(transactional_id: object, *, acks: int, is_idempotent: bool) -> None:
@@ -48,6 +59,8 @@ def addresses_of(bootstrap: Iterable[object]) -> Iterator[str]:
     """
     for item in bootstrap:
         if isinstance(item, str):
+            if scheme := re.search(r"[\w+]*://", item):
+                raise ValueError(f"{item!r} is not HOST:PORT: omit {scheme[0]!r}")
             yield from (text for text in item.split(",") if text.strip())
         elif isinstance(item, Iterable) and not isinstance(item, bytes):
             yield from addresses_of(item)

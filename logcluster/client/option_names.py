@@ -6,9 +6,10 @@ and supporting two names forever. One error reports all unknown options of a cal
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+import inspect
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from functools import wraps
-from typing import Final, ParamSpec, TypeVar
+from typing import Final, ParamSpec, TypeVar, cast
 
 from logcluster.model.errors import InvalidRequest
 
@@ -19,6 +20,8 @@ _CONNECT: Final = "logcluster.connect"
 _PRODUCER: Final = "client.producer"
 _CONSUMER: Final = "client.consumer"
 _QUEUE: Final = "client.queue"
+_CREATE_TOPIC: Final = "admin.create_topic"
+_CREATE_PARTITIONS: Final = "admin.create_partitions"
 
 _RENAMED: Final[dict[str, dict[str, str]]] = {
     _CONNECT: {
@@ -52,6 +55,18 @@ _RENAMED: Final[dict[str, dict[str, str]]] = {
     _QUEUE: {
         "group_id": "group",
         "max_poll_interval_ms": "processing_timeout_ms",
+    },
+    _CREATE_TOPIC: {
+        "configs": "config",
+        "num_partitions": "partitions",
+        "replica_assignment": "assignments",
+        "replica_assignments": "assignments",
+        "topic_configs": "config",
+    },
+    _CREATE_PARTITIONS: {
+        "new_assignments": "assignments",
+        "new_total_count": "partitions",
+        "total_count": "partitions",
     },
 }
 """By call, what is only called otherwise."""
@@ -106,7 +121,10 @@ def explains_options(
     """
 
     def explained(function: Callable[Parameters, Result]) -> Callable[Parameters, Result]:
-        known = _OURS[call] = {*getattr(function, "__kwdefaults__", ()), *more}
+        code = function.__code__
+        known = {*code.co_varnames[: code.co_argcount + code.co_kwonlyargcount], *more} - {"self"}
+        if not call.startswith("admin."):
+            _OURS[call] = known
 
         @wraps(function)
         def checked(*args: Parameters.args, **options: Parameters.kwargs) -> Result:
@@ -117,7 +135,14 @@ def explains_options(
                 raise unknown_options(call, [name for name in options if name not in known], known)
             return function(*args, **options)
 
-        return checked
+        if not inspect.iscoroutinefunction(function):
+            return checked
+
+        @wraps(function)
+        async def awaited(*args: Parameters.args, **options: Parameters.kwargs) -> object:
+            return await cast("Awaitable[object]", checked(*args, **options))
+
+        return cast("Callable[Parameters, Result]", awaited)
 
     return explained
 
@@ -131,10 +156,11 @@ def unknown_options(call: str, names: Iterable[str], known: Collection[str]) -> 
 def _explain(call: str, name: str, known: Collection[str]) -> str:
     if name in known:
         return f"must be passed as a keyword argument: `{name}=...`"
+    if name in _RENAMED[call]:
+        return f"is called `{_RENAMED[call][name]}` here"
     for other, renamed in _RENAMED.items():
         if name in renamed:
-            place = "" if other == call else f", and belongs to `{other}(...)`"
-            return f"is called `{renamed[name]}` here{place}"
+            return f"is called `{renamed[name]}` here, and belongs to `{other}(...)`"
     for other, options in _OURS.items():
         if name in options:
             return f"belongs to `{other}(...)`"

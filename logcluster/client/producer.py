@@ -21,12 +21,19 @@ from typing import TYPE_CHECKING, Literal, Self, cast
 from logcluster.client.context import Context
 from logcluster.client.futures import Outcomes, RecordFuture, SentRecords, has_failed, lost_records, wait_for
 from logcluster.client.handler_threads import call_and_wait, is_handler_thread, running_calls
-from logcluster.client.misuse import misuse
+from logcluster.client.misuse import RequiresAsyncWith, misuse
 from logcluster.client.records import Headers, RecordAck, header_pairs
 from logcluster.client.schedules.calls import cancel
 from logcluster.client.schedules.scheduler import Scheduler
 from logcluster.client.schedules.timing import Timing
 from logcluster.client.sending.accumulator import Accumulator, AccumulatorOptions, PartitionQueue
+from logcluster.client.sending.arguments import (
+    ARGUMENT_ERRORS,
+    PLAUSIBLE_TIMESTAMP_MS_MAX,
+    checked_record,
+    checked_timestamp,
+    key_and_value,
+)
 from logcluster.client.sending.batch import Batch
 from logcluster.client.sending.chunks import RECORD_OVERHEAD_BYTES, Chunk, append_each, extend
 from logcluster.client.sending.routes import Routes
@@ -34,7 +41,6 @@ from logcluster.client.sending.sender import Sender
 from logcluster.client.sending.unrouted import Fields, UnroutedRecords
 from logcluster.model.errors import (
     BufferFull,
-    InvalidRecord,
     InvalidRequest,
     InvalidTransactionState,
     LogClusterError,
@@ -62,6 +68,10 @@ ATTEMPT_MS_MAX = 10_000
 """One request waits no longer for the replicas; then the batch is sent again."""
 
 
+class ProducerNotOpen(ShuttingDown):
+    """A producer was used before it was opened. It is a `ShuttingDown`, like the use of a closed producer."""
+
+
 class Producer:
     """Writes records to topics. Create it with `Client.producer`.
 
@@ -73,7 +83,8 @@ class Producer:
     Leaving the block flushes the producer. It raises `RecordsLost` if a record failed and the application never checked
     its result. If the block is cancelled, the flush is limited to 5 seconds.
 
-    A broker rejects a batch as a whole, so one invalid record also fails the valid records of its batch.
+    An invalid argument fails only its own call. However, a broker rejects a batch as a whole, so a record that violates
+    a setting of its topic, such as a record without a key for a compacted topic, fails the other records of its batch.
     """
 
     def __init__(self, options: AccumulatorOptions, *, context: Context, acks: int) -> None:
@@ -104,6 +115,9 @@ class Producer:
         self._scheduler = Scheduler(
             self._accumulator, context=self._context, scope=self._scope, on_freed=self._free_space
         )
+
+    if not TYPE_CHECKING:
+        __enter__ = RequiresAsyncWith()
 
     async def __aenter__(self) -> Self:
         """Open the producer. A closed producer can be opened again, and then gets a new producer id.
@@ -237,13 +251,14 @@ class Producer:
                 cluster stores the record durably and appends it to the topic when it is due.
             delay_ms: Delay the record by this many milliseconds. Cannot be combined with `deliver_at_ms`.
             ttl_ms: The time to live in milliseconds, counted from now or, for a delayed record, from its delivery time.
-                Consumers and queues skip expired records. By default, records do not expire.
+                Consumers skip expired records, and queues dead-letter them. By default, records do not expire.
 
         Returns:
             The partition and offset of the record. For a delayed record, a `ScheduleAck` with the id for `cancel`.
 
         Raises:
             BufferFull: No buffer space became available within `delivery_timeout_ms`.
+            RequestError: An argument is invalid, or the topic or partition does not exist.
             LogClusterError: The record was not acknowledged. If `definite` is false, it may have been written.
 
         Cancellation:
@@ -302,7 +317,7 @@ class Producer:
                 cluster stores the record durably and appends it to the topic when it is due.
             delay_ms: Delay the record by this many milliseconds. Cannot be combined with `deliver_at_ms`.
             ttl_ms: The time to live in milliseconds, counted from now or, for a delayed record, from its delivery time.
-                Consumers and queues skip expired records. By default, records do not expire.
+                Consumers skip expired records, and queues dead-letter them. By default, records do not expire.
 
         Returns:
             A future for the acknowledgement.
@@ -318,46 +333,50 @@ class Producer:
         if deliver_at_ms is not None or delay_ms is not None or ttl_ms is not None:
             timing = Timing(deliver_at_ms, delay_ms, ttl_ms)
             return self._take_timed(topic, value, key, headers, partition, timestamp_ms, timing)
-        route = self._routes.get(topic)
         if timestamp_ms is None:
             timestamp_ms = self._now_ms()
+        elif type(timestamp_ms) is not int or not 0 <= timestamp_ms <= PLAUSIBLE_TIMESTAMP_MS_MAX:
+            timestamp_ms = self._unusual_timestamp(timestamp_ms)
         try:
+            route = self._routes.get(topic)
             size_bytes = RECORD_OVERHEAD_BYTES + (len(value) if value else 0) + (len(key) if key else 0)
-        except TypeError:
-            raise InvalidRecord(
-                "the key and value of a record must be bytes or None", hint="encode them first"
-            ) from None
-        accumulator = self._accumulator
-        buffered_size_bytes = accumulator.buffered_size_bytes + size_bytes
-        if buffered_size_bytes > self._buffer_size_bytes:
-            self._refuse(size_bytes)
-        pairs = header_pairs(headers) if headers else ()
-        if route is None:
-            return self._hold(topic, Fields(value, key, pairs, partition, timestamp_ms), size_bytes)
-        is_free = key is None and partition is None
-        queue = route.sticky_queue if is_free else route.queue_of(key, partition)
-        if queue is None or (is_free and queue.open_batch is None):
-            queue = route.rotate()
-        batch = queue.open_batch
-        index = 0
-        if batch is not None:
-            index = batch.builder.record_count
-            if not batch.append(timestamp_ms, key, value, pairs):
-                batch = None
-        if batch is None:
-            batch, index = self._append_to_new(
-                route.rotate() if is_free and queue.open_batch is not None else queue,
-                timestamp_ms,
-                key,
-                value,
-                pairs,
-            )
+            accumulator = self._accumulator
+            buffered_size_bytes = accumulator.buffered_size_bytes + size_bytes
+            if buffered_size_bytes > self._buffer_size_bytes:
+                self._refuse(size_bytes)
+            if route is None:
+                return self._hold(topic, Fields(*checked_record(topic, value, key, headers, partition), timestamp_ms))
+            pairs = header_pairs(headers) if headers else ()
+            is_free = key is None and partition is None
+            queue = route.sticky_queue if is_free else route.queue_of(key, partition)
+            if queue is None or (is_free and queue.open_batch is None):
+                queue = route.rotate()
+            batch = queue.open_batch
+            index = 0
+            if batch is not None:
+                index = batch.builder.record_count
+                if not batch.append(timestamp_ms, key, value, pairs):
+                    batch = None
+            if batch is None:
+                queue = route.rotate() if is_free and queue.open_batch is not None else queue
+                batch, index = self._append_to_new(queue, timestamp_ms, key, value, pairs)
+        except ARGUMENT_ERRORS:
+            checked_record(topic, value, key, headers, partition)  # raises an error that names the argument
+            raise
         batch.buffered_size_bytes += size_bytes
         accumulator.buffered_size_bytes = buffered_size_bytes
         return RecordFuture(batch, index, timestamp_ms)
 
     _take = send_nowait
     """For internal calls. What a subclass adds to `send_nowait` applies only to calls from the application."""
+
+    def _unusual_timestamp(self, timestamp_ms: object) -> int:
+        """Validate a timestamp. A record with an implausible one gets its own batch, which the broker may reject."""
+        self._context.origin.check_thread()
+        timestamp_ms = checked_timestamp(timestamp_ms)
+        if timestamp_ms > PLAUSIBLE_TIMESTAMP_MS_MAX:
+            self._accumulator.close_batches()
+        return timestamp_ms
 
     def _take_timed(
         self,
@@ -372,7 +391,7 @@ class Producer:
         """Buffer a record that is delayed or has a time to live."""
         now_ms = self._now_ms()
         deliver_at_ms = timing.resolve(now_ms)
-        pairs = header_pairs(headers or ())
+        value, key, pairs, partition = checked_record(topic, value, key, headers, partition)
         if timing.ttl_ms is not None:
             pairs = [*pairs, expiry_header((deliver_at_ms or now_ms) + timing.ttl_ms)]
         if deliver_at_ms is None:
@@ -441,7 +460,7 @@ class Producer:
         """
         sent = SentRecords()
         remaining = iter(records)
-        pairs = list(header_pairs(headers))
+        _, _, pairs, partition = checked_record(topic, None, None, headers, partition)
         self._check_open()
         while chunk := list(islice(remaining, _TURN_RECORDS_MAX)):
             begin = 0
@@ -497,8 +516,7 @@ class Producer:
         position = begin
         try:
             while position < len(chunk):
-                record = chunk[position]
-                key, value = record if isinstance(record, tuple) else (None, record)
+                key, value = key_and_value(chunk[position])
                 future = self._take(topic, value, key, headers, partition, timestamp_ms)
                 position += 1
                 batch, count = future._batch, 1
@@ -525,8 +543,7 @@ class Producer:
         """As `_append_chunk`, of a topic that is not known yet."""
         timestamp_ms = self._now_ms()
         for position in range(begin, len(chunk)):
-            record = chunk[position]
-            key, value = record if isinstance(record, tuple) else (None, record)
+            key, value = key_and_value(chunk[position])
             try:
                 future = self._take(topic, value, key, headers, partition, timestamp_ms)
             except BufferFull:
@@ -553,6 +570,8 @@ class Producer:
             batch.append(timestamp_ms, key, value, headers)
         finally:
             queue.discard_if_empty(batch)
+        if timestamp_ms > PLAUSIBLE_TIMESTAMP_MS_MAX:
+            queue.close_batch()  # see `_unusual_timestamp`
         assert self._sender is not None
         self._sender.wake(queue)
         return batch, 0
@@ -592,10 +611,13 @@ class Producer:
         """Are the topic's partitions known, and does no record wait for them any more?"""
         return topic in self._routes or (topic not in self._unrouted and self._routes.find(topic) is not None)
 
-    def _hold(self, topic: str, record: Fields, size_bytes: int) -> RecordFuture:
+    def _hold(self, topic: str, record: Fields) -> RecordFuture:
         """There is no route yet."""
         self._check_open()
         self._context.origin.check_thread()
+        size_bytes = RECORD_OVERHEAD_BYTES + len(record.value or b"") + len(record.key or b"")
+        if self._accumulator.buffered_size_bytes + size_bytes > self._buffer_size_bytes:
+            self._refuse(size_bytes)  # an array has more bytes than items
         return self._take(topic, *record) if self._is_known(topic) else self._unrouted.add(topic, record, size_bytes)
 
     def _metadata_changed(self) -> None:
@@ -611,7 +633,7 @@ class Producer:
         self._context.origin.check()
         if self._sender is None:
             hint = "use `async with client.producer() as producer`, or `with` for the blocking client"
-            raise misuse(ShuttingDown("the producer has not been opened", hint=hint))
+            raise misuse(ProducerNotOpen("the producer has not been opened", hint=hint))
         if not self._is_open:
             raise misuse(ShuttingDown("the producer is closed", hint="send inside `async with client.producer()`"))
 

@@ -151,7 +151,7 @@ def _hint_for(errors: Sequence[LogClusterError]) -> str:
 
 
 class RecordsLost(ExceptionGroup[LogClusterError], LogClusterError):  # type: ignore[override]
-    """Records that a producer accepted were not acknowledged.
+    """Records in the buffer of a producer were not acknowledged.
 
     This is an exception group whose `exceptions` are the causes. The message gives the number of records for each
     partition. `definite` is true only if none of the records can have been written.
@@ -171,6 +171,9 @@ class RecordsLost(ExceptionGroup[LogClusterError], LogClusterError):  # type: ig
         self.facts = {}
         self.definite = all(error.definite for error in errors)  # type: ignore[misc]  # a fact of the instance here
         self.retriable = all(error.retriable for error in errors)  # type: ignore[misc]
+
+    def __str__(self) -> str:
+        return self.message
 
     def derive(self, errors: Sequence[LogClusterError]) -> RecordsLost:  # type: ignore[override]
         """Create a `RecordsLost` for some of the causes. Python calls this for `split` and `except*`.

@@ -15,6 +15,7 @@ from logcluster.client.admin.descriptions import (
 )
 from logcluster.client.admin.rights import AclDecision, CallerFacts, UserFacts
 from logcluster.client.metadata_cache import BrokerFacts, TopicFacts
+from logcluster.client.option_names import explains_options
 from logcluster.client.records import Point
 from logcluster.model.ids import TopicPartition
 from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, QuotaKey, ResourceType
@@ -55,6 +56,7 @@ class BlockingAdmin(Blocking, of=_Admin):
         """The admin calls for queues."""
         return BlockingQueueAdmin(self._usable_target.queues)
 
+    @explains_options("admin.create_topic")
     def create_topic(
         self,
         name: str,
@@ -162,6 +164,7 @@ class BlockingAdmin(Blocking, of=_Admin):
         """
         return self._wait(self._target.describe_config(name))
 
+    @explains_options("admin.create_partitions")
     def create_partitions(
         self,
         name: str,

@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any, Literal, Unpack, cast, overload
 
 from logcluster.client.client import Client as _Client, connect as _connect
-from logcluster.client.connections import Carrier
 from logcluster.client.group.options import ConsumerGroupOptions
 from logcluster.client.offsets import Isolation
 from logcluster.client.option_names import explains_options
@@ -15,7 +14,6 @@ from logcluster.client.producer import Acks
 from logcluster.client.queue.options import Ordered
 from logcluster.client.records import PartitionKey, Point, Points
 from logcluster.client.transactions.check_back import Decide
-from logcluster.model.limits import IN_FLIGHT_BATCHES_PER_PARTITION_MAX
 from logcluster.model.tls import Tls
 from logcluster.sync.admin import BlockingAdmin
 from logcluster.sync.blocking import BlockingContext
@@ -31,7 +29,7 @@ from logcluster.sync.queue import BlockingQueue
 @explains_options("logcluster.connect")
 def connect(
     *bootstrap: str | Iterable[str],
-    transport: Carrier = "lane",
+    transport: Literal["lane", "grpc"] = "lane",
     connect_timeout_ms: int = 2_000,
     request_timeout_ms: int = 30_000,
     topic_wait_ms: int = 3_000,
@@ -71,7 +69,8 @@ def connect(
         A client that is not connected yet.
 
     Raises:
-        InvalidConfig: An address or the transport is invalid, the credential options conflict, or `traces` is set and
+        InvalidConfig: An address, the transport or `tls` is invalid, the credential options conflict, or `traces` is
+        set and
             OpenTelemetry is not installed.
     """
     return BlockingClient(
@@ -143,7 +142,7 @@ class BlockingClient(BlockingContext, of=_Client):
         buffer_size_bytes: int = 64 * 1024 * 1024,
         delivery_timeout_ms: int = 120_000,
         idempotent: bool | None = None,
-        max_in_flight: int = IN_FLIGHT_BATCHES_PER_PARTITION_MAX,
+        max_in_flight: int = 5,
         transactional_id: str | None = None,
         transaction_timeout_ms: int = 60_000,
     ) -> BlockingProducer:
@@ -241,7 +240,8 @@ class BlockingClient(BlockingContext, of=_Client):
         """Create a consumer. Open it with `with`, and read with `for`.
 
         Args:
-            *topics: The topics to read. At least one is required, unless a group consumer has a `pattern`.
+            *topics: The topics to read. At least one is required, unless a group consumer has a `pattern`. A group
+                consumer logs a warning for a topic that does not exist, and waits until it is created.
             start: Where to start: `"earliest"`, `"latest"`, an offset, a `datetime` or a `Timestamp`. Defaults to
                 `"latest"`. A mapping from partition to position also selects the partitions to read. In a group,
                 `start` applies to partitions without a committed offset, defaults to `"earliest"` and cannot be a
@@ -331,13 +331,14 @@ class BlockingClient(BlockingContext, of=_Client):
             topic: The topic to read. Required.
             *topics: Additional topics to read.
             group: The name of the group whose workers share the records. Required.
-            ordered: With `"key"`, a record is delivered only after all earlier records with the same key are settled.
+            ordered: With `"key"`, a record is delivered only after all earlier records with the same key are finished.
+                A record that waits for a retry is not finished.
                 All workers of a group must use the same value. By default, there is no ordering.
             prefetch: The maximum number of records to buffer in this worker, up to 10,000; each broker may send at
                 least one. By default, the number adapts to the processing speed, and prefetched records that wait
                 longer than one second are returned to the queue, which does not count as a failure.
-            processing_timeout_ms: How long the application may hold a record, in milliseconds, before it is released as
-                failed. By default, there is no limit, and locks are renewed as long as the process runs.
+            processing_timeout_ms: How long the application may hold a record, in milliseconds, before its delivery
+                fails. By default, there is no limit, and locks are renewed as long as the process runs.
 
         Raises:
             InvalidRequest: The topic or group is missing, or an argument is out of range.

@@ -33,8 +33,8 @@ class BlockingConsumer(BlockingReader, of=_Consumer):
     def stop(self) -> None:
         """Stop delivering records. Iteration, `read` and `process` then end normally.
 
-        A group consumer waits for running handlers and commits the processed records. It also handles any record that
-        precedes one whose handler has started, so that no record is handled twice.
+        A group consumer waits for running handlers and commits the processed records. It first finishes the earlier
+        records of each partition, so that the commit has no gaps and no record is handled twice.
 
         This method can be called at any time, including from a signal handler. Calling it again has no effect.
         """

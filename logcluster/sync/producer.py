@@ -25,7 +25,8 @@ class BlockingProducer(BlockingContext, of=_Producer):
     Leaving the block flushes the producer. It raises `RecordsLost` if a record failed and the application never checked
     its result. If the block is interrupted, the flush is limited to 5 seconds.
 
-    A broker rejects a batch as a whole, so one invalid record also fails the valid records of its batch.
+    An invalid argument fails only its own call. However, a broker rejects a batch as a whole, so a record that violates
+    a setting of its topic, such as a record without a key for a compacted topic, fails the other records of its batch.
     """
 
     _target: _Producer
@@ -91,13 +92,14 @@ class BlockingProducer(BlockingContext, of=_Producer):
                 cluster stores the record durably and appends it to the topic when it is due.
             delay_ms: Delay the record by this many milliseconds. Cannot be combined with `deliver_at_ms`.
             ttl_ms: The time to live in milliseconds, counted from now or, for a delayed record, from its delivery time.
-                Consumers and queues skip expired records. By default, records do not expire.
+                Consumers skip expired records, and queues dead-letter them. By default, records do not expire.
 
         Returns:
             The partition and offset of the record. For a delayed record, a `ScheduleAck` with the id for `cancel`.
 
         Raises:
             BufferFull: No buffer space became available within `delivery_timeout_ms`.
+            RequestError: An argument is invalid, or the topic or partition does not exist.
             LogClusterError: The record was not acknowledged. If `definite` is false, it may have been written.
 
         Ctrl-C:
@@ -148,7 +150,7 @@ class BlockingProducer(BlockingContext, of=_Producer):
                 cluster stores the record durably and appends it to the topic when it is due.
             delay_ms: Delay the record by this many milliseconds. Cannot be combined with `deliver_at_ms`.
             ttl_ms: The time to live in milliseconds, counted from now or, for a delayed record, from its delivery time.
-                Consumers and queues skip expired records. By default, records do not expire.
+                Consumers skip expired records, and queues dead-letter them. By default, records do not expire.
 
         Returns:
             A future for the acknowledgement.
@@ -300,7 +302,7 @@ class BlockingTransaction(BlockingProducer, of=_Transaction):
         self._wait(self._target.commit_offsets(behind(consumer), offsets, metadata=metadata))
 
     def ack(self, deliveries: BlockingDelivery | Sequence[BlockingDelivery]) -> None:
-        """Accept queue records as part of the transaction.
+        """Acknowledge queue records as part of the transaction.
 
         The records stay locked until the transaction ends, and a concurrent commit waits for this call. After an abort,
         they are delivered again. That counts as a failure only if an exception aborted the transaction inside the block

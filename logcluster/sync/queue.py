@@ -112,10 +112,10 @@ class BlockingQueue(BlockingDeliveries, of=_Queue):
         return list(map(in_front, self._wait(self._target.read(max_records, timeout_ms=timeout_ms))))
 
     def ack(self, deliveries: Sequence[BlockingDelivery]) -> None:
-        """Accept several deliveries in one call; see `Delivery.ack`.
+        """Acknowledge several deliveries in one call; see `Delivery.ack`.
 
         Args:
-            deliveries: Deliveries from this queue. Omit those that were already released or rejected.
+            deliveries: Deliveries from this queue. Omit those that were already failed or rejected.
 
         Raises:
             InvalidRecordState: Some deliveries were already settled with another outcome, or are no longer held by this
@@ -123,14 +123,14 @@ class BlockingQueue(BlockingDeliveries, of=_Queue):
             LogClusterError: The broker did not confirm the outcome of some deliveries.
 
         Ctrl-C:
-            The deliveries are still accepted.
+            The deliveries are still acknowledged.
         """
         self._wait(self._target.ack(behind(deliveries)))
 
     def nack(
         self, deliveries: Sequence[BlockingDelivery], *, delay_ms: int | None = None, error: str = "", reason: str = ""
     ) -> None:
-        """Release several deliveries for a retry in one call; see `Delivery.nack`.
+        """Fail several deliveries in one call; see `Delivery.nack`.
 
         Args:
             deliveries: Deliveries from this queue.
@@ -166,7 +166,7 @@ class BlockingQueue(BlockingDeliveries, of=_Queue):
     def process(self, handler: DeliveryHandler, *, concurrency: int = 1) -> None:
         """Call a handler for each delivery, concurrently, until `stop` or `close` is called.
 
-        A record is accepted when its handler returns. If the handler raises, the record is released according to the
+        A record is acknowledged when its handler returns. If the handler raises, the delivery fails according to the
         group's policy, `failed_count` is incremented, and processing continues. An outcome that the handler sets
         itself, such as `nack`, takes precedence.
 
@@ -199,7 +199,7 @@ class BlockingDelivery(BlockingRecord, of=_Delivery):
         work(delivery.value)
     ```
 
-    Leaving the block accepts the record. An exception releases the record for a retry, and propagates.
+    Leaving the block acknowledges the record. An exception fails the delivery, as `nack` does, and propagates.
 
     You can also call `ack`, `nack` or `reject`, inside or outside the block. Each returns when the outcome is durable.
     The first outcome is final: repeating it has no effect, and a different one raises `InvalidRecordState`.
@@ -223,7 +223,7 @@ class BlockingDelivery(BlockingRecord, of=_Delivery):
         return self._target.last_reason
 
     def ack(self) -> None:
-        """Accept the record. It is not delivered again.
+        """Acknowledge the record. It is not delivered again.
 
         Raises:
             InvalidRecordState: The delivery was already settled with another outcome, or this worker no longer holds
@@ -231,12 +231,12 @@ class BlockingDelivery(BlockingRecord, of=_Delivery):
             LogClusterError: The broker did not confirm the outcome.
 
         Ctrl-C:
-            The record is still accepted.
+            The record is still acknowledged.
         """
         self._wait(self._target.ack())
 
     def nack(self, *, delay_ms: int | None = None, error: str = "", reason: str = "") -> None:
-        """Release the record as failed, so that this or another worker can retry it.
+        """Fail the delivery, so that this or another worker can retry the record.
 
         Args:
             delay_ms: The delay before redelivery in milliseconds, up to 366 days. Defaults to the backoff of the
@@ -251,7 +251,7 @@ class BlockingDelivery(BlockingRecord, of=_Delivery):
             LogClusterError: The broker did not confirm the outcome.
 
         Ctrl-C:
-            The record is still released.
+            The delivery still fails.
         """
         self._wait(self._target.nack(delay_ms=delay_ms, error=error, reason=reason))
 

@@ -41,7 +41,7 @@ def in_child(*arguments):
     ("program", "written_count", "complaint"),
     [
         ("send_blocking(); in_child()", 6, ""),
-        ("send_blocking('missing'); in_child('missing-too')", 0, "3 records not written"),
+        ("send_blocking('missing'); in_child('missing-too')", 0, "3 records were not written"),
         ("asyncio.new_event_loop().run_until_complete(send())", 3, ""),
         ("asyncio.run(send())", 0, "3 records not acknowledged"),
     ],

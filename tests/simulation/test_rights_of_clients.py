@@ -134,7 +134,7 @@ def test_a_consumer_reports_a_withdrawn_right_and_resumes_when_it_is_given_back(
                     await consumer.read(1, timeout_ms=5_000)
                 await producer.send("orders-eu", b"other")
                 assert [record.value for record in await consumer.read(2, timeout_ms=5_000)] == [b"other"]
-                assert 1 <= caplog.text.count("retrying: TopicAuthorizationFailed") <= 2
+                assert 1 <= caplog.text.count(": TopicAuthorizationFailed") <= 2
                 broker.publish([allow(AclOperation.READ, "payments")])
                 assert [record.value for record in await consumer.read(2, timeout_ms=5_000)] == [b"late"]
                 assert options or "can read payments-0 again" in caplog.text

@@ -34,6 +34,7 @@ from logcluster.client.connections import call
 from logcluster.client.context import Context
 from logcluster.client.metadata import answer_from_wire
 from logcluster.client.metadata_cache import BrokerFacts, TopicFacts
+from logcluster.client.option_names import explains_options
 from logcluster.client.records import Point
 from logcluster.model.acl_filters import AclFilter
 from logcluster.model.errors import (
@@ -81,6 +82,7 @@ class Admin:
 
     # Topics.
 
+    @explains_options("admin.create_topic")
     async def create_topic(
         self,
         name: str,
@@ -196,6 +198,7 @@ class Admin:
         response = await self._calls.ask(lambda stubs: stubs.admin.DescribeTopicConfig, request)
         return config_values(response.entries)
 
+    @explains_options("admin.create_partitions")
     async def create_partitions(
         self,
         name: str,

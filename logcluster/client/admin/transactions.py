@@ -78,7 +78,7 @@ class TransactionFacts:
     groups: tuple[str, ...]
     """The groups whose offsets the transaction commits."""
     queues: tuple[TransactionQueue, ...] = ()
-    """The queue partitions whose records the transaction accepts."""
+    """The queue partitions whose records the transaction acknowledges."""
     last_outcome: str | None
     """The outcome of the previous transaction, `"commit"` or `"abort"`, or `None` if there was none."""
     last_reason: str

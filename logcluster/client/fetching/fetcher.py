@@ -450,10 +450,10 @@ class Fetcher:
                 probe("client.fetch.metadata_refreshed")
             self._metadata.request_refresh()
             refusal = self._metadata.cache.refusal(state.topic) if error.refresh_metadata else None
-            if refusal is None:
-                self._stalls.failed(state.name, error)
-            else:  # the new leader cannot be looked up
+            if refusal is not None:  # the new leader cannot be looked up
                 self._stall(state, refusal)
+            elif error.retriable:  # any other error is raised soon if it persists
+                self._stalls.failed(state.name, error)
         elif _may_recover(error):
             self._stall(state, error)
         else:

@@ -25,7 +25,10 @@ ACCESS_ERRORS: Final = (
 )
 """Not retriable, but an operator can remove their cause while the consumer runs."""
 RETRY_MS: Final = 1_000
-"""Between attempts after an error that is not retriable."""
+"""The time between attempts after an error that is not retriable.
+
+Such an error is logged from the second attempt on, because the first one raises it and the application may exit.
+"""
 QUIET_MS: Final = 10_000
 """Retriable errors are logged only after this long, because a failover causes them, too."""
 LOG_INTERVAL_MS: Final = 60_000
@@ -58,7 +61,7 @@ class Stalls(Generic[Key]):
         now_ms = self._clock.monotonic_ms()
         stalled_ms = now_ms - self._since_ms.setdefault(key, now_ms)
         logged_ms = self._logged_ms.get(type(error))
-        if error.retriable and stalled_ms < QUIET_MS:
+        if stalled_ms < (QUIET_MS if error.retriable else RETRY_MS):
             return
         if logged_ms is not None and now_ms - logged_ms < LOG_INTERVAL_MS:
             return

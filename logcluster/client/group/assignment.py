@@ -33,6 +33,7 @@ from logcluster.model.errors import (
     LogClusterError,
     RequestTimedOut,
     StaleMemberEpoch,
+    TopicAuthorizationFailed,
     UnknownMemberId,
     UnknownTopicOrPartition,
 )
@@ -122,6 +123,21 @@ class Assignment(PartitionSource):
         if self._options.auto_commit_interval_ms is not None:
             fetcher.spawn(self._commit_now_and_then(self._options.auto_commit_interval_ms), name="commits")
         fetcher.spawn(self.application.watch(self.leave_overdue), name="application")
+        if self._context.options.checks_group_topics:
+            for topic in self._options.member.topics:
+                fetcher.spawn(self._warn_if_missing(topic), name="topic-check")
+
+    async def _warn_if_missing(self, topic: str) -> None:
+        """Log a topic that does not exist or is hidden. The coordinator accepts any name and assigns nothing for it."""
+        try:
+            await self._metadata.topic(topic)
+        except (UnknownTopicOrPartition, TopicAuthorizationFailed) as error:
+            self._metadata.add_topics(topic)  # the failed lookup has removed it, but it may be assigned at any time
+            is_missing = isinstance(error, UnknownTopicOrPartition)
+            awaited = "it to be created" if is_missing else "the permission"
+            logger.warning("group %s: %s; waiting for %s", self._options.member.group, error.message, awaited)
+        except LogClusterError as error:  # the heartbeats report an unavailable cluster
+            logger.debug("cannot look up topic %r: %s", topic, error.message)
 
     @property
     def is_finished(self) -> bool:
@@ -266,17 +282,28 @@ class Assignment(PartitionSource):
         await self._commit_processed(partitions)
         await _call(self._options.on_revoked, self._names(partitions))
         self._drop(partitions)
-        reported = {state.topic for state in states if state.raised_error is not None}
+        reported = {state.topic: state.raised_error for state in states if state.raised_error is not None}
         kept = {item.topic for item in self.partitions}
         for topic, item in {item.topic: item for item in partitions}.items():
             is_withdrawn = topic in self._options.member.topics and topic not in kept
             if is_withdrawn and topic not in reported and self._fetcher is not None:
                 self._fetcher.spawn(self._check_right(item), name="right")
+            elif is_withdrawn and reported.get(topic) is TopicAuthorizationFailed:
+                self._log_withdrawal(topic, TopicAuthorizationFailed)
 
     async def _check_right(self, item: AssignedPartition) -> None:
         refusal = await read_refusal(item, context=self._context)
         if refusal is not None:
             self._topic_refused(item.topic, refusal)
+            self._log_withdrawal(item.topic, type(refusal))
+
+    def _log_withdrawal(self, topic: str, cause: type[LogClusterError]) -> None:
+        logger.warning(
+            "group %s: the partitions of topic %r were revoked, waiting for the permission: %s",
+            self._options.member.group,
+            topic,
+            cause.__name__,
+        )
 
     async def lost(self, partitions: Collection[AssignedPartition]) -> None:
         """Read these no more; nothing of them can be committed.

@@ -85,7 +85,7 @@ class Delivery(ConsumerRecord):
         await work(delivery.value)
     ```
 
-    Leaving the block accepts the record. An exception releases the record for a retry, and propagates.
+    Leaving the block acknowledges the record. An exception fails the delivery, as `nack` does, and propagates.
 
     You can also call `ack`, `nack` or `reject`, inside or outside the block. Each returns when the outcome is durable.
     The first outcome is final: repeating it has no effect, and a different one raises `InvalidRecordState`.
@@ -110,7 +110,7 @@ class Delivery(ConsumerRecord):
         return self._lease.last_reason
 
     async def ack(self) -> None:
-        """Accept the record. It is not delivered again.
+        """Acknowledge the record. It is not delivered again.
 
         Raises:
             InvalidRecordState: The delivery was already settled with another outcome, or this worker no longer holds
@@ -118,13 +118,13 @@ class Delivery(ConsumerRecord):
             LogClusterError: The broker did not confirm the outcome.
 
         Cancellation:
-            The record is still accepted.
+            The record is still acknowledged.
         """
         await self._lease.owner.settle((self,), ACCEPT)
 
     @coroutine_function
     def nack(self, *, delay_ms: int | None = None, error: str = "", reason: str = "") -> Coroutine[Any, Any, None]:
-        """Release the record as failed, so that this or another worker can retry it.
+        """Fail the delivery, so that this or another worker can retry the record.
 
         Args:
             delay_ms: The delay before redelivery in milliseconds, up to 366 days. Defaults to the backoff of the
@@ -139,7 +139,7 @@ class Delivery(ConsumerRecord):
             LogClusterError: The broker did not confirm the outcome.
 
         Cancellation:
-            The record is still released.
+            The delivery still fails.
         """
         return self._lease.owner.intend((self,), released(delay_ms, error, reason))
 

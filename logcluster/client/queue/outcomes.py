@@ -21,7 +21,7 @@ from logcluster.model.transactions import TransactionIdentity
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
 
 _WORDS: Final = {
-    pb.SETTLEMENT_KIND_ACCEPT: "accepted",
+    pb.SETTLEMENT_KIND_ACCEPT: "acknowledged",
     pb.SETTLEMENT_KIND_RELEASE: "released",
     pb.SETTLEMENT_KIND_REJECT: "rejected",
 }

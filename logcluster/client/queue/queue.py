@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from types import TracebackType
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from logcluster.client.context import Context
 from logcluster.client.handlers import HandlerRunner, call_on_loop
 from logcluster.client.loop_yield import LOOP_HELD_MS_MAX, LoopYield
-from logcluster.client.misuse import misuse
+from logcluster.client.misuse import RequiresAsyncWith, misuse
 from logcluster.client.queue.delivery import (
     ACCEPT,
     RENEW,
@@ -68,6 +68,9 @@ class Queue:
         """Deliveries whose block was cancelled, with the timers that release them."""
         self.failed_count = 0
         """The number of records whose handler failed in `process`."""
+
+    if not TYPE_CHECKING:
+        __enter__ = RequiresAsyncWith()
 
     async def __aenter__(self) -> Self:
         """Open the queue and join the group.
@@ -387,10 +390,10 @@ class Queue:
         return by_lease
 
     async def ack(self, deliveries: Sequence[Delivery]) -> None:
-        """Accept several deliveries in one call; see `Delivery.ack`.
+        """Acknowledge several deliveries in one call; see `Delivery.ack`.
 
         Args:
-            deliveries: Deliveries from this queue. Omit those that were already released or rejected.
+            deliveries: Deliveries from this queue. Omit those that were already failed or rejected.
 
         Raises:
             InvalidRecordState: Some deliveries were already settled with another outcome, or are no longer held by this
@@ -398,7 +401,7 @@ class Queue:
             LogClusterError: The broker did not confirm the outcome of some deliveries.
 
         Cancellation:
-            The deliveries are still accepted.
+            The deliveries are still acknowledged.
         """
         await self.settle(deliveries, ACCEPT)
 
@@ -406,7 +409,7 @@ class Queue:
     def nack(
         self, deliveries: Sequence[Delivery], *, delay_ms: int | None = None, error: str = "", reason: str = ""
     ) -> Coroutine[Any, Any, None]:
-        """Release several deliveries for a retry in one call; see `Delivery.nack`.
+        """Fail several deliveries in one call; see `Delivery.nack`.
 
         Args:
             deliveries: Deliveries from this queue.
@@ -513,7 +516,7 @@ class Queue:
     async def process(self, handler: DeliveryHandler, *, concurrency: int = 1) -> None:
         """Call a handler for each delivery, concurrently, until `stop` or `close` is called.
 
-        A record is accepted when its handler returns. If the handler raises, the record is released according to the
+        A record is acknowledged when its handler returns. If the handler raises, the delivery fails according to the
         group's policy, `failed_count` is incremented, and processing continues. An outcome that the handler sets
         itself, such as `nack`, takes precedence.
 

@@ -13,6 +13,7 @@ from typing import Final
 from logcluster.client.futures import SentRecords
 from logcluster.client.records import Headers
 from logcluster.client.sending.accumulator import Accumulator
+from logcluster.client.sending.arguments import ARGUMENT_ERRORS
 from logcluster.client.sending.batch import Batch
 from logcluster.client.sending.partitioner import key_hash
 from logcluster.client.sending.routes import Route
@@ -49,11 +50,7 @@ def append_each(
     timestamp_ms: int,
     sent: SentRecords,
 ) -> int:
-    """Append records of the chunk from `begin` on, each to the open batch of its partition; returns where to go on.
-
-    Raises:
-        InvalidRecord: one is no record.
-    """
+    """Append records of the chunk from `begin` on, each to the open batch of its partition; returns where to go on."""
     queues, partition_count = route.queues, route.partition_count
     named_queue = route.sticky_queue if partition is None else queues[partition]
     room_bytes = accumulator.options.buffer_size_bytes - accumulator.buffered_size_bytes
@@ -74,8 +71,8 @@ def append_each(
             used_bytes += size_bytes
             sent.add(batch, index, 1, timestamp_ms)
             position += 1
-    except TypeError:
-        pass
+    except ARGUMENT_ERRORS:
+        pass  # `send_nowait` reports the invalid record
     finally:
         accumulator.buffered_size_bytes += used_bytes
     return position

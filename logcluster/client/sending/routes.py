@@ -5,6 +5,7 @@ from __future__ import annotations
 from logcluster.client.context import Context
 from logcluster.client.metadata import Metadata
 from logcluster.client.sending.accumulator import Accumulator, PartitionQueue
+from logcluster.client.sending.arguments import checked_partition
 from logcluster.client.sending.partitioner import StickyPartition, key_hash
 from logcluster.model.errors import LogClusterError, UnknownTopicId, UnknownTopicOrPartition
 from logcluster.model.probes import probe
@@ -70,6 +71,8 @@ class Route:
         """
         if partition is None:
             return self.queues[key_hash(key or b"") % self.partition_count]
+        if type(partition) is not int:
+            partition = checked_partition(partition)
         if not 0 <= partition < self.partition_count:
             self._metadata.request_refresh()
             raise UnknownTopicOrPartition(

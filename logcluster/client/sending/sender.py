@@ -473,7 +473,8 @@ class Sender:
             )
             self._accumulator.set_identity(response.producer_id, response.producer_epoch)
         except LogClusterError as error:
-            logger.warning("cannot obtain a producer id: %s", error)
+            if error.retriable:  # any other error fails the records, which report it
+                logger.warning("cannot obtain a producer id, retrying: %s", error)
             self._fail_without_identity(error)
         finally:
             self._is_asking_identity = False

@@ -15,7 +15,7 @@ from logcluster.client.records import Headers
 from logcluster.client.sending.accumulator import Accumulator
 from logcluster.client.sending.batch import Batch, Part
 from logcluster.client.sending.routes import Routes
-from logcluster.model.errors import InvalidRecord, LogClusterError, UnknownTopicOrPartition
+from logcluster.model.errors import LogClusterError, UnknownTopicOrPartition
 from logcluster.model.rights import AclOperation
 from logcluster.runtime.scope import TaskScope
 
@@ -90,18 +90,7 @@ class UnroutedRecords:
         return sum(len(waiting.records) for waiting in self._topics.values())
 
     def add(self, topic: str, record: Fields, size_bytes: int) -> RecordFuture:
-        """Keep a record until its topic's partitions are known, behind those that came before it.
-
-        Raises:
-            InvalidRecord: it is none.
-        """
-        try:
-            for field in (record.key, record.value):
-                memoryview(field or b"")
-        except TypeError:
-            raise InvalidRecord(
-                "the key and value of a record must be bytes or None", hint="encode them first"
-            ) from None
+        """Keep a record from `checked_record` until its topic's partitions are known, behind earlier records."""
         waiting = self._topics.get(topic)
         if waiting is None:
             waiting = self._topics[topic] = _Waiting(self._new_batch(topic))

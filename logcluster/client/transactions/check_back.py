@@ -12,12 +12,13 @@ import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
 from types import TracebackType
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from grpc.aio import AioRpcError
 
 from logcluster.client.context import Context
 from logcluster.client.coordinators import ATTEMPT_MS
+from logcluster.client.misuse import RequiresAsyncWith
 from logcluster.client.transactions.coordinator import TransactionCoordinators
 from logcluster.client.transactions.prepared import PreparedTransaction
 from logcluster.model.errors import InvalidRequest, InvalidTransactionState, LogClusterError, ProducerFenced
@@ -66,6 +67,9 @@ class CheckBack:
         self._threads: ThreadedDisk | None = None
         """For functions that block."""
         self._free = asyncio.Semaphore(QUESTIONS_AT_ONCE_MAX)
+
+    if not TYPE_CHECKING:
+        __enter__ = RequiresAsyncWith()
 
     async def __aenter__(self) -> Self:
         """Begin to answer.

@@ -261,7 +261,7 @@ class Transaction(Producer):
         self._has_offsets = had_offsets or has_offsets
 
     async def ack(self, deliveries: Delivery | Sequence[Delivery]) -> None:
-        """Accept queue records as part of the transaction.
+        """Acknowledge queue records as part of the transaction.
 
         The records stay locked until the transaction ends, and a concurrent commit waits for this call. After an abort,
         they are delivered again. That counts as a failure only if an exception aborted the transaction inside the block

@@ -96,7 +96,7 @@ def test_lost_records_are_reported_when_the_block_is_left() -> None:
 
     with client:
         client.admin.create_topic("t")
-        with pytest.raises(errors.LogClusterError, match="1 record not acknowledged"), client.producer() as producer:
+        with pytest.raises(errors.LogClusterError, match="1 record was not written"), client.producer() as producer:
             cluster.before = refuse
             producer.send_nowait("t", b"v")
 

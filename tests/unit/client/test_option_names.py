@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable
 from typing import Any
 
@@ -60,6 +61,22 @@ async def test_producers_and_consumers_with_kafkas_options() -> None:
         assert make("t", group="g", rack_id="r") is not None
 
 
+async def test_admin_calls_with_kafkas_options() -> None:
+    async with FakeCluster().client() as client:
+        admin: Any = client.admin
+        with pytest.raises(TypeError, match="`num_partitions` is called `partitions` here"):
+            await admin.create_topic("t", num_partitions=3)
+        assert len((await admin.create_topic(name="t", partitions=3)).partitions) == 3
+        with pytest.raises(TypeError, match="`total_count` is called `partitions` here"):
+            await admin.create_partitions("t", total_count=4)
+        assert inspect.iscoroutinefunction(admin.create_topic)
+
+
+async def test_a_positional_parameter_can_be_passed_by_name() -> None:
+    async with FakeCluster().client() as client:
+        assert isinstance(client.queue(topic="jobs", group="g"), logcluster.Queue)
+
+
 def test_the_table_names_options_that_exist() -> None:
     client: Any = logcluster.Client
     functions = {
@@ -67,8 +84,10 @@ def test_the_table_names_options_that_exist() -> None:
         "client.producer": client.producer,
         "client.consumer": client.consumer,
         "client.queue": client.queue,
+        "admin.create_topic": logcluster.Admin.create_topic,
+        "admin.create_partitions": logcluster.Admin.create_partitions,
     }
     for call, renamed in option_names._RENAMED.items():
-        known = {*functions[call].__wrapped__.__kwdefaults__, *ConsumerGroupOptions.__annotations__}
+        known = {*inspect.signature(functions[call]).parameters, *ConsumerGroupOptions.__annotations__}
         assert set(renamed.values()) <= known
         assert not renamed.keys() & known

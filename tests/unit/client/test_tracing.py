@@ -178,7 +178,7 @@ async def test_records_that_nobody_awaits_are_still_reported_as_lost(spans: Span
 
     cluster.before = refuse
     async with cluster.client(traces=True) as client:
-        with pytest.raises(logcluster.RecordsLost, match="2 records not acknowledged"):
+        with pytest.raises(logcluster.RecordsLost, match="2 records were not written"):
             async with client.producer() as producer:
                 producer.send_nowait("t", b"v")
                 producer.send_nowait("t", b"v")

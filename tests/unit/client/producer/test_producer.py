@@ -228,7 +228,7 @@ async def test_losses_are_noted_on_the_error_that_leaves_the_block() -> None:
                 cluster.before = refuse
                 producer.send_nowait("t", b"v")
                 raise ZeroDivisionError
-    assert "t-0: 1 record not written" in caught.value.__notes__[0]
+    assert "1 record was not written to t-0" in caught.value.__notes__[0]
 
 
 async def test_unknown_outcome_is_reported_as_such() -> None:
@@ -686,7 +686,7 @@ async def test_a_record_that_somebody_waited_for_before_it_had_a_partition_is_no
 
     cluster.before = refuse
     async with cluster.client() as client:
-        with pytest.raises(RecordsLost, match="1 record not acknowledged"):
+        with pytest.raises(RecordsLost, match="1 record was not written"):
             async with client.producer() as producer:
                 waiting = asyncio.ensure_future(producer.send("t", b"v"))
                 await asyncio.sleep(0)

@@ -37,8 +37,9 @@ async def test_the_error_of_a_refused_batch_names_the_invalid_record(refusal):
 
 async def test_a_producer_that_was_never_opened_says_so():
     async with FakeCluster().client() as client:
-        with pytest.raises(errors.ShuttingDown, match="has not been opened"):
+        with pytest.raises(errors.ShuttingDown, match="has not been opened") as caught:
             client.producer().send_nowait("t", b"1")
+        assert caught.typename == "ProducerNotOpen"
 
 
 async def test_added_partitions_can_be_used_at_once_by_the_client_that_added_them():

@@ -264,7 +264,7 @@ async def test_a_lost_record_aborts_and_is_named() -> None:
 
     cluster.before = refuse
     async with cluster.client() as client, transactional(client) as producer:
-        with pytest.raises(RecordsLost, match=r"t-1: 1 record not written: a record of 9 bytes"):
+        with pytest.raises(RecordsLost, match=r"1 record was not written to t-1: a record of 9 bytes"):
             async with producer.transaction() as txn:
                 await txn.send("t", b"no", partition=0)
                 txn.send_nowait("t", b"no", partition=1)
