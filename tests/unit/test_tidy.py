@@ -196,6 +196,49 @@ def test_no_folder_is_crowded() -> None:
     assert {folder: count for folder, count in folders.items() if count > FOLDER_MODULES_MAX} == {}
 
 
+RETIRED_MODULES = {
+    *("acquaintances", "begun", "census", "endings", "founding", "gathering", "hands", "histories", "keeper"),
+    *("letters", "long_work", "pace", "places", "precedents", "questions", "reign", "second_look", "second_loop"),
+    *("seldom", "sweeps", "teller", "together", "turn", "turn_appends", "unasked_transactions", "wall", "worked"),
+}
+RETIRED_CLASSES = {
+    *("Acquaintances", "Begun", "Census", "CoordinatorPlace", "Endings", "Hands", "Histories", "Keeper"),
+    *("LetterSender", "LongWork", "LoopTurns", "Pace", "Places", "Precedents", "Questions", "QueuePartition", "Reign"),
+    *("Room", "SecondLook", "SecondLoop", "Seldom", "Sweeps", "Teller", "TurnAppends", "Worked"),
+}
+DOCSTRING_POINTER = re.compile(r"\bsee (above|below|the top)\b", re.IGNORECASE)
+
+
+def dialect(name: str, tree: ast.Module) -> list[str]:
+    """Retired names, and docstrings that point elsewhere instead of saying what a class is."""
+    found = [name] if Path(name).stem in RETIRED_MODULES or name.startswith(("node_", "config_")) else []
+    for node in tree.body:
+        if isinstance(node, ast.ClassDef):
+            if node.name in RETIRED_CLASSES:
+                found.append(node.name)
+            if DOCSTRING_POINTER.search((ast.get_docstring(node) or "").partition("\n")[0]):
+                found.append(f"the docstring of {node.name}")
+    return found
+
+
+@pytest.mark.parametrize("path", FILES, ids=relative)
+def test_names_and_docstrings_use_standard_terms(path: Path) -> None:
+    assert dialect(relative(path), ast.parse(path.read_text(encoding="utf-8"))) == []
+
+
+@pytest.mark.parametrize(
+    ("name", "source"),
+    [
+        ("core/queues/hands.py", ""),
+        ("node_tiering.py", ""),
+        ("core/planted.py", "class Reign: ..."),
+        ("core/planted.py", "class Locks:\n    'See the top of the file.'"),
+    ],
+)
+def test_planted_dialect_is_seen(name: str, source: str) -> None:
+    assert dialect(name, ast.parse(source))
+
+
 def markdown_files() -> list[Path]:
     return sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 
