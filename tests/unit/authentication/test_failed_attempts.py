@@ -76,7 +76,7 @@ async def test_failures_are_told_once_for_each_address(told):
     world = World(user("alice", "secret"))
     await fail(world, times=3)
     await fail(world, "not a user", peer=AWAY._replace(address="10.0.0.8"), times=1)
-    world.clock.ms += failure_log.TOLD_INTERVAL_MS
+    world.clock.ms += failure_log.LOG_INTERVAL_MS
     await fail(world, times=1)
     assert [(fields["user"], fields["address"], fields["untold"]) for fields in told] == [
         ("alice", "10.0.0.7", 0),
@@ -87,6 +87,6 @@ async def test_failures_are_told_once_for_each_address(told):
 
 async def test_many_addresses_do_not_flood_the_log(told):
     world = World(user("alice", "secret"))
-    for number in range(2 * failure_log.TOLD_PER_INTERVAL_MAX):
+    for number in range(2 * failure_log.LOG_PER_INTERVAL_MAX):
         await fail(world, peer=AWAY._replace(address=f"10.0.1.{number}"), times=1)
-    assert len(told) == failure_log.TOLD_PER_INTERVAL_MAX
+    assert len(told) == failure_log.LOG_PER_INTERVAL_MAX

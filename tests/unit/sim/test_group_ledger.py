@@ -35,7 +35,7 @@ def test_a_record_that_comes_again_after_a_peaceful_goodbye_is_found() -> None:
     group.ledger.note_left("a")
     assert group.found == []
     group.ledger.note_left("b")
-    assert group.found == ["handled-again: g: t-0: b was given 2, a had all below 3"]
+    assert group.found == ["handled-again: g: t-0: b received offset 2, but a had received all offsets below 3"]
     group.ledger.note_left("a")
     assert len(group.found) == 1
 

@@ -229,7 +229,7 @@ def test_junk_after_a_clean_shutdown_is_damage(storage: Any) -> None:
     path = f"{storage.directory}/{storage.segments()[-1]}"
     storage.disk.overwrite(path, storage.disk.open(path).size(), b"junk")
     storage.open()
-    assert "clean shutdown" in storage.manager.quarantined[storage.key].message
+    assert "shutdown was clean" in storage.manager.quarantined[storage.key].message
 
 
 def test_recovery_itself_may_crash(storage: Any) -> None:
