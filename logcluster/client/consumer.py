@@ -15,7 +15,7 @@ import asyncio
 import logging
 from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING, Final, NoReturn, Self, TypeVar
+from typing import TYPE_CHECKING, Self, TypeVar
 
 from logcluster.client.context import Context
 from logcluster.client.error_text import add_note
@@ -39,13 +39,6 @@ from logcluster.runtime.scope import TaskScope
 logger = logging.getLogger("logcluster.client")
 
 Taken = TypeVar("Taken", list[ConsumerRecord], RecordColumns)
-_ADVICE: Final = {
-    **dict.fromkeys(
-        ("commit", "committed", "process"), 'it requires a group, as in `client.consumer("orders", group="billing")`'
-    ),
-    **dict.fromkeys(("poll", "getone", "getmany"), "use `read(max_records, timeout_ms=...)`, or iterate over it"),
-}
-"""What to use instead of the methods of a group consumer, and of Kafka's clients."""
 
 
 class Consumer:
@@ -89,10 +82,6 @@ class Consumer:
 
     if not TYPE_CHECKING:
         __enter__ = RequiresAsyncWith()
-
-        def __getattr__(self, name: str) -> NoReturn:
-            advice = f": {_ADVICE[name]}" if name in _ADVICE else ""
-            raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}{advice}")
 
     async def __aenter__(self) -> Self:
         if self._scope.is_closed:

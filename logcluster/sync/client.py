@@ -70,8 +70,7 @@ def connect(
 
     Raises:
         InvalidConfig: An address, the transport or `tls` is invalid, the credential options conflict, or `traces` is
-        set and
-            OpenTelemetry is not installed.
+            set and OpenTelemetry is not installed.
     """
     return BlockingClient(
         _connect(

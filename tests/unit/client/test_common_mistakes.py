@@ -69,15 +69,6 @@ async def test_with_instead_of_async_with():
             assert not isinstance(target, contextlib.AbstractContextManager | Iterable)
 
 
-@pytest.mark.parametrize(("name", "advice"), [("commit", "group="), ("process", "group="), ("poll", "use `read")])
-async def test_a_method_that_a_consumer_does_not_have(name, advice):
-    async with FakeCluster().client() as client:
-        consumer = client.consumer("t")
-        with pytest.raises(AttributeError, match=f"'Consumer' object has no attribute '{name}': .*{advice}"):
-            getattr(consumer, name)
-        assert name not in dir(consumer)
-
-
 async def test_one_lost_record_is_reported_in_one_sentence():
     async with FakeCluster().client(topic_wait_ms=0) as client:
         with pytest.raises(logcluster.RecordsLost) as caught:
