@@ -60,7 +60,7 @@ class LoopBudget:
 
         Args:
             is_brief: the step costs at most a few dozen units, and should not wait seconds behind thousands of long
-            ones.
+                ones.
         """
         future = asyncio.get_running_loop().create_future()
         (self._brief if is_brief else self._waiting).append(future)

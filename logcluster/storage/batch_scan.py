@@ -166,9 +166,11 @@ class BatchScan:
     Args:
         end_position: the scan does not read beyond it.
         expected_offset: the offset of the first batch; only a lower bound if gaps are allowed and it is not from an
-        index. is_indexed: whether `expected_offset` comes from an index. verify: also verify checksums. allow_gaps:
-        whether an offset may be larger than expected. epochs: the history that batches starting below `epochs_below`
-        must agree with; None disables the check.
+            index.
+        is_indexed: whether `expected_offset` comes from an index.
+        verify: also verify checksums.
+        allow_gaps: whether an offset may be larger than expected.
+        epochs: the history that batches starting below `epochs_below` must agree with; None disables the check.
 
     After the iteration, `position` and `expected_offset` show where it stopped, and `problem` is None only if that is
     `end_position`. During the iteration, `chunk` contains the last yielded batch and starts at byte `chunk_position`.

@@ -124,7 +124,7 @@ class QueueInspector:
         Raises:
             QueueNotFound: the group has never worked on the partition.
             LogClusterError: as `LocalQueues.leadership` and `QueuePartitionDriver.require_core`; or the log cannot be
-            read.
+                read.
         Cancellation: atomic.
         """
         queue = await self._find(group, item, timeout_ms=timeout_ms)

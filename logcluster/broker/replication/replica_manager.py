@@ -79,9 +79,10 @@ class ReplicaManager:
 
     Args:
         log_manager: the open log directory. Its callbacks must be `on_directory_failure` and `on_quarantine` of this
-        object. broker_epoch: the epoch of this process's registration; None before it has registered. on_failure:
-        called when the log directory has stopped, so that the broker no longer leads or follows. on_failed_replicas:
-        called when `failed_replicas` or `disk_room` changes, and when `taken_image` changes after a
+            object.
+        broker_epoch: the epoch of this process's registration; None before it has registered.
+        on_failure: called when the log directory has stopped, so that the broker no longer leads or follows.
+        on_failed_replicas: called when `failed_replicas` or `disk_room` changes, and when `taken_image` changes after a
             large metadata change. The controller should be notified soon.
         on_fault: called with a task that failed because of a bug. The node should stop.
     """

@@ -26,7 +26,7 @@ class AbortedTransactions:
 
     Attributes:
         stable_offset: every transaction that started below it has ended in this range or earlier; -1 if none ended
-        here.
+            here.
     """
 
     __slots__ = ("_first_offsets", "_marker_offsets", "_producer_ids", "stable_offset")

@@ -29,8 +29,7 @@ class ConnectionSlots(Generic[Connection]):
     Args:
         clients_max: the limit of client connections. A further one is refused at its first call.
         nodes_max: the number of slots reserved for nodes; further nodes use client slots. Any peer can claim to be a
-        node,
-            so these slots are limited too.
+            node, so these slots are limited too.
     """
 
     def __init__(self, *, clients_max: int, nodes_max: int) -> None:

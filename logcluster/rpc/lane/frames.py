@@ -272,8 +272,7 @@ class FrameDecoder:
 
     Args:
         space: the read buffer; by default the decoder has its own. Several decoders may share one, provided that each
-        is
-            notified of the bytes written to its `buffer()` before the next one is asked for a buffer.
+            is notified of the bytes written to its `buffer()` before the next one is asked for a buffer.
     """
 
     __slots__ = ("_end", "_frame_size_bytes_max", "_head", "_large", "_large_kind", "_rest", "_skip_bytes", "_space",

@@ -57,8 +57,7 @@ class LaneServer:
         boundary: error mapping and limits; by default one with default limits.
         connected: called with the address of each new client; see `admission.Connected`.
         guard: called with the caller and the path before a connection's first call of a method. An error that it raises
-        is
-            the response to all calls of that method.
+            is the response to all calls of that method.
         network: TCP by default; the simulator provides its own.
         certificates: maps certificates to principals.
         budget: memory for requests, shared with the node's other ports.

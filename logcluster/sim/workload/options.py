@@ -162,7 +162,7 @@ class ConsumerOptions:
         polls_max: the number of polls after which the assignment is changed.
         seek_probability: the probability of a seek between two polls.
         idle_ms_max: the pause between two assignments. An open consumer fetches constantly, which dominates a run's
-        cost.
+            cost.
     """
 
     name: str
