@@ -93,6 +93,8 @@ async def test_clients_of_all_kinds_survive_kills_and_tell_one_clean_history(tmp
         for name, workload, options in LOAD:
             await clients.start(name, workload, {"topics": [TOPIC], **options})
         await asyncio.sleep(6)
+        while outcomes(merge(clients.histories()), "send", "append-2")["ok"] <= 20:  # a busy machine starts it late
+            await asyncio.sleep(1)
 
         assert (await clients.end("append-2", signal.SIGKILL))[0] == -signal.SIGKILL
         leader = await cluster.leader_of("orders", 0)
