@@ -138,9 +138,9 @@ def test_events_name_only_topics_that_the_caller_may_describe() -> None:
             await asyncio.sleep(2)
         everything = str((await broker.call(f"{GROUPS}/ListGroupEvents", ROOT, group="g"))[1])
         something = str((await broker.call(f"{GROUPS}/ListGroupEvents", ALICE, group="g"))[1])
-        assert "secret is new" in everything and "secret is gone" in everything
+        assert "secret was added" in everything and "secret was removed" in everything
         assert "secret" not in something
-        assert "orders is new" in something
+        assert "orders was added" in something
 
     play(script, allow(AclOperation.DESCRIBE, GROUP, "g"), allow(AclOperation.DESCRIBE, TOPIC, "orders"))
 
