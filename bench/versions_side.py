@@ -23,10 +23,14 @@ from typing import Any
 from ratios import processor_s
 
 import logcluster
-from logcluster.cli.bench.workloads import leader_calls, sample_values, trimmed
 from logcluster.record.builder import build_batch
 from logcluster.testing import Cluster
 from logcluster.wire.gen.logcluster.v1 import data_pb2
+
+try:
+    from logcluster.cli.bench.workloads import leader_calls, sample_values, trimmed
+except ModuleNotFoundError:  # its location before 0.4.0
+    from logcluster.cli.bench_work import leader_calls, sample_values, trimmed
 
 PARTITIONS = 6
 IN_FLIGHT = 100
