@@ -1,0 +1,1 @@
+"""Applications that run on the public client and import no server code."""
