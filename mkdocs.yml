@@ -77,6 +77,7 @@ nav:
       - certificates.md
       - tokens.md
       - operations.md
+      - recovery.md
       - monitoring.md
   - Reference:
       - reference/commands.md

@@ -32,7 +32,7 @@ _MARK: Final = struct.Struct(">QI")
 _SEQUENCE: Final = struct.Struct(">Q")
 _HINT: Final = (
     "check the kernel log for disk errors; restore only a copy taken after the node last stopped, because an older "
-    "copy lacks acknowledged votes and entries (see docs/operations.md, Disaster recovery)"
+    "copy lacks acknowledged votes and entries (see docs/recovery.md)"
 )
 
 

@@ -24,6 +24,7 @@ PAGES = {
     "docs/kubernetes.md": "own",
     "docs/monitoring.md": "test_deployment_guide.py",
     "docs/operations.md": "fresh",
+    "docs/recovery.md": "fresh",
     "docs/queues.md": "fresh",
     "docs/security.md": "fresh",
     "docs/tokens.md": "test_deployment_guide.py",

@@ -128,7 +128,7 @@ def test_damage_to_synced_data_is_an_error_and_nothing_is_touched(
         with pytest.raises(StorageFailure) as raised:
             RocksKeyValueStore(killed)
         assert str(killed) in raised.value.message
-        assert "docs/operations.md" in raised.value.hint
+        assert "docs/recovery.md" in raised.value.hint
     assert content_of(killed) == before
 
 
