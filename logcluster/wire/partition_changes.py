@@ -23,6 +23,7 @@ def shared_by_changes(record: MetadataRecord) -> tuple[TopicId, str] | None:
         and not record.eligible_leader_replicas
         and not record.last_known_leaders
         and not record.recovering
+        and record.assignment is None
     ):
         return record.topic_id, record.reason
     return None

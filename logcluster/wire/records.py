@@ -44,6 +44,7 @@ from logcluster.model.invariants import InvariantViolation
 from logcluster.model.steps import Steps
 from logcluster.wire.gen.logcluster.internal.v1 import records_pb2 as pb
 from logcluster.wire.message_steps import cut
+from logcluster.wire.move_records import assignment_from_pb, assignment_to_pb, move_from_pb, move_to_pb
 from logcluster.wire.partition_changes import changes_from_pb, changes_to_pb, shared_by_changes
 from logcluster.wire.rights_records import RIGHTS_FROM_PB, rights_record_to_pb
 
@@ -273,6 +274,7 @@ def record_to_pb(record: MetadataRecord) -> pb.MetadataRecord:
                     recovering=record.recovering,
                     last_known_leaders=record.last_known_leaders,
                     reason=record.reason,
+                    assignment=assignment_to_pb(record.assignment),
                 )
             )
         case PartitionRecord():
@@ -288,6 +290,7 @@ def record_to_pb(record: MetadataRecord) -> pb.MetadataRecord:
                     partition_epoch=record.partition_epoch,
                     recovering=record.recovering,
                     last_known_leaders=record.last_known_leaders,
+                    move=move_to_pb(record.move),
                 )
             )
         case RightsRecord():
@@ -368,6 +371,7 @@ def _partition_from_pb(message: pb.PartitionRecord) -> PartitionRecord:
         leader_epoch=message.leader_epoch,
         partition_epoch=message.partition_epoch,
         recovering=message.recovering,
+        move=move_from_pb(message),
     )
 
 
@@ -383,6 +387,7 @@ def _partition_change_from_pb(message: pb.PartitionChangeRecord) -> PartitionCha
         partition_epoch=message.partition_epoch,
         recovering=message.recovering,
         reason=message.reason,
+        assignment=assignment_from_pb(message),
     )
 
 

@@ -31,6 +31,7 @@ class DecisionCache:
             partition.eligible_leader_replicas,
             partition.last_known_leaders,
             partition.is_recovering,
+            partition.move,
         )
         known = self._known.get(situation)
         if known is None:
@@ -56,4 +57,5 @@ def follow(
         partition.partition_epoch + decided.partition_epoch - first.partition_epoch,
         decided.recovering,
         decided.reason,
+        decided.assignment,
     )

@@ -115,7 +115,7 @@ class PartitionRules:
 
     def effective_min_in_sync(self, partition: PartitionRegistration) -> int:
         """How many in-sync replicas make writes commit."""
-        return min(self.min_in_sync, len(partition.replicas))
+        return min(self.min_in_sync, partition.replication_factor)
 
 
 class Election(NamedTuple):

@@ -39,13 +39,14 @@ class ControllerState:
 
     def __init__(self, image: MetadataImage = EMPTY) -> None:
         self.image = image
-        self._hosted: dict[int, dict[TopicId, list[int]]] = {}
+        self._hosted: dict[int, dict[TopicId, dict[int, None]]] = {}
         self._hosted_counts: dict[int, int] = {}
         self._preferred_counts: dict[int, int] = {}
         self._in_sync_counts: dict[int, int] = {}
         self._led_counts: dict[int | None, int] = {}
         self._leaderless: dict[PartitionKey, None] = {}
         self._misplaced: dict[PartitionKey, None] = {}
+        self._moving: dict[PartitionKey, None] = {}
         self._partition_count = 0
         for topic in image.topics.values():
             for partition in topic.partitions.values():
@@ -62,7 +63,7 @@ class ControllerState:
         May be read while the state changes: what is gone by then may be named, what is new may not.
         """
         topics = self._hosted.get(broker_id, {})
-        return ((topic_id, index) for topic_id in list(topics) for index in topics.get(topic_id, ()))
+        return ((topic_id, index) for topic_id in list(topics) for index in list(topics.get(topic_id, ())))
 
     def hosted_count(self, broker_id: int) -> int:
         """How many partitions have a replica on the broker."""
@@ -89,6 +90,15 @@ class ControllerState:
     def misplaced_count(self) -> int:
         """Partitions that are not led by the first replica of their assignment."""
         return len(self._misplaced)
+
+    @property
+    def moving_count(self) -> int:
+        """Partitions with a move in progress."""
+        return len(self._moving)
+
+    def moving_keys(self) -> list[PartitionKey]:
+        """Every partition with a move in progress."""
+        return list(self._moving)
 
     def leaderless_keys(self) -> list[PartitionKey]:
         """Every partition without a leader."""
@@ -165,6 +175,7 @@ class ControllerState:
         _add(self._led_counts, new._led_counts)
         self._leaderless.update(new._leaderless)
         self._misplaced.update(new._misplaced)
+        self._moving.update(new._moving)
         self._partition_count += new._partition_count
 
     def move_to(self, image: MetadataImage) -> None:
@@ -195,17 +206,20 @@ class ControllerState:
         topic_id, index = partition.topic_id, partition.partition
         self._partition_count += 1
         for broker_id in partition.replicas:
-            self._hosted.setdefault(broker_id, {}).setdefault(topic_id, []).append(index)
+            self._hosted.setdefault(broker_id, {}).setdefault(topic_id, {})[index] = None
             self._hosted_counts[broker_id] = self._hosted_counts.get(broker_id, 0) + 1
         preferred = partition.preferred_leader_id
         self._preferred_counts[preferred] = self._preferred_counts.get(preferred, 0) + 1
         self._count_in_sync(partition.in_sync_replicas, 1)
         self._led_counts[partition.leader_id] = self._led_counts.get(partition.leader_id, 0) + 1
-        if partition.leader_id != preferred:
+        if partition.leader_id != preferred or partition.move is not None:
             self._mark(partition)
 
     def _change(self, before: PartitionRegistration, after: PartitionRegistration) -> None:
-        """The replicas of a partition stay where they are."""
+        if after.replicas != before.replicas or after.move is not before.move:
+            self._leave(before)
+            self._enter(after)
+            return
         members, members_before = after.in_sync_replicas, before.in_sync_replicas
         if members != members_before:
             self._count_in_sync([member for member in members_before if member not in members], -1)
@@ -217,7 +231,7 @@ class ControllerState:
 
     def _leave(self, partition: PartitionRegistration) -> None:
         for broker_id in partition.replicas:
-            self._hosted[broker_id][partition.topic_id].remove(partition.partition)
+            del self._hosted[broker_id][partition.topic_id][partition.partition]
             self._hosted_counts[broker_id] -= 1
         self._uncount(partition)
 
@@ -235,6 +249,7 @@ class ControllerState:
         key = (partition.topic_id, partition.partition)
         self._leaderless.pop(key, None)
         self._misplaced.pop(key, None)
+        self._moving.pop(key, None)
 
     def _count_in_sync(self, broker_ids: Iterable[int], difference: int) -> None:
         counts = self._in_sync_counts
@@ -246,6 +261,7 @@ class ControllerState:
         for keys, is_in in (
             (self._leaderless, partition.leader_id is None),
             (self._misplaced, partition.leader_id != partition.preferred_leader_id),
+            (self._moving, partition.move is not None),
         ):
             if is_in:
                 keys[key] = None
@@ -263,7 +279,7 @@ class ControllerState:
         """
         self.image.check()
         fresh = ControllerState(self.image)
-        for name in ("_leaderless", "_misplaced", "_partition_count"):
+        for name in ("_leaderless", "_misplaced", "_moving", "_partition_count"):
             invariant(getattr(self, name) == getattr(fresh, name), "the indexes match the image", index=name)
         invariant(_sorted(self._hosted) == _sorted(fresh._hosted), "the index of hosted partitions matches the image")
         for name in ("_hosted_counts", "_preferred_counts", "_in_sync_counts", "_led_counts"):
@@ -290,7 +306,7 @@ def _add(counts: dict[K, int], more: Mapping[K, int]) -> None:
         counts[key] = counts.get(key, 0) + count
 
 
-def _sorted(hosted: Mapping[int, Mapping[TopicId, list[int]]]) -> dict[tuple[int, TopicId], list[int]]:
+def _sorted(hosted: Mapping[int, Mapping[TopicId, Mapping[int, None]]]) -> dict[tuple[int, TopicId], list[int]]:
     return {
         (broker_id, topic_id): sorted(indexes)
         for broker_id, topics in hosted.items()

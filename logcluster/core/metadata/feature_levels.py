@@ -19,6 +19,8 @@ from logcluster.core.metadata.records import (
     FeatureLevelRecord,
     GroupConfigRecord,
     MetadataRecord,
+    PartitionChangeRecord,
+    PartitionRecord,
     RightsRecord,
     TopicRecord,
     UserRecord,
@@ -53,6 +55,8 @@ RIGHTS_LEVEL: Final = 2
 """From here on every node knows users and their rights; older ones would let everybody do everything."""
 VERBATIM_PASSWORDS_LEVEL: Final = 3
 """From here on a verifier may have keys for two forms of a password; older nodes would drop the second."""
+MOVES_LEVEL: Final = 3
+"""From here on the replicas of a partition may change; older nodes would keep the original ones."""
 NEGATIVE_OFFSETS_LEVEL: Final = 3
 """From here on a group may store negative offsets; older brokers would pass them on to native clients."""
 
@@ -60,6 +64,10 @@ NEGATIVE_OFFSETS_LEVEL: Final = 3
 def level_needed(record: MetadataRecord) -> int:
     """The lowest level at which a record may be written."""
     match record:
+        case PartitionChangeRecord():
+            return FEATURE_LEVEL_MIN if record.assignment is None else MOVES_LEVEL
+        case PartitionRecord():
+            return FEATURE_LEVEL_MIN if record.move is None else MOVES_LEVEL
         case FeatureLevelRecord(feature_level=feature_level):
             return feature_level
         case ConfigRecord(key=key, value=value) if key in CONFIG_KEYS:

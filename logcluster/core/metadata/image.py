@@ -427,10 +427,11 @@ class MetadataDraft:
             raise InvariantViolation("a change refers to an existing partition", record=record)
         if record.partition_epoch <= before.partition_epoch or record.leader_epoch < before.leader_epoch:
             raise InvariantViolation("partition and leader epochs grow", record=record, before=before)
+        assigned = record.assignment or before
         after = PartitionRegistration(
             record.topic_id,
             record.partition,
-            before.replicas,
+            assigned.replicas,
             record.in_sync_replicas,
             record.eligible_leader_replicas,
             record.last_known_leaders,
@@ -438,6 +439,7 @@ class MetadataDraft:
             record.leader_epoch,
             record.partition_epoch,
             record.recovering,
+            assigned.move,
         )
         partitions[record.partition] = after
         self._changes.note(before, after)
@@ -455,6 +457,7 @@ class MetadataDraft:
             record.leader_epoch,
             record.partition_epoch,
             record.recovering,
+            record.move,
         )
         if self._notes_changes:
             self._changes.note(partitions.get(record.partition), after)

@@ -90,4 +90,5 @@ def _partition_record(partition: PartitionRegistration) -> PartitionRecord:
         leader_epoch=partition.leader_epoch,
         partition_epoch=partition.partition_epoch,
         recovering=partition.is_recovering,
+        move=partition.move,
     )

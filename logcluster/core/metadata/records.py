@@ -8,9 +8,10 @@ never a difference, so that applying a suffix of the log over a snapshot gives t
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from logcluster.model.ids import TopicId
+from logcluster.model.moves import PartitionMove
 from logcluster.model.rights import Acl, QuotaKey, User
 
 
@@ -94,11 +95,21 @@ class PartitionRecord:
     leader_epoch: int = 0
     partition_epoch: int = 0
     recovering: bool = False
+    move: PartitionMove | None = None
+
+
+class Assignment(NamedTuple):
+    """The replicas of a partition, and its move if one is in progress."""
+
+    replicas: tuple[int, ...]
+    move: PartitionMove | None = None
 
 
 @dataclass(slots=True, unsafe_hash=True)
 class PartitionChangeRecord:
     """The new values of all mutable fields of a partition; `reason` is for operators.
+
+    `assignment` is set only when a move starts, changes, completes or is canceled.
 
     Immutable by convention, like `PartitionRegistration`.
     """
@@ -113,6 +124,7 @@ class PartitionChangeRecord:
     partition_epoch: Final[int]
     recovering: Final[bool]
     reason: Final[str] = ""
+    assignment: Final[Assignment | None] = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,6 +7,7 @@ from typing import Final
 
 from logcluster.model.ids import TopicId
 from logcluster.model.invariants import invariant
+from logcluster.model.moves import PartitionMove
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,6 +52,8 @@ class PartitionRegistration:
     is filled only while there is no leader. Thousands of instances are created at once, and a frozen class or keyword
     arguments would take several times as long. Only the type checker therefore enforces immutability, and bulk code
     passes positional arguments.
+
+    While `move` is set, `replicas` is the union of the original and the target replicas.
     """
 
     topic_id: Final[TopicId]
@@ -63,11 +66,27 @@ class PartitionRegistration:
     leader_epoch: Final[int]
     partition_epoch: Final[int]
     is_recovering: Final[bool]
+    move: Final[PartitionMove | None] = None
 
     @property
     def preferred_leader_id(self) -> int:
         """The first replica of the assignment."""
         return self.replicas[0]
+
+    @property
+    def replication_factor(self) -> int:
+        """The number of replicas, not counting those that a move is adding. It caps `min.insync.replicas`."""
+        return len(self.replicas if self.move is None else self.move.original)
+
+    @property
+    def target_replicas(self) -> tuple[int, ...]:
+        """The replicas once the move, if any, has completed."""
+        return self.replicas if self.move is None else self.move.target
+
+    @property
+    def is_under_replicated(self) -> bool:
+        """Whether fewer replicas are in sync than the replication factor. An adding replica is not expected to be."""
+        return len(self.in_sync_replicas) < self.replication_factor
 
 
 def check_partition(partition: PartitionRegistration) -> None:
@@ -89,3 +108,7 @@ def check_partition(partition: PartitionRegistration) -> None:
     invariant(
         not partition.is_recovering or len(in_sync) <= 1, "a recovering leader is the only in-sync replica", **facts
     )
+    if (move := partition.move) is not None:
+        invariant(replicas == move.replicas, "a moving partition has its original and target replicas", **facts)
+        invariant(bool(move.original and move.target), "a move has original and target replicas", **facts)
+        invariant(bool(move.adding or move.removing), "a move adds or removes a replica", **facts)

@@ -86,6 +86,7 @@ class LeaderState:
         "partition_epoch",
         "replica_lag_time_ms_max",
         "replicas",
+        "replication_factor",
         "reported_offset",
     )
 
@@ -105,6 +106,8 @@ class LeaderState:
         self.partition_epoch = registration.partition_epoch
         self.is_recovering = registration.is_recovering
         self.replicas = registration.replicas
+        self.replication_factor = registration.replication_factor
+        """The replicas that a move is adding do not count, so that writes continue while they catch up."""
         self.in_sync_replicas = registration.in_sync_replicas
         self.committing_replicas = registration.in_sync_replicas
         """The in-sync replicas when the high watermark last moved; they may change again in the same turn."""
@@ -150,14 +153,14 @@ class LeaderState:
 
     @property
     def effective_min_in_sync_replicas(self) -> int:
-        """`min.insync.replicas`, but never more than there are replicas."""
-        return min(self.min_in_sync_replicas, len(self.replicas))
+        """`min.insync.replicas`, but never more than the replication factor."""
+        return min(self.min_in_sync_replicas, self.replication_factor)
 
     @property
     def is_under_min(self) -> bool:
         """Whether the committed in-sync set is smaller than it must be to commit anything."""
         size = len(self.in_sync_replicas)
-        return size < self.min_in_sync_replicas and size < len(self.replicas)
+        return size < self.min_in_sync_replicas and size < self.replication_factor
 
     def check_can_commit(self) -> None:
         """Refuse an append with acks=all that could not be committed now.
@@ -306,7 +309,7 @@ class LeaderState:
                 candidate = remote.reported_offset
         if candidate <= self.high_watermark:
             return False
-        if len(self.in_sync_replicas) < min(self.min_in_sync_replicas, len(self.replicas)):
+        if len(self.in_sync_replicas) < min(self.min_in_sync_replicas, self.replication_factor):
             probe("replication.high_watermark.frozen_under_min")
             return False
         for remote in self._outsiders:
@@ -476,6 +479,7 @@ class LeaderState:
         self.partition_epoch = registration.partition_epoch
         self.in_sync_replicas = registration.in_sync_replicas
         self.is_recovering = registration.is_recovering
+        self.replication_factor = registration.replication_factor
         self._set_replicas(registration.replicas, now_ms)
         return self._advance(now_ms)
 

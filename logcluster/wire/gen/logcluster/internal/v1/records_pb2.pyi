@@ -383,6 +383,7 @@ class PartitionRecord(_message.Message):
     PARTITION_EPOCH_FIELD_NUMBER: _builtins.int
     RECOVERING_FIELD_NUMBER: _builtins.int
     LAST_KNOWN_LEADERS_FIELD_NUMBER: _builtins.int
+    MOVE_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     leader_id: _builtins.int
@@ -398,6 +399,10 @@ class PartitionRecord(_message.Message):
     def eligible_leader_replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def last_known_leaders(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def move(self) -> Global___PartitionMoveRecord:
+        """Set while the partition is moving. Requires feature level 3."""
+
     def __init__(
         self,
         *,
@@ -411,14 +416,75 @@ class PartitionRecord(_message.Message):
         partition_epoch: _builtins.int = ...,
         recovering: _builtins.bool = ...,
         last_known_leaders: _abc.Iterable[_builtins.int] | None = ...,
+        move: Global___PartitionMoveRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["move", b"move"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["eligible_leader_replicas", b"eligible_leader_replicas", "in_sync_replicas", b"in_sync_replicas", "last_known_leaders", b"last_known_leaders", "leader_epoch", b"leader_epoch", "leader_id", b"leader_id", "partition", b"partition", "partition_epoch", b"partition_epoch", "recovering", b"recovering", "replicas", b"replicas", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["eligible_leader_replicas", b"eligible_leader_replicas", "in_sync_replicas", b"in_sync_replicas", "last_known_leaders", b"last_known_leaders", "leader_epoch", b"leader_epoch", "leader_id", b"leader_id", "move", b"move", "partition", b"partition", "partition_epoch", b"partition_epoch", "recovering", b"recovering", "replicas", b"replicas", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PartitionRecord: _TypeAlias = PartitionRecord  # noqa: Y015
+
+@_typing.final
+class PartitionMoveRecord(_message.Message):
+    """A change of a partition's replicas that is in progress."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ORIGINAL_FIELD_NUMBER: _builtins.int
+    TARGET_FIELD_NUMBER: _builtins.int
+    THROTTLE_BYTES_PER_SECOND_FIELD_NUMBER: _builtins.int
+    ORIGIN_FIELD_NUMBER: _builtins.int
+    throttle_bytes_per_second: _builtins.int
+    """0 if unlimited."""
+    origin: _builtins.str
+    """"operator", "decommission", "dead-broker", "full-disk" or "rebalance"."""
+    @_builtins.property
+    def original(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def target(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    def __init__(
+        self,
+        *,
+        original: _abc.Iterable[_builtins.int] | None = ...,
+        target: _abc.Iterable[_builtins.int] | None = ...,
+        throttle_bytes_per_second: _builtins.int = ...,
+        origin: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["origin", b"origin", "original", b"original", "target", b"target", "throttle_bytes_per_second", b"throttle_bytes_per_second"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PartitionMoveRecord: _TypeAlias = PartitionMoveRecord  # noqa: Y015
+
+@_typing.final
+class AssignmentRecord(_message.Message):
+    """The replicas of a partition, and its move if one is in progress."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REPLICAS_FIELD_NUMBER: _builtins.int
+    MOVE_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def move(self) -> Global___PartitionMoveRecord: ...
+    def __init__(
+        self,
+        *,
+        replicas: _abc.Iterable[_builtins.int] | None = ...,
+        move: Global___PartitionMoveRecord | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["move", b"move"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["move", b"move", "replicas", b"replicas"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AssignmentRecord: _TypeAlias = AssignmentRecord  # noqa: Y015
 
 @_typing.final
 class PartitionChangeRecord(_message.Message):
@@ -436,6 +502,7 @@ class PartitionChangeRecord(_message.Message):
     RECOVERING_FIELD_NUMBER: _builtins.int
     LAST_KNOWN_LEADERS_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
+    ASSIGNMENT_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     leader_id: _builtins.int
@@ -451,6 +518,10 @@ class PartitionChangeRecord(_message.Message):
     def eligible_leader_replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def last_known_leaders(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def assignment(self) -> Global___AssignmentRecord:
+        """Set when a move starts, changes, completes or is canceled. Requires feature level 3."""
+
     def __init__(
         self,
         *,
@@ -464,10 +535,11 @@ class PartitionChangeRecord(_message.Message):
         recovering: _builtins.bool = ...,
         last_known_leaders: _abc.Iterable[_builtins.int] | None = ...,
         reason: _builtins.str = ...,
+        assignment: Global___AssignmentRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["eligible_leader_replicas", b"eligible_leader_replicas", "in_sync_replicas", b"in_sync_replicas", "last_known_leaders", b"last_known_leaders", "leader_epoch", b"leader_epoch", "leader_id", b"leader_id", "partition", b"partition", "partition_epoch", b"partition_epoch", "reason", b"reason", "recovering", b"recovering", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "eligible_leader_replicas", b"eligible_leader_replicas", "in_sync_replicas", b"in_sync_replicas", "last_known_leaders", b"last_known_leaders", "leader_epoch", b"leader_epoch", "leader_id", b"leader_id", "partition", b"partition", "partition_epoch", b"partition_epoch", "reason", b"reason", "recovering", b"recovering", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
