@@ -22,7 +22,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from logcluster.devcluster.cluster import READY_TIMEOUT_MS, NodeProcesses
-from logcluster.devcluster.layout import NodePlan, NodePorts, Settings, free_ports, plan_nodes
+from logcluster.devcluster.layout import NodePlan, NodePorts, Settings, free_ports, plan_added_node, plan_nodes
 from logcluster.devcluster.processes import ProcessState
 from logcluster.model.caller import NODE_USER
 from logcluster.model.errors import LeaderNotAvailable
@@ -217,6 +217,22 @@ class Cluster:
         if wait:
             await self.wait_ready([broker_id])
 
+    async def add(self, *, rack: str | None = None, wait: bool = True) -> int:
+        """Start another broker, and return its ID. It has no replicas at first, and can be made a voter.
+
+        Args:
+            rack: The broker's rack. Defaults to the rack with the fewest brokers, if any broker was added with one.
+            wait: Wait until the broker is ready.
+        """
+        plans, randomness = list(self.processes.plans.values()), SystemEntropy().stream("ports")
+        # The ports of a stopped broker are free, but it needs them again.
+        candidates = free_ports(len(plans) + 1, randomness)
+        ports = next(ports for ports in candidates if all(ports != plan.ports for plan in plans))
+        plan = plan_added_node(plans, max(self.processes.plans) + 1, ports, rack=rack)
+        self.processes.add(plan, cluster_id=self.cluster_id, settings=self._settings)
+        await self.start(plan.node_id, wait=wait)
+        return plan.node_id
+
     async def wait_ready(self, broker_ids: list[int] | None = None) -> None:
         """Wait until brokers report that they are ready.
 
@@ -370,6 +386,15 @@ class SyncCluster:
             wait: Wait until the broker is ready.
         """
         self._run(self._cluster.start(broker_id, wait=wait))
+
+    def add(self, *, rack: str | None = None, wait: bool = True) -> int:
+        """Start another broker, and return its ID. It has no replicas at first, and can be made a voter.
+
+        Args:
+            rack: The broker's rack. Defaults to the rack with the fewest brokers, if any broker was added with one.
+            wait: Wait until the broker is ready.
+        """
+        return self._run(self._cluster.add(rack=rack, wait=wait))
 
     def leader_of(self, topic: str, partition: int) -> int:
         """Return the broker id of the current leader of a partition, waiting up to 10 seconds for an election.

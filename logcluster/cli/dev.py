@@ -28,10 +28,8 @@ if TYPE_CHECKING:
 
 app = new_group("Run a local cluster for development and testing.")
 
-NODES_DEFAULT: Final = 3
 NODES_MAX: Final = 32
 PORT_DEFAULT: Final = 7070
-HOST: Final = "127.0.0.1"
 
 DataOption = Annotated[
     Path | None,
@@ -57,8 +55,11 @@ def _directory(data: Path | None) -> Path:
 async def up(
     settings: Settings,
     nodes: Annotated[
-        int, typer.Option("-n", "--nodes", min=1, max=NODES_MAX, help="Number of brokers.")
-    ] = NODES_DEFAULT,
+        int | None,
+        typer.Option(
+            "-n", "--nodes", min=1, max=NODES_MAX, help="Number of brokers. [default: 3, or as many as before]"
+        ),
+    ] = None,
     data: DataOption = None,
     port: Annotated[
         int, typer.Option("--port", min=1, max=65535, help="gRPC port of broker 0. Each further broker adds 10.")
@@ -74,6 +75,10 @@ async def up(
                 "of a partition are placed on different machines."
             ),
         ),
+    ] = None,
+    racks: Annotated[
+        str | None,
+        typer.Option("--racks", metavar="NAME,...", help="Rack names, which are assigned to the brokers in turn."),
     ] = None,
     detach: Annotated[
         bool,
@@ -100,13 +105,15 @@ async def up(
     automatically. Otherwise, set `LOGCLUSTER_BOOTSTRAP` as the output shows. Applications connect to the addresses on
     the `bootstrap` line.
     """
+    from logcluster.devcluster.growth import open_or_create
     from logcluster.devcluster.state import locked
     from logcluster.runtime.clock import perf_counter_ns
 
+    rack_names = None if racks is None else [_rack(name, "--racks") for name in racks.split(",")]
     directory = _directory(data)
     stop_requested = _stop_on_signals()
     with locked(directory), _hints_for(directory):
-        cluster = _open_or_create(directory, nodes, port, machines)
+        cluster = open_or_create(directory, nodes=nodes, port=port, machines=machines, racks=rack_names)
         try:
             started_ns = perf_counter_ns()
             await _start_all(settings, cluster, overrides or [], stop_requested)
@@ -118,6 +125,75 @@ async def up(
     await _report_up(settings, cluster, ready_ms, detach=detach)
     if not detach:
         await _stay(directory, stop_requested)
+
+
+def _rack(name: str, option: str) -> str:
+    if not name.strip() or not name.isprintable():
+        raise typer.BadParameter(f"a rack name must be printable and not empty, but got {name!a}", param_hint=option)
+    return name.strip()
+
+
+@command(app, "add", example="logcluster dev add\nlogcluster dev add -n 2 --rack b")
+async def add(
+    settings: Settings,
+    nodes: Annotated[int, typer.Option("-n", "--nodes", min=1, max=NODES_MAX, help="Number of brokers to add.")] = 1,
+    rack: Annotated[
+        str | None,
+        typer.Option("--rack", metavar="NAME", help="Rack of the new brokers. [default: the smallest rack, if any]"),
+    ] = None,
+    first_id: Annotated[
+        int | None,
+        typer.Option("--id", metavar="ID", min=0, help="ID of the first new broker. [default: the next unused ID]"),
+    ] = None,
+    data: DataOption = None,
+    overrides: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--set", metavar="SECTION.KEY=VALUE", help="Override a node setting on the new brokers. Can be repeated."
+        ),
+    ] = None,
+) -> None:
+    """Add brokers to the running local cluster and wait until they are ready.
+
+    Broker i listens on the ports described in `dev up`, and starts with the --set options of the last `dev up`. It has
+    no replicas until you create topics or run `cluster rebalance`. It can take over the vote of a node that is
+    decommissioned. A local cluster has at most 32 brokers.
+    """
+    from logcluster.devcluster.cluster import READY_TIMEOUT_MS
+    from logcluster.devcluster.growth import add_brokers
+
+    with _loaded(data) as cluster:
+        if len(cluster.plans) + nodes > NODES_MAX:
+            message = f"the cluster has {len(cluster.plans)} brokers, and the maximum is {NODES_MAX}"
+            raise typer.BadParameter(message, param_hint="--nodes")
+        added = await add_brokers(
+            cluster,
+            nodes,
+            rack=None if rack is None else _rack(rack, "--rack"),
+            first_id=first_id,
+            overrides=overrides or [],
+            timeout_ms=settings.timeout_ms if settings.has_timeout else READY_TIMEOUT_MS,
+        )
+    rows = [row for row in await _status_rows(cluster) if row["broker_id"] in added]
+    if settings.is_json:
+        print_json({"broker_id": added[0], "broker_ids": added, "brokers": rows, **_addresses(cluster)})
+        return
+    for row in rows:
+        in_rack = f"  rack {row['rack']}" if row["rack"] else ""
+        echo(f"added {_broker_line(row)}{in_rack}")
+    echo(f"  next, move replicas there: {_hint_prefix(cluster)}logcluster cluster rebalance --wait")
+
+
+def _addresses(cluster: DevCluster) -> dict[str, str]:
+    return {
+        "bootstrap": cluster.bootstrap,
+        "bootstrap_servers": cluster.bootstrap_servers,
+        "kafka_bootstrap_servers": cluster.kafka_bootstrap_servers,
+    }
+
+
+def _broker_line(row: dict[str, object]) -> str:
+    return f"broker {row['broker_id']}  gRPC {row['grpc']}  lane {row['lane_port']}  HTTP {row['http_port']}"
 
 
 async def _stay(directory: Path, stop_requested: asyncio.Event) -> None:
@@ -154,54 +230,13 @@ def _stop_on_signals() -> asyncio.Event:
     return stop_requested
 
 
-def _open_or_create(directory: Path, nodes: int, port: int, machines: int | None) -> DevCluster:
-    """The stopped cluster of this directory with `nodes` nodes from `port` on; `machines` None: as many as before.
-
-    Raises:
-        InvalidRequest: it runs, it was made with other ports or fewer controllers, or a port is taken.
-    """
-    from logcluster.devcluster.cluster import check_ports
-    from logcluster.devcluster.layout import CONTROLLERS_MAX, dev_ports
-    from logcluster.devcluster.processes import ProcessState
-    from logcluster.devcluster.state import DevCluster
-    from logcluster.model.errors import InvalidRequest, NotFound
-    from logcluster.runtime.entropy import SystemEntropy
-
-    ports = dev_ports(port, nodes)
-    cluster_id = SystemEntropy().random_id().hex()
-    try:
-        old = DevCluster.load(directory)
-    except NotFound:
-        old = None
-    if old is not None:
-        running = [node for node in old.processes.plans if old.processes.state(node) is not ProcessState.STOPPED]
-        if running:
-            raise InvalidRequest(
-                f"the cluster in {directory} is already running (broker {', '.join(map(str, running))})",
-                hint="show it with `logcluster dev status`, stop it with `logcluster dev down`, or use another --data",
-            )
-        old_ports = [plan.ports for plan in old.plans]
-        same_controllers = old_ports[:CONTROLLERS_MAX] == ports[:CONTROLLERS_MAX]
-        if not same_controllers or ports[: len(old_ports)] != old_ports[:nodes] or nodes < len(old_ports):
-            raise InvalidRequest(
-                f"{directory} contains a cluster of {len(old_ports)} nodes starting at port {old_ports[0].grpc}, not "
-                f"{nodes} starting at port {port}",
-                hint="use the same -n and --port, delete it with `logcluster dev down --purge`, or use another --data",
-            )
-        cluster_id = old.cluster_id
-        machines = old.machines if machines is None else machines
-    cluster = DevCluster.create(directory, cluster_id=cluster_id, host=HOST, ports=ports, machines=machines or 0)
-    check_ports(cluster.plans)
-    return cluster
-
-
 async def _start_all(
     settings: Settings, cluster: DevCluster, overrides: list[str], stop_requested: asyncio.Event
 ) -> None:
     from logcluster.devcluster.cluster import READY_TIMEOUT_MS
 
-    processes = cluster.processes
-    processes.write_configs(cluster_id=cluster.cluster_id, settings={"log": {"level": "info"}})
+    processes, cluster.overrides = cluster.processes, overrides
+    processes.write_configs(cluster_id=cluster.cluster_id)
     with progress("starting brokers", total=len(cluster.plans), unit="broker") as bar:
         processes.spawn_noted(processes.plans, note=cluster.save, overrides=overrides)
         ready: list[int] = []
@@ -222,9 +257,7 @@ async def _report_up(settings: Settings, cluster: DevCluster, ready_ms: int, *, 
     if settings.is_json:
         print_json(
             {
-                "bootstrap": cluster.bootstrap,
-                "bootstrap_servers": cluster.bootstrap_servers,
-                "kafka_bootstrap_servers": cluster.kafka_bootstrap_servers,
+                **_addresses(cluster),
                 "cluster_id": cluster.cluster_id,
                 "directory": str(cluster.directory),
                 "ready_ms": ready_ms,
@@ -234,13 +267,13 @@ async def _report_up(settings: Settings, cluster: DevCluster, ready_ms: int, *, 
         return
     echo(f"{len(rows)} broker{'s' if len(rows) > 1 else ''} up in {ready_ms / 1000:.1f} s")
     for row in rows:
-        echo(f"  broker {row['broker_id']}  gRPC {row['grpc']}  lane {row['lane_port']}  HTTP {row['http_port']}")
+        echo(f"  {_broker_line(row)}")
     echo(f"  bootstrap {cluster.bootstrap_servers}")
     echo(f"  Kafka clients: {cluster.kafka_bootstrap_servers}")
     echo(f"  data in {cluster.directory}")
     prefix = _hint_prefix(cluster)
     echo(f"  next: {prefix}logcluster topic create orders -p 6 -r {min(3, len(rows))}")
-    echo(f"  kill one: logcluster dev kill {len(rows) - 1}{_data_option(cluster.directory)}")
+    echo(f"  kill one: logcluster dev kill {rows[-1]['broker_id']}{_data_option(cluster.directory)}")
     echo(f"  stop: {'logcluster dev down' + _data_option(cluster.directory) if detach else 'Ctrl-C'}")
 
 
@@ -248,7 +281,8 @@ def _hint_prefix(cluster: DevCluster) -> str:
     """Return the environment assignment that commands need to find this cluster, or an empty string."""
     from logcluster.devcluster.state import running_with
 
-    is_found = running_with(BOOTSTRAP_DEFAULT) == cluster.bootstrap_servers.split(",")
+    found = running_with(BOOTSTRAP_DEFAULT)
+    is_found = bool(found) and set(found) <= set(cluster.bootstrap_servers.split(","))
     return "" if is_found else f"LOGCLUSTER_BOOTSTRAP={cluster.bootstrap_servers} "
 
 
@@ -290,7 +324,8 @@ async def _status_rows(cluster: DevCluster) -> list[dict[str, object]]:
                 "lane_port": plan.ports.lane,
                 "http_port": plan.ports.http,
                 "kafka_port": plan.ports.kafka,
-                "roles": ["controller", "broker"] if plan.is_controller else ["broker"],
+                "roles": plan.roles,
+                "rack": plan.rack,
                 "log": str(plan.log_path),
             }
         )

@@ -96,6 +96,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         return msgspec.structs.replace(
             self,
             node=msgspec.structs.replace(node, id=node_id, roles=("broker",)),
+            quorum=msgspec.structs.replace(self.quorum, standby=False),
             listeners=msgspec.structs.replace(self.listeners, **moved),
             data=msgspec.structs.replace(self.data, dir=os.path.join(self.data.dir, f"broker-{node_id}")),
         )

@@ -225,7 +225,16 @@ def _quorum_conflicts(config: NodeConfig) -> Iterator[Conflict]:
         voters.add(node_id)
     if not config.node.roles:
         yield {"node.roles"}, InvalidConfig("node.roles must contain controller, broker or both")
-    if config.is_controller and are_all_known and config.node.id not in voters:
+    if config.quorum.standby:
+        if not (config.is_controller and config.is_broker):
+            yield (
+                {"quorum.standby", "node.roles"},
+                InvalidConfig(
+                    "quorum.standby requires both the controller role and the broker role",
+                    hint='set node.roles = "auto", or remove quorum.standby',
+                ),
+            )
+    elif config.is_controller and are_all_known and config.node.id not in voters:
         yield (
             {"quorum.voters", "node.id", "node.roles"},
             InvalidConfig(

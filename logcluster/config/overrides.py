@@ -18,7 +18,7 @@ ENVIRONMENT_PREFIX: Final = "LOGCLUSTER_"
 HOSTNAME: Final = "hostname"
 """As `node.id`: use the number at the end of the host name, which is the pod's ordinal in a StatefulSet."""
 BY_VOTERS: Final = "auto"
-"""As `node.roles`: a broker, and a controller too when `quorum.voters` names this node."""
+"""As `node.roles`: a broker, and a controller too when `quorum.voters` names this node or it is a standby."""
 
 _SERVICE_LINK = re.compile(r"_(SERVICE_(HOST|PORT\w*)|PORT(_\d+_\w+)?)$")
 """Matches the variables that Kubernetes adds for every Service. Only the listeners' ports have similar names."""
@@ -76,7 +76,8 @@ def resolve_placeholders(tree: dict[str, Any], environment: Mapping[str, str]) -
     if node.get("roles") == BY_VOTERS:
         voters = quorum.get("voters", ()) if isinstance(quorum, dict) else ()
         is_voter = any(str(voter).partition("@")[0] == str(node.get("id")) for voter in voters)
-        node["roles"] = ["controller", "broker"] if is_voter else ["broker"]
+        is_standby = isinstance(quorum, dict) and quorum.get("standby") is True
+        node["roles"] = ["controller", "broker"] if is_voter or is_standby else ["broker"]
 
 
 def _toml_value(text: str) -> Any:

@@ -166,6 +166,9 @@ class QuorumSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     voters: Annotated[tuple[str, ...], Meta(min_length=1, max_length=VOTERS_MAX)]
     """The initial controllers, each as `ID@HOST:LANE_PORT`. The list must be the same on every node. After the cluster
     is bootstrapped, it only provides addresses; the set of voters is stored in the metadata."""
+    standby: bool = False
+    """Whether this broker has the controller role only so that it can be made a voter later, without a restart. It is
+    ready while it does not vote, never bootstraps a cluster, and need not be listed in `quorum.voters`."""
     heartbeat_interval_ms: Milliseconds = 100
     """How often the active controller sends heartbeats to the other voters."""
     election_timeout_ms: Milliseconds = 600

@@ -12,7 +12,7 @@ import subprocess
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
-from logcluster.devcluster.layout import NodePlan, Settings, port_is_free, write_configs
+from logcluster.devcluster.layout import NodePlan, Settings, port_is_free, update_voters, write_config, write_configs
 from logcluster.devcluster.probe import PROBE_TIMEOUT_MS, Readiness, readiness
 from logcluster.devcluster.processes import (
     ProcessIdentity,
@@ -81,6 +81,25 @@ class NodeProcesses:
     def write_configs(self, *, cluster_id: str, settings: Settings | None = None) -> None:
         """Write every node.toml anew."""
         write_configs(list(self.plans.values()), cluster_id=cluster_id, settings=settings)
+
+    def add(self, plan: NodePlan, *, cluster_id: str, settings: Settings | None = None) -> None:
+        """Make a node part of the cluster and write its node.toml, without starting it. See `plan_added_node`.
+
+        Raises:
+            InvalidRequest: The cluster already has a node with this ID.
+        """
+        if plan.node_id in self.plans:
+            raise InvalidRequest(f"the cluster already has a broker {plan.node_id}", hint="choose another ID")
+        plans = [*self.plans.values(), plan]
+        write_config(plan, plans, cluster_id=cluster_id, settings=settings)
+        self.plans[plan.node_id] = plan
+        update_voters(plans)
+
+    def discard(self, node_id: int) -> None:
+        """Undo `add` for a node that does not run, and delete its directory."""
+        shutil.rmtree(self.plans.pop(node_id).directory, ignore_errors=True)
+        self.identities.pop(node_id, None)
+        update_voters(list(self.plans.values()))
 
     def spawn(self, node_id: int, *, overrides: Sequence[str] = ()) -> None:
         """Start a node that does not run.

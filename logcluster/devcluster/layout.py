@@ -2,12 +2,13 @@
 
 Node *i* of a dev cluster listens for gRPC on `port + 10*i`, and on the next three ports for the lane, HTTP and Kafka
 clients. A test cluster uses free ports instead. The first three nodes are controllers and brokers; further nodes are
-brokers only.
+brokers only. A node that is added to a running cluster is a broker and a standby controller, so it can replace a voter.
 """
 
 from __future__ import annotations
 
 import json
+import re
 import socket
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -16,6 +17,7 @@ from random import Random
 from typing import Final, NamedTuple
 
 from logcluster.model.errors import InvalidRequest
+from logcluster.model.limits import VOTERS_MAX
 from logcluster.rpc.cluster_secret import make_secret_file
 from logcluster.runtime.files import write_whole
 
@@ -61,9 +63,18 @@ class NodePlan:
     directory: Path
     """The directory that contains the node's configuration, data and log file."""
     is_controller: bool
-    """Whether the node is a voter of the metadata quorum."""
+    """Whether the node is one of the initial voters of the metadata quorum."""
     machine: str = ""
     """The machine name that the node reports. If empty, it reports the real machine."""
+    rack: str = ""
+    """The rack that the node reports, if any."""
+    is_standby: bool = False
+    """Whether the node was added later, as a broker that can be made a voter."""
+
+    @property
+    def roles(self) -> list[str]:
+        """The value of `node.roles`."""
+        return ["controller", "broker"] if self.is_controller or self.is_standby else ["broker"]
 
     @property
     def config_path(self) -> Path:
@@ -165,6 +176,28 @@ def plan_nodes(
     ]
 
 
+def plan_added_node(plans: Sequence[NodePlan], node_id: int, ports: NodePorts, *, rack: str | None = None) -> NodePlan:
+    """Plan a node that joins the cluster of `plans`, on the simulated machine that has the fewest nodes.
+
+    Args:
+        rack: None chooses the rack that has the fewest nodes, if the cluster has racks.
+    """
+    return NodePlan(
+        node_id=node_id,
+        host=plans[0].host,
+        ports=ports,
+        directory=plans[0].directory.with_name(f"node-{node_id}"),
+        is_controller=False,
+        is_standby=True,
+        machine=_least_used([plan.machine for plan in plans]),
+        rack=_least_used([plan.rack for plan in plans]) if rack is None else rack,
+    )
+
+
+def _least_used(names: list[str]) -> str:
+    return min(filter(None, names), key=names.count, default="")
+
+
 def machine_name(number: int) -> str:
     """What a machine is called that nodes pretend to run on."""
     return f"machine-{number}"
@@ -176,18 +209,40 @@ def write_configs(plans: Sequence[NodePlan], *, cluster_id: str, settings: Setti
     `settings` are merged over the defaults.
     """
     for plan in plans:
-        if "secret_file" not in (settings or {}).get("security", {}):
-            make_secret_file(plan.secret_path)
-        plan.directory.mkdir(parents=True, exist_ok=True)
-        write_whole(plan.config_path, render_toml(plan, plans, cluster_id=cluster_id, settings=settings))
+        write_config(plan, plans, cluster_id=cluster_id, settings=settings)
+
+
+def write_config(
+    plan: NodePlan, plans: Sequence[NodePlan], *, cluster_id: str, settings: Settings | None = None
+) -> None:
+    """Like `write_configs`, for one of the nodes."""
+    if "secret_file" not in (settings or {}).get("security", {}):
+        make_secret_file(plan.secret_path)
+    plan.directory.mkdir(parents=True, exist_ok=True)
+    write_whole(plan.config_path, render_toml(plan, plans, cluster_id=cluster_id, settings=settings))
+
+
+def update_voters(plans: Sequence[NodePlan]) -> None:
+    """Rewrite only `quorum.voters` in each node.toml, so that a restarted node finds voters that were added later."""
+    for plan in plans:
+        if not plan.is_controller and plan.config_path.exists():
+            lines = plan.config_path.read_text(encoding="utf-8").split("\n")
+            voters = f"voters = {_toml_value(_voters(plan, plans))}"
+            text = "\n".join(voters if re.fullmatch(r"voters = \[.*\]", line) else line for line in lines)
+            write_whole(plan.config_path, text)
+
+
+def _voters(plan: NodePlan, plans: Sequence[NodePlan]) -> list[str]:
+    """An initial voter lists exactly the nodes that it bootstraps with; the others list every node that may vote."""
+    found = [other for other in plans if other.is_controller or (other.is_standby and not plan.is_controller)]
+    return [f"{other.node_id}@{other.lane_endpoint}" for other in found[:VOTERS_MAX]]
 
 
 def render_toml(plan: NodePlan, plans: Sequence[NodePlan], *, cluster_id: str, settings: Settings | None = None) -> str:
     """The text of one node's node.toml."""
-    voters = [f"{other.node_id}@{other.lane_endpoint}" for other in plans if other.is_controller]
     sections: dict[str, dict[str, object]] = {
         "cluster": {"id": cluster_id},
-        "node": {"id": plan.node_id, "roles": ["controller", "broker"] if plan.is_controller else ["broker"]},
+        "node": {"id": plan.node_id, "roles": plan.roles},
         "listeners": {
             "host": plan.host,
             "advertised_host": plan.host,
@@ -196,13 +251,17 @@ def render_toml(plan: NodePlan, plans: Sequence[NodePlan], *, cluster_id: str, s
             "http_port": plan.ports.http,
             "kafka_port": plan.ports.kafka,
         },
-        "quorum": {"voters": voters},
+        "quorum": {"voters": _voters(plan, plans)},
         "data": {"dir": str(plan.data_directory)},
         "groups": {"partitions": DEV_GROUP_PARTITIONS},
         "security": {"secret_file": str(plan.secret_path)},
     }
     if plan.machine:
         sections["node"]["machine"] = plan.machine
+    if plan.rack:
+        sections["node"]["rack"] = plan.rack
+    if plan.is_standby:
+        sections["quorum"]["standby"] = True
     for section, values in (settings or {}).items():
         sections.setdefault(section, {}).update(values)
         # None takes a key out, for nodes of a version that does not know it.

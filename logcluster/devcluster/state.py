@@ -10,13 +10,22 @@ import fcntl
 import json
 import os
 import tomllib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
 from logcluster.devcluster.cluster import NodeProcesses
-from logcluster.devcluster.layout import PORT_STEP, NodePlan, NodePorts, dev_ports, plan_nodes
+from logcluster.devcluster.layout import (
+    CONTROLLERS_MAX,
+    PORT_STEP,
+    NodePlan,
+    NodePorts,
+    dev_ports,
+    machine_name,
+    plan_nodes,
+)
 from logcluster.devcluster.processes import ProcessIdentity, ProcessState, find_node
 from logcluster.model.errors import InvalidRequest, LogClusterError, NotFound
 from logcluster.runtime.files import write_whole
@@ -40,14 +49,23 @@ def default_directory() -> Path:
 class DevCluster:
     """A dev cluster as stored in its directory. `processes` controls it, and `save` persists changes."""
 
-    def __init__(self, directory: Path, *, cluster_id: str, processes: NodeProcesses) -> None:
+    def __init__(
+        self, directory: Path, *, cluster_id: str, processes: NodeProcesses, overrides: Sequence[str] = ()
+    ) -> None:
         self.directory = directory
         self.cluster_id = cluster_id
         self.processes = processes
+        self.overrides = list(overrides)
+        """The `--set` options of the last `dev up`, which added nodes need too."""
 
     @property
     def plans(self) -> list[NodePlan]:
         return list(self.processes.plans.values())
+
+    @property
+    def first_port(self) -> int:
+        """The gRPC port of node 0."""
+        return self.plans[0].ports.grpc - PORT_STEP * self.plans[0].node_id
 
     @property
     def machines(self) -> int:
@@ -113,14 +131,28 @@ class DevCluster:
 
     @classmethod
     def _from_document(cls, directory: Path, document: dict[str, Any]) -> DevCluster:
-        ports = [NodePorts(*node["ports"]) for node in document["nodes"]]
         identities = {
             node["id"]: ProcessIdentity(node["pid"], node["start_ticks"])
             for node in document["nodes"]
             if node["pid"] is not None
         }
-        plans = plan_nodes(directory, ports, host=document["host"], machines=document.get("machines", 0))
-        return cls(directory, cluster_id=document["cluster_id"], processes=NodeProcesses(plans, identities=identities))
+        machines = document.get("machines", 0)
+        plans = [
+            NodePlan(
+                node_id=node["id"],
+                host=document["host"],
+                ports=NodePorts(*node["ports"]),
+                directory=directory / f"node-{node['id']}",
+                is_controller=node["id"] < CONTROLLERS_MAX and not node.get("standby", False),
+                is_standby=node.get("standby", False),
+                machine=node.get("machine", machine_name(node["id"] % machines) if machines else ""),
+                rack=node.get("rack", ""),
+            )
+            for node in document["nodes"]
+        ]
+        processes = NodeProcesses(plans, identities=identities)
+        overrides = document.get("overrides", ())
+        return cls(directory, cluster_id=document["cluster_id"], processes=processes, overrides=overrides)
 
     @classmethod
     def _found_again(cls, directory: Path) -> DevCluster | None:
@@ -135,6 +167,7 @@ class DevCluster:
                 continue
             ports = dev_ports(first_port, max(node_ids) + 1)
             plans = plan_nodes(directory, ports, host=host, machines=_machines_of(directory, node_ids))
+            plans = [_as_configured(plan) for plan in plans if plan.node_id in node_ids or plan.is_controller]
             running = {plan.node_id: identity for plan in plans if (identity := find_node(plan)) is not None}
             return cls(directory, cluster_id=cluster_id, processes=NodeProcesses(plans, identities=running))
         return None
@@ -148,6 +181,9 @@ class DevCluster:
                 {
                     "id": plan.node_id,
                     "ports": list(plan.ports),
+                    "machine": plan.machine,
+                    "rack": plan.rack,
+                    "standby": plan.is_standby,
                     "pid": identity.pid if identity else None,
                     "start_ticks": identity.start_ticks if identity else None,
                 }
@@ -157,10 +193,21 @@ class DevCluster:
             "cluster_id": self.cluster_id,
             "host": self.plans[0].host,
             "machines": self.machines,
+            "overrides": self.overrides,
             "nodes": nodes,
         }
         self.directory.mkdir(parents=True, exist_ok=True)
         write_whole(self.directory / STATE_FILE, json.dumps(document, indent=2) + "\n")
+
+
+def _as_configured(plan: NodePlan) -> NodePlan:
+    """Complete a plan with what only the node's own file says, if that can be read."""
+    try:
+        found = tomllib.loads(plan.config_path.read_text(encoding="utf-8"))
+        rack, is_standby = found["node"].get("rack", ""), found["quorum"].get("standby", False)
+    except (OSError, ValueError, KeyError, TypeError):
+        return plan
+    return replace(plan, rack=rack, is_standby=is_standby, is_controller=plan.is_controller and not is_standby)
 
 
 def _machines_of(directory: Path, node_ids: Iterable[int]) -> int:

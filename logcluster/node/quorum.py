@@ -186,12 +186,13 @@ def raft_config(config: NodeConfig, *, directory_id: bytes) -> RaftConfig:
     """Build the Raft settings. The longer timeouts are derived from the election timeout."""
     timeout_ms = config.quorum.election_timeout_ms
     heartbeat_ms = config.quorum.heartbeat_interval_ms
+    initial_voters = {} if config.quorum.standby else config.voter_endpoints()
     return RaftConfig(
         node_id=config.node.id,
         directory_id=directory_id,
         bootstrap_voters=tuple(
             Voter(node_id=node_id, host=endpoint.host, port=endpoint.port)
-            for node_id, endpoint in config.voter_endpoints().items()
+            for node_id, endpoint in initial_voters.items()
         ),
         heartbeat_ms=heartbeat_ms,
         election_timeout_ms_min=timeout_ms,

@@ -237,8 +237,9 @@ class RaftDriver:
 
     @property
     def is_outside(self) -> bool:
-        """Whether this node is none of the voters that its log knows: it was removed, or joins."""
-        return self.term > 0 and all(voter.node_id != self._config.node_id for voter in self.voters)
+        """Whether this node is none of the voters that its log knows: it was removed, joins, or is a standby."""
+        is_bootstrapping = self.term == 0 and bool(self._config.bootstrap_voters)
+        return not is_bootstrapping and all(voter.node_id != self._config.node_id for voter in self.voters)
 
     @property
     def strangers(self) -> tuple[int, ...]:

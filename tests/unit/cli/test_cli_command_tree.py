@@ -26,7 +26,7 @@ EXPECTED = {
     "doctor",
     "debug bundle",
     "generate k8s",
-    *(f"dev {name}" for name in ("up", "status", "kill", "pause", "resume", "start", "down")),
+    *(f"dev {name}" for name in ("up", "add", "status", "kill", "pause", "resume", "start", "down")),
     *(f"group {name}" for name in ("ls", "describe", "lag", "reset", "delete", "watch", "events")),
     *(f"queue {name}" for name in ("pause", "resume", "policy show", "policy set", "policy unset")),
     *(f"queue {name}" for name in ("ls", "describe", "lag", "peek", "retry", "drop", "dead-letter", "delete")),
