@@ -39,6 +39,7 @@ CAPABILITIES: Final = (
     "client-pause",
     "ablation",
     "upgrade",
+    "resize",
 )
 DiskOperation = Literal["read", "write", "sync", "rename", "any"]
 
@@ -66,6 +67,7 @@ class ClusterOptions:
         release: commit whose code all brokers run until `change_code`, see `chaos.releases`; empty: this tree's.
         machines: brokers believe that they run on so many, broker *i* on machine *i* modulo `machines`; 0: nothing is
             said about it.
+        spare_brokers: further brokers that are configured, and started only by `ResizableTarget.add_broker`.
     """
 
     brokers: int = 3
@@ -75,6 +77,7 @@ class ClusterOptions:
     ablations: tuple[str, ...] = ()
     disk_bytes_max: int | None = None
     release: str = ""
+    spare_brokers: int = 0
 
 
 class Target(Protocol):
@@ -188,6 +191,18 @@ class FaultFailed(Exception):
     """A fault could not be done; says why. The run is then not what it says it is, so it fails."""
 
 
+class ResizableTarget(Target, Protocol):
+    """A target with the capability "resize"."""
+
+    async def add_broker(self) -> int:
+        """Start the next spare broker, wait until it is ready, and return its ID."""
+        ...
+
+    async def retire(self, broker_id: int) -> None:
+        """Stop a broker for good; it leaves `broker_ids`."""
+        ...
+
+
 @dataclass(frozen=True, slots=True)
 class RunFiles:
     """Where the files of a run are; what a report is made of."""
@@ -229,6 +244,16 @@ class RunFiles:
     def nodes(self) -> Path:
         """Per broker: node.toml, node.log."""
         return self.directory / "nodes"
+
+    @property
+    def backup(self) -> Path:
+        """The location of the run's backups."""
+        return self.directory / "backup"
+
+    @property
+    def restored(self) -> Path:
+        """The directory of the run on the restored cluster."""
+        return self.directory / "restored"
 
     @property
     def result(self) -> Path:

@@ -95,17 +95,21 @@ class ClientProcesses:
                 env={**os.environ, "PYTHONPATH": str(ROOT)},
             )
 
-    async def run_command(self, *words: str, timeout_s: float = 50.0) -> None:
-        """Give a command of `logcluster` where clients live, again and again until it succeeds.
+    async def run_command(self, *words: str, timeout_s: float = 50.0) -> int:
+        """Give a command of `logcluster` where clients live, again and again until it succeeds; returns the attempts.
+
+        The error output of every attempt goes to commands.log.
 
         Raises:
             FaultFailed: it never did; with its last words.
         """
         command = [sys.executable, "-m", "logcluster", *words, "--bootstrap", self._target.bootstrap()]
         said = b""
+        attempts = 0
         try:
             async with asyncio.timeout(timeout_s):
                 while True:
+                    attempts += 1
                     process = await asyncio.create_subprocess_exec(
                         *self._target.client_command([*command, "--timeout", "10s"]),
                         stdin=asyncio.subprocess.DEVNULL,
@@ -119,8 +123,10 @@ class ClientProcesses:
                         if process.returncode is None:
                             process.kill()
                             await process.wait()
+                    with (self._directory / "commands.log").open("ab") as log:
+                        log.write(f"$ logcluster {' '.join(words)}: exit {process.returncode}\n".encode() + said)
                     if process.returncode == 0:
-                        return
+                        return attempts
                     await asyncio.sleep(0.2)
         except TimeoutError:
             words_said = said.decode(errors="replace").strip()

@@ -1,10 +1,12 @@
 """One run: a cluster, clients, faults; then everything heals, is read out, and is judged.
 
     preflight   faults that the target cannot do here are named and left out
-    load        clients at work while faults strike
+    load        clients at work while faults strike and an operator carries out the operations
     settle      every fault undone; all replicas in sync within a bound, or the run fails
     drain       a fresh client reads everything
     verdict     histories merged, checked, reported
+
+If the operator took a backup, a second run restores it into a new cluster before the verdict, and must pass too.
 
 Files are written as the run goes on, so a run that is cut short still says what happened.
 """
@@ -31,6 +33,8 @@ from chaos.histories import check_history, events_of, incidents, merge, missing_
 from chaos.identity import NOBODY, Identity
 from chaos.interfaces import ClusterOptions, FaultFailed, RunFiles, Target
 from chaos.kinds import KINDS, ActiveFault
+from chaos.operations.restored import Backup, drained_values, inherited_history, record_offsets
+from chaos.operations.steps import Operator
 from chaos.processes import ClientProcesses
 from chaos.report import write_report
 from chaos.roles import ROLES
@@ -40,6 +44,7 @@ from chaos.watching import ClusterWatch
 from chaos.workloads import WORKLOADS
 from chaos.workloads.recording import HistoryWriter
 from logcluster import __version__
+from logcluster.check.history import write_history
 from logcluster.client.client import Client, connect
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.devcluster.processes import log_tail
@@ -51,6 +56,7 @@ ABLATED_DRAIN_MS: Final = 15_000
 """Without a safeguard, what was acknowledged may be gone for good, and is not waited for as long."""
 UNDO_TIMEOUT_S: Final = 60.0
 CLIENTS_START_TIMEOUT_S: Final = 60.0
+RESTORE_TIMEOUT_S: Final = 120.0
 Progress = Callable[[str], None]
 
 
@@ -76,6 +82,7 @@ class Run:
     Args:
         security: the cluster has TLS and users; None: it has neither.
         progress: called with a line for each thing that happens.
+        source: the finished run whose backup this one restores instead of creating topics and users.
     """
 
     def __init__(
@@ -87,6 +94,7 @@ class Run:
         seed: int,
         security: Security | None = None,
         progress: Progress = lambda line: None,
+        source: Run | None = None,
     ) -> None:
         self.scenario = scenario
         self._topics = sorted(name for name in scenario.topics if not name.startswith(TOPIC_PREFIX))
@@ -104,6 +112,8 @@ class Run:
         self._late: set[int] = set()
         """Brokers that were not back in time after a fault, which says nothing about how they are."""
         self._began_ns = 0
+        self._source = source
+        self._backup: Backup | None = None
 
     async def execute(self) -> Outcome:
         """Do all of it; leaves nothing running, whatever happens. Cancellation: everything is ended, no verdict."""
@@ -117,16 +127,11 @@ class Run:
             self._progress("starting the cluster")
             await self.target.start(self._cluster_options(), self.files.nodes)
             self._write_run()
-            if self._security is not None:
-                await self._security.create_users(self.target.bootstrap(), self._workloads())
-            client = await stack.enter_async_context(
-                connect(self.target.bootstrap(), **self._identity(ROOT).connecting())
-            )
-            await self._create_topics(client)
-            watch = ClusterWatch(self.target, client, groups=self._groups(), path=self.files.states)
-            await watch.look()
             clients = ClientProcesses(self.target, self.files.histories, identity_of=self._identity)
             stack.push_async_callback(clients.kill_all)
+            client = await self._prepare(stack, clients)
+            watch = ClusterWatch(self.target, client, groups=self._groups(), path=self.files.states)
+            await watch.look()
             watching = asyncio.create_task(watch.run())
             stack.callback(watching.cancel)
             if self._security is not None:
@@ -155,9 +160,31 @@ class Run:
             self._problems += [f"a client failed: {crash}" for crash in clients.crashes]
             if self._security is not None and not self._security.change_count:
                 self._problems.append("no permissions were changed during the run")
+        if self._backup is not None:
+            await self._check_backup()
+        if self._source is not None:
+            restored = drained_values(events_of(self._histories()))
+            self._source._write_inherited_history(self.files.histories / "source.jsonl", restored)
         return self._judge()
 
     # -- before --------------------------------------------------------------------------------------------------
+
+    async def _prepare(self, stack: AsyncExitStack, clients: ClientProcesses) -> Client:
+        """Create or restore the users and topics, and connect as the administrator."""
+        source, bootstrap = self._source, self.target.bootstrap()
+        if source is not None:
+            self._progress("restoring the backup")
+            await clients.run_command("backup", "restore", str(source.files.backup), timeout_s=RESTORE_TIMEOUT_S)
+        elif self._security is not None:
+            await self._security.create_users(bootstrap, self._workloads())
+        client = await stack.enter_async_context(connect(bootstrap, **self._identity(ROOT).connecting()))
+        if source is None:
+            await self._create_topics(client)
+        else:
+            assert self._history is not None
+            plain_groups = set(source._groups()) - set(self._groups())
+            await record_offsets(client, self._history, sorted(plain_groups), self._topics)
+        return client
 
     def _identity(self, user: str) -> Identity:
         return NOBODY if self._security is None else self._security.identity(user)
@@ -188,7 +215,8 @@ class Run:
 
     def _cluster_options(self) -> ClusterOptions:
         scenario = self.scenario
-        secure = {} if self._security is None else self._security.settings(scenario.brokers)
+        brokers_max = max(scenario.brokers + scenario.added_brokers, scenario.restored_brokers)
+        secure = {} if self._security is None else self._security.settings(brokers_max)
         return ClusterOptions(
             brokers=scenario.brokers,
             machines=scenario.machines,
@@ -197,10 +225,12 @@ class Run:
             ablations=tuple(scenario.ablations),
             disk_bytes_max=scenario.disk_mib_max << 20 or None,
             release=scenario.release,
+            spare_brokers=scenario.added_brokers,
         )
 
     def _write_run(self) -> None:
-        self._began_ns = time.monotonic_ns()
+        now_ns = time.monotonic_ns()
+        self._began_ns = now_ns if self._source is None else self._source._began_ns
         facts = {
             "scenario": self.scenario.name,
             "description": self.scenario.description,
@@ -217,7 +247,7 @@ class Run:
             "bounds": msgspec.to_builtins(self.scenario.bounds),
             "expected_anomalies": self.scenario.expected_anomalies,
             "excused_topics": self._excused_topics(),
-            "began": {"monotonic_ns": self._began_ns, "wall_ns": time.time_ns()},
+            "began": {"monotonic_ns": self._began_ns, "wall_ns": time.time_ns() - (now_ns - self._began_ns)},
             "command": f"python -m chaos run {self.scenario.name} --target {self.target.name} --seed {self.seed}"
             + (" --secure" if self._security is not None else ""),
         }
@@ -257,11 +287,32 @@ class Run:
         began_s = time.monotonic()
         turns: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         async with asyncio.TaskGroup() as strikes:  # whatever ends it, every fault is undone before it is left
+            end_s = began_s + scenario.duration_s
+            operating = strikes.create_task(self._operate(clients, end_s)) if scenario.operations else None
             for at_s, fault in scenario.strikes(self.seed):
-                await self._wait_until(began_s + at_s, clients)
+                await self._wait_until(began_s + at_s, clients, unless=operating)
+                if operating is not None and operating.done():
+                    break
                 turn = turns[0 if scenario.in_turn else id(fault)]
                 strikes.create_task(self._strike_in_turn(turn, fault, watch, clients))
-            await self._wait_until(began_s + scenario.duration_s, clients)
+            await self._wait_until(end_s, clients, unless=operating)
+
+    async def _operate(self, clients: ClientProcesses, end_s: float) -> None:
+        """Carry out the operations in order. They are recorded like faults, so the report relates gaps to them."""
+        operator = Operator(self.target, clients, self.files.backup)
+        for operation in self.scenario.operations:
+            await asyncio.sleep(operation.after_s)
+            self._fault_number += 1
+            number, entry = self._fault_number, Fault(kind=operation.kind, role="operator")
+            self._note(number, entry, "begin", [], "")
+            try:
+                detail = await operator.perform(operation, timeout_s=end_s - time.monotonic())
+            except FaultFailed as error:
+                self._note(number, entry, "failed", [], str(error))
+                return
+            self._progress(detail)
+            self._note(number, entry, "end", [], detail)
+            self._backup = operator.backup
 
     async def _wait_for_clients(self, clients: ClientProcesses) -> None:
         """A dozen interpreters take some seconds to start, and a fault that meets nobody proves nothing."""
@@ -273,8 +324,8 @@ class Run:
                 return
             await asyncio.sleep(0.1)
 
-    async def _wait_until(self, at_s: float, clients: ClientProcesses) -> None:
-        while (left_s := at_s - time.monotonic()) > 0:
+    async def _wait_until(self, at_s: float, clients: ClientProcesses, *, unless: asyncio.Task[None] | None) -> None:
+        while (left_s := at_s - time.monotonic()) > 0 and not (unless is not None and unless.done()):
             clients.note_crashes()
             await asyncio.sleep(min(1.0, left_s))
 
@@ -393,6 +444,29 @@ class Run:
         self._progress(f"the feature level is {FEATURE_LEVEL_MAX}")
         await self._strike(Fault(kind="kill", role="all", lasts_s=0.5), watch, clients)
         await self._settle(watch)
+
+    async def _check_backup(self) -> None:
+        restored = Run(
+            self.scenario.after_restore(),
+            self.target,
+            self.files.restored,
+            seed=self.seed + 1,
+            security=self._security,
+            progress=lambda line: self._progress(f"restored cluster: {line}"),
+            source=self,
+        )
+        try:
+            outcome = await restored.execute()
+            reasons = outcome.reasons if outcome.status else []
+        except (FaultFailed, LogClusterError) as error:
+            reasons = [str(error)]
+        self._problems += [f"restored cluster (see restored/report.html): {reason}" for reason in reasons]
+
+    def _write_inherited_history(self, path: Path, restored: set[str]) -> None:
+        """Write the part of this run's history that binds the cluster restored from its backup."""
+        assert self._backup is not None
+        with path.open("w", encoding="utf-8") as file:
+            write_history(inherited_history(merge(self._histories()), self._backup, restored), file)
 
     def _judge(self) -> Outcome:
         self._progress("judging")

@@ -25,6 +25,13 @@ Topics whose names begin with `filler-` are only there: nobody writes to them, a
 A fault with `every_s` strikes again and again until `until_s` (the end of the run by default). With `in_turn` faults
 never overlap: each waits until the one before it was undone. Unknown names, kinds, roles and options are refused when
 the file is read.
+
+`[[operations]]` are an operator's steps. They run in order, beside the faults, and the load ends after the last one;
+`duration_s` is then their time limit.
+
+    [[operations]]
+    kind = "command"
+    words = ["cluster", "rebalance", "--wait"]
 """
 
 from __future__ import annotations
@@ -41,6 +48,7 @@ from chaos.kinds import KINDS
 from chaos.roles import ROLES
 
 DIRECTORY: Final = Path(__file__).parent / "scenarios"
+RESTORED_DURATION_S: Final = 5.0
 
 
 class ScenarioError(ValueError):
@@ -83,6 +91,39 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     options: dict[str, Any] = {}
 
 
+class _Operation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, tag_field="kind"):
+    """A step of the operator. It starts `after_s` seconds after the previous one has ended."""
+
+    after_s: float = 1.0
+
+    @property
+    def kind(self) -> str:
+        return str(self.__struct_config__.tag)
+
+
+class AddBroker(_Operation, frozen=True, kw_only=True, tag="add-broker"):
+    """Starts a new broker with the next ID."""
+
+
+class Decommission(_Operation, frozen=True, kw_only=True, tag="decommission"):
+    """Decommissions a broker, and then stops it for good."""
+
+    broker: int
+
+
+class Command(_Operation, frozen=True, kw_only=True, tag="command"):
+    """Runs a `logcluster` command."""
+
+    words: list[str]
+
+
+class TakeBackup(_Operation, frozen=True, kw_only=True, tag="backup"):
+    """Takes a backup. After the run, the latest one is restored into a new cluster, where the workloads continue."""
+
+
+Operation = AddBroker | Decommission | Command | TakeBackup
+
+
 class Bounds(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """What is missed makes the run fail, beside any anomaly; 0: no bound.
 
@@ -113,6 +154,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         ablations: safeguards that are disabled in every broker that runs the current code.
         expected_anomalies: with ablations, the run passes if at least one of these is found.
         proofs: clients that run to completion after the faults, while the other clients continue. Each must succeed.
+        restored_brokers: the size of the cluster into which a backup is restored.
     """
 
     name: str
@@ -129,11 +171,34 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     clients: list[Clients] = []
     proofs: list[Clients] = []
     faults: list[Fault] = []
+    operations: list[Operation] = []
+    restored_brokers: int = 3
     bounds: Bounds = Bounds()
     ablations: list[str] = []
     expected_anomalies: list[str] = []
     settle_s_max: float = 60.0
     tags: list[str] = []
+
+    @property
+    def added_brokers(self) -> int:
+        """The number of brokers that join during the run."""
+        return sum(isinstance(operation, AddBroker) for operation in self.operations)
+
+    def after_restore(self) -> Scenario:
+        """The run on the restored cluster: the same workloads and proofs, without faults.
+
+        Members of plain groups stay out, because the checker would compare their epochs with those of the source.
+        """
+        return Scenario(
+            name=f"{self.name}-restored",
+            description=f"the workloads of {self.name} continue on a cluster restored from its backup",
+            duration_s=RESTORED_DURATION_S,
+            brokers=self.restored_brokers,
+            settings=self.settings,
+            topics=self.topics,
+            clients=[clients for clients in self.clients if clients.workload != "group"],
+            proofs=[proof for proof in self.proofs if proof.workload != "group-check"],
+        )
 
     def capabilities(self) -> list[str]:
         """What its faults need of a target, each once."""
@@ -142,6 +207,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         needed += ["ablation"] if self.ablations else []
         needed += ["upgrade"] if self.release else []
         needed += ["disk-full"] if self.disk_mib_max else []
+        needed += ["resize"] if self.operations else []
         return list(dict.fromkeys(needed))
 
     def indispensable(self) -> set[str]:
@@ -151,6 +217,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             "ablation": bool(self.ablations),
             "upgrade": bool(self.release),
             "disk-full": bool(self.disk_mib_max),
+            "resize": bool(self.operations),
         }
         return {name for name, is_wanted in wanted.items() if is_wanted}
 

@@ -41,6 +41,7 @@ class Security:
 
     def __init__(self, directory: Path, *, generosity: Iterable[Acl] = ()) -> None:
         self._directory = directory
+        self._settings: Mapping[str, Mapping[str, object]] | None = None
         self._generosity = list(generosity)
         self.change_count = 0
         """How often the bystander's rights were changed."""
@@ -51,6 +52,11 @@ class Security:
         Raises:
             FaultFailed: certificates cannot be made here.
         """
+        if self._settings is None:  # a restored cluster uses the certificates of its source
+            self._settings = self._create_certificates(broker_count)
+        return self._settings
+
+    def _create_certificates(self, broker_count: int) -> Mapping[str, Mapping[str, object]]:
         try:
             import trustme
         except ImportError:

@@ -59,6 +59,7 @@ class ContainerTarget:
         inside = ("power-loss", "slow-disk", "io-error", "clock-jump", "disk-full", "ablation")
         unsupported = {**dict.fromkeys(inside, _INSIDE), **dict.fromkeys(("delay", "bandwidth"), _NETEM)}
         unsupported["upgrade"] = _ONE_IMAGE
+        unsupported["resize"] = "the number of containers is fixed; use processes or netns"
         if why := why_no_cuts():
             unsupported |= dict.fromkeys(("cut", "cut-one-way", "reset"), why)
         if os.geteuid() != 0:

@@ -81,7 +81,8 @@ class NamespaceTarget(ProcessTarget):
         )
 
     async def start(self, options: ClusterOptions, directory: Path) -> None:
-        self._network = NamespaceNetwork(f"chaos{os.getpid()}x{next(_numbers)}", range(options.brokers))
+        broker_ids = range(options.brokers + options.spare_brokers)
+        self._network = NamespaceNetwork(f"chaos{os.getpid()}x{next(_numbers)}", broker_ids)
         self._network.create()
         self._network.enter()
         await super().start(options, directory)

@@ -59,7 +59,7 @@ _NOTES: Final = {
 
 
 class ProcessTarget:
-    """Implements `chaos.interfaces.Target`."""
+    """Implements `chaos.interfaces.ResizableTarget`."""
 
     name = "processes"
     is_slow = False
@@ -70,6 +70,8 @@ class ProcessTarget:
         self._processes: ChaosProcesses | None = None
         self._faults = RemoteFaults(())
         self._wiped: set[int] = set()
+        self._spare: list[int] = []
+        self._retired: set[int] = set()
         self._control_directory: Path | None = None
         self._release: Path | None = None
         self._small_filesystems = SmallFilesystems()
@@ -99,11 +101,13 @@ class ProcessTarget:
         self._control_directory = _control_directory(directory)
         plans = plan_nodes(
             RunFiles(directory).nodes.resolve(),
-            free_ports(options.brokers, SystemEntropy().stream("ports")),
+            free_ports(options.brokers + options.spare_brokers, SystemEntropy().stream("ports")),
             machines=options.machines,
         )
         self._faults = RemoteFaults(plan.node_id for plan in plans)
         self._wiped.clear()
+        self._retired.clear()
+        self._spare = [plan.node_id for plan in plans[options.brokers :]]
         self._processes = self._make_processes(plans)
         self._faults.attach(self._processes)
         if self._release is not None:
@@ -114,9 +118,10 @@ class ProcessTarget:
             for plan in plans:
                 if options.disk_bytes_max is not None:
                     self._small_filesystems.mount(plan.data_directory, size_bytes=options.disk_bytes_max)
-                self._processes.spawn(plan.node_id)
+            for broker_id in self.broker_ids:
+                self._processes.spawn(broker_id)
             await self._wait_up(self.broker_ids)
-            await self._processes.wait_ready(timeout_ms=READY_TIMEOUT_MS)
+            await self._processes.wait_ready(self.broker_ids, timeout_ms=READY_TIMEOUT_MS)
         except BaseException:
             await self.stop()
             raise
@@ -134,7 +139,7 @@ class ProcessTarget:
     async def stop(self) -> None:
         """As `Target.stop`. Cancellation: brokers are told to end; call again for the rest."""
         if self._processes is not None:
-            for broker_id in self.broker_ids:
+            for broker_id in self._processes.plans:
                 self._processes.drop_control(broker_id)
                 send_signal(self._processes.identities.get(broker_id), signal.SIGKILL)
             await self._processes.stop()
@@ -150,18 +155,30 @@ class ProcessTarget:
             try:
                 await control.wait_up(timeout_ms=CONTROL_UP_TIMEOUT_MS, is_alive=partial(self.is_running, broker_id))
             except ControlError as error:
+                if broker_id in self._retired:
+                    continue
                 tail = log_tail(self.log_path(broker_id))
                 raise FaultFailed(f"broker {broker_id} did not become ready: {error}\n{tail}") from error
+
+    async def add_broker(self) -> int:
+        broker_id = self._spare[0]
+        await self.start_broker(broker_id)
+        return self._spare.pop(0)  # faults may strike it from here on
+
+    async def retire(self, broker_id: int) -> None:
+        self._retired.add(broker_id)
+        await self._running.stop([broker_id], timeout_ms=STOP_TIMEOUT_MS)
+        self._running.drop_control(broker_id)
 
     # -- what there is ----------------------------------------------------------------------------------------------
 
     @property
     def broker_ids(self) -> Sequence[int]:
-        return list(self._running.plans)
+        return [node_id for node_id in self._running.plans if node_id not in {*self._spare, *self._retired}]
 
     def bootstrap(self) -> str:
         return ",".join(
-            f"{self._running.address(node_id)}:{plan.ports.grpc}" for node_id, plan in self._running.plans.items()
+            f"{self._running.address(node_id)}:{self._plan(node_id).ports.grpc}" for node_id in self.broker_ids
         )
 
     def observer_endpoints(self) -> dict[int, str]:
@@ -216,6 +233,8 @@ class ProcessTarget:
 
     async def start_broker(self, broker_id: int, *, wait: bool = True) -> None:
         self._plan(broker_id)
+        if broker_id in self._retired:  # a fault that began before the decommission ended is being undone
+            return
         try:
             self._running.spawn(broker_id)
         except LogClusterError as error:
