@@ -20,6 +20,7 @@ from logcluster.broker.requests.partitions import check_partition_count, in_turn
 from logcluster.broker.requests.produce import ProduceCall, ProduceHandler
 from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.broker.requests.quotas import Quotas
+from logcluster.core.replication.read_replica import ClientLocation
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest, InvalidRequiredAcks, LogClusterError
 from logcluster.model.internal_topics import is_internal
@@ -52,7 +53,7 @@ _POSITIONS: Final = {
 
 
 class DataServicer(data_pb2_grpc.DataServiceServicer):
-    """Serves clients for the partitions that this broker leads."""
+    """Serves clients for the partitions that this broker leads, and consumers for those that it follows."""
 
     def __init__(
         self,
@@ -161,10 +162,12 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
         partitions = request.partitions
         check_partition_count(partitions)
         is_committed_only = request.isolation == pb.ISOLATION_READ_COMMITTED
+        client = ClientLocation(request.rack_id) if request.rack_id else None
         if len(partitions) < PARTITIONS_PER_TURN:
-            items = [_fetch_partition(item, is_committed_only) for item in partitions]
+            items = [_fetch_partition(item, is_committed_only, client) for item in partitions]
         else:
-            items = [_fetch_partition(item, is_committed_only) async for item in in_turns(partitions, self._turns)]
+            many = in_turns(partitions, self._turns)
+            items = [_fetch_partition(item, is_committed_only, client) async for item in many]
         size_bytes_default = getattr(context, "answer_size_bytes_default", ANSWER_SIZE_BYTES_DEFAULT)
         fetch = partial(
             self._fetch.fetch,
@@ -190,7 +193,9 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
             last_stable_offset=fetched.last_stable_offset,
             log_start_offset=fetched.log_start_offset,
             batches=fetched.batches,
-            preferred_read_replica=NO_REPLICA,
+            preferred_read_replica=NO_REPLICA
+            if fetched.preferred_read_replica is None
+            else fetched.preferred_read_replica,
             next_offset=fetched.next_offset,
         )
         for transaction in fetched.aborted:
@@ -309,7 +314,7 @@ def _wanted(item: pb.ListOffsetsPartition) -> Position | int:
     return position
 
 
-def _fetch_partition(item: pb.FetchPartition, is_committed_only: bool) -> FetchPartition:
+def _fetch_partition(item: pb.FetchPartition, is_committed_only: bool, client: ClientLocation | None) -> FetchPartition:
     return FetchPartition(
         item.topic,
         item.partition,
@@ -319,6 +324,7 @@ def _fetch_partition(item: pb.FetchPartition, is_committed_only: bool) -> FetchP
         item.last_fetched_epoch if item.HasField("last_fetched_epoch") else None,
         item.max_bytes,
         is_committed_only,
+        client if client is not None and item.accepts_follower else None,
     )
 
 

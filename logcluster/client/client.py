@@ -5,6 +5,7 @@ Invariant: closing the client flushes and closes its open producers, then cancel
 
 from __future__ import annotations
 
+import os
 import random
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
@@ -20,7 +21,7 @@ from logcluster.client.connections import Carrier, ChannelSource, Connections
 from logcluster.client.consumer import Consumer
 from logcluster.client.context import ClientOptions, Context, Standby
 from logcluster.client.dead_letters import DeadLetters
-from logcluster.client.fetching.fetcher import FetchOptions
+from logcluster.client.fetching.options import FetchOptions
 from logcluster.client.fetching.selection import ReadRange, Selection
 from logcluster.client.fetching.subscription import Subscription
 from logcluster.client.group.consumer import GroupConsumer
@@ -31,7 +32,14 @@ from logcluster.client.metadata_cache import MetadataCache
 from logcluster.client.misuse import RequiresAsyncWith, misuse
 from logcluster.client.offsets import Isolation, isolation_to_wire
 from logcluster.client.open_producers import OpenProducers
-from logcluster.client.option_checks import addresses_of, check_range, check_tls, check_traces, check_transactional
+from logcluster.client.option_checks import (
+    addresses_of,
+    check_rack,
+    check_range,
+    check_tls,
+    check_traces,
+    check_transactional,
+)
 from logcluster.client.option_names import explains_options
 from logcluster.client.producer import Acks, Producer
 from logcluster.client.queue.options import Ordered, queue_options
@@ -57,6 +65,7 @@ from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 
 DEFAULT_PORT = 7070
+RACK_VARIABLE = "LOGCLUSTER_RACK"
 FETCH_SIZE_BYTES = 16 * 1024 * 1024
 """The size limit of one fetch from a broker, over all partitions."""
 WAIT_MS_DEFAULT: dict[Carrier, int] = {"lane": 60_000, "grpc": 500}
@@ -86,6 +95,7 @@ def connect(  # noqa: PLR0913 - what a client can be told
     token: str | None = None,
     token_file: str | Path | None = None,
     traces: bool = False,
+    rack: str | None = None,
 ) -> Client:
     """Create a client for the cluster at the given addresses. The client connects when its block is entered.
 
@@ -109,12 +119,16 @@ def connect(  # noqa: PLR0913 - what a client can be told
             expires.
         traces: Create OpenTelemetry spans for sending and processing, and propagate the trace context in record
             headers. Requires `pip install 'logcluster[traces]'`.
+        rack: The rack or zone of this client. Consumers read from an in-sync replica on a broker with the same
+            `node.rack`, if there is one. Defaults to the environment variable `LOGCLUSTER_RACK`. Without a rack, or
+            with `""`, consumers read from leaders. Producers and queues always use leaders.
 
     Returns:
         A client that is not connected yet.
 
     Raises:
-        InvalidConfig: An address, the transport or `tls` is invalid, the credential options conflict, or `traces` is
+        InvalidConfig: An address, the transport, `tls` or `rack` is invalid, the credential options conflict, or
+        `traces` is
             set and OpenTelemetry is not installed.
     """
     try:
@@ -124,12 +138,15 @@ def connect(  # noqa: PLR0913 - what a client can be told
     if transport not in {"lane", "grpc"}:
         raise InvalidConfig(f"transport must be 'lane' or 'grpc', not {transport!r}")
     check_tls(tls)
+    rack = os.environ.get(RACK_VARIABLE, "") if rack is None else rack
+    check_rack(rack)
     options = ClientOptions(
         connect_timeout_ms=connect_timeout_ms,
         request_timeout_ms=request_timeout_ms,
         topic_wait_ms=topic_wait_ms,
         metadata_age_ms_max=metadata_age_ms_max,
         traces=traces,
+        rack=rack,
         checks_group_topics=True,
     )
     files = Tls() if tls is True else tls or None
@@ -418,6 +435,7 @@ class Client:
         max_wait_ms: int | None = None,
         partition_size_bytes_max: int = 2 * 1024 * 1024,
         buffer_size_bytes: int = 64 * 1024 * 1024,
+        rack: str | None = None,
     ) -> Consumer: ...
 
     @overload
@@ -432,11 +450,12 @@ class Client:
         max_wait_ms: int | None = None,
         partition_size_bytes_max: int = 2 * 1024 * 1024,
         buffer_size_bytes: int = 64 * 1024 * 1024,
+        rack: str | None = None,
         **group_options: Unpack[ConsumerGroupOptions],
     ) -> GroupConsumer: ...
 
     @explains_options("client.consumer", more=ConsumerGroupOptions.__annotations__)
-    def consumer(
+    def consumer(  # noqa: PLR0913 - the options of a consumer
         self,
         *topics: str,
         start: Points | None = None,
@@ -449,6 +468,7 @@ class Client:
         max_wait_ms: int | None = None,
         partition_size_bytes_max: int = 2 * 1024 * 1024,
         buffer_size_bytes: int = 64 * 1024 * 1024,
+        rack: str | None = None,
         **group_options: Unpack[ConsumerGroupOptions],
     ) -> Consumer:
         """Create a consumer. Open it with `async with`, and read with `async for`.
@@ -475,6 +495,8 @@ class Client:
                 soon as records arrive. Defaults to 60,000, which is the maximum, or 500 with `transport="grpc"`.
             partition_size_bytes_max: The maximum number of bytes to fetch from one partition per request.
             buffer_size_bytes: The maximum number of bytes to prefetch, over all partitions.
+            rack: Read from an in-sync replica in this rack, if there is one. Defaults to the `rack` of `connect`.
+                With `""`, the consumer reads from leaders.
             **group_options: `group="billing"` makes the consumer a member of that group. `ConsumerGroupOptions`
                 describes the other options.
 
@@ -486,16 +508,27 @@ class Client:
             InvalidConfig: A size or time limit is out of range.
         """
         context = self._open()
+        check_rack(rack)
+        if rack is None:
+            rack = group_options.get("rack_id", self._options.rack)
+        options = self._fetch_options(
+            isolation,
+            with_expired,
+            on_out_of_range,
+            max_wait_ms,
+            partition_size_bytes_max,
+            buffer_size_bytes,
+            rack=rack,
+        )
         if group_options:
+            group_options.setdefault("rack_id", rack)
             return self._group_consumer(
                 topics,
                 group_options,
                 start="earliest" if start is None else start,
                 is_ranged=until is not None or partitions is not None,
                 max_records=max_records,
-                options=self._fetch_options(
-                    isolation, with_expired, on_out_of_range, max_wait_ms, partition_size_bytes_max, buffer_size_bytes
-                ),
+                options=options,
             )
         if not topics or not all(isinstance(topic, str) for topic in topics):
             raise InvalidRequest(
@@ -504,9 +537,6 @@ class Client:
             )
         if max_records is not None:
             check_range("max_records", max_records, 0, 1 << 62)
-        options = self._fetch_options(
-            isolation, with_expired, on_out_of_range, max_wait_ms, partition_size_bytes_max, buffer_size_bytes
-        )
         read_range = ReadRange(
             topics=tuple(dict.fromkeys(topics)),
             start="latest" if start is None else start,
@@ -557,6 +587,8 @@ class Client:
         max_wait_ms: int | None,
         partition_size_bytes_max: int,
         buffer_size_bytes: int,
+        *,
+        rack: str,
     ) -> FetchOptions:
         """Check and gather what consumers with and without a group have in common."""
         if on_out_of_range not in {"earliest", "latest", "error"}:
@@ -575,7 +607,7 @@ class Client:
             isolation=isolation,
             with_expired=with_expired,
             on_out_of_range=on_out_of_range,
-            rack="",
+            rack=rack,
             grace_ms=1_000,
         )
 

@@ -21,7 +21,8 @@ from logcluster.client.context import Context
 from logcluster.client.error_text import add_note
 from logcluster.client.fetching.chunk import Chunk
 from logcluster.client.fetching.deliveries import Deliveries
-from logcluster.client.fetching.fetcher import Fetcher, FetchOptions
+from logcluster.client.fetching.fetcher import Fetcher
+from logcluster.client.fetching.options import FetchOptions
 from logcluster.client.fetching.partition_source import MakeSource
 from logcluster.client.fetching.selection import find_positions
 from logcluster.client.fetching.subscription import PartitionState, Subscription

@@ -19,7 +19,7 @@ from logcluster.runtime.clock import Clock
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientOptions:
-    """The timeouts of a client in milliseconds, and whether tracing is enabled; see `connect`."""
+    """The timeouts of a client in milliseconds, its rack, and whether tracing is enabled; see `connect`."""
 
     connect_timeout_ms: int = 2_000
     request_timeout_ms: int = 30_000
@@ -27,6 +27,7 @@ class ClientOptions:
     metadata_age_ms_max: int = 30_000
     stall_ms: int = 1_000
     traces: bool = False
+    rack: str = ""
     checks_group_topics: bool = False
     """Whether group consumers look up their topics to warn of missing ones. Simulated clients do not."""
 

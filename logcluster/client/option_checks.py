@@ -9,6 +9,8 @@ from logcluster.model.errors import InvalidConfig, InvalidRequiredAcks
 from logcluster.model.tls import Tls
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 
+RACK_LENGTH_MAX = 255
+
 
 def check_traces() -> None:
     """Say early, and before anything is sent, that the extra is missing."""
@@ -24,6 +26,15 @@ def check_tls(tls: object) -> None:
         raise InvalidConfig(
             f"tls must be True, False or a logcluster.Tls, not {type(tls).__name__}",
             hint='to trust a certificate authority, use `tls=logcluster.Tls(ca_file="ca.crt")`',
+        )
+
+
+def check_rack(rack: object) -> None:
+    """Raise `InvalidConfig` unless the rack is `None` or a string that can be sent."""
+    if rack is not None and not (isinstance(rack, str) and rack.isprintable() and len(rack) <= RACK_LENGTH_MAX):
+        raise InvalidConfig(
+            f"rack must be a string of at most {RACK_LENGTH_MAX} printable characters, not {rack!r:.80}",
+            hint="use the rack of the nearest brokers, as `logcluster broker ls` shows it",
         )
 
 

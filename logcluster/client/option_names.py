@@ -25,6 +25,7 @@ _CREATE_PARTITIONS: Final = "admin.create_partitions"
 
 _RENAMED: Final[dict[str, dict[str, str]]] = {
     _CONNECT: {
+        "client_rack": "rack",
         "metadata_max_age_ms": "metadata_age_ms_max",
         "socket_connection_setup_timeout_ms": "connect_timeout_ms",
         "topic_metadata_refresh_interval_ms": "metadata_age_ms_max",
@@ -42,7 +43,7 @@ _RENAMED: Final[dict[str, dict[str, str]]] = {
         "request_required_acks": "acks",
     },
     _CONSUMER: {
-        "client_rack": "rack_id",
+        "client_rack": "rack",
         "fetch_max_wait_ms": "max_wait_ms",
         "fetch_wait_max_ms": "max_wait_ms",
         "group_id": "group",

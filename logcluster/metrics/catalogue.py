@@ -112,6 +112,13 @@ REQUESTS: Final = (
         "api",
         "error",
     ),
+    _counter(
+        "logcluster_follower_read_bytes_total", "Bytes of records that this broker served to consumers as a follower."
+    ),
+    _counter(
+        "logcluster_follower_read_redirects_total",
+        "Times that this broker, as a partition's leader, sent a consumer to a follower in the consumer's rack.",
+    ),
     _gauge("logcluster_produce_waiting", "Partition writes of produce requests that are waiting to be committed."),
     _gauge("logcluster_lane_connections", "Open lane connections from clients and other nodes."),
     _counter("logcluster_lane_connections_total", "Lane connections accepted."),

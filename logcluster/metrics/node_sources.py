@@ -8,6 +8,7 @@ from typing import NamedTuple, Protocol
 
 import psutil
 
+from logcluster.broker.replication.follower_reads import FollowerReads
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.config import NodeConfig
 from logcluster.metrics.exposition import Sink, Source
@@ -171,6 +172,16 @@ def tls_source(certificate: Certificate) -> Source:
     def collect(sink: Sink) -> None:
         sink.put("logcluster_tls_certificate_expiry_timestamp_seconds", certificate.expires_at_s)
         sink.put("logcluster_tls_reload_failures_total", certificate.reload_failures)
+
+    return collect
+
+
+def follower_read_source(reads: FollowerReads) -> Source:
+    """Consumers that this broker sent to a follower, and the records that it served as one."""
+
+    def collect(sink: Sink) -> None:
+        sink.put("logcluster_follower_read_bytes_total", reads.served_size_bytes)
+        sink.put("logcluster_follower_read_redirects_total", reads.redirect_count)
 
     return collect
 

@@ -12,6 +12,7 @@ from logcluster.broker.metadata.known_rights import KnownRights, is_registered
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.peer_connections import PeerConnections
 from logcluster.broker.metadata.producer_ids import ProducerIds
+from logcluster.broker.replication.follower_reads import FollowerReads
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.broker.requests.fetch import FetchHandler
@@ -129,11 +130,34 @@ class ContextBuilder:
             storage_quotas=broker.storage_quotas,
             request_budget=security.request_budget(access),
             produce=produce,
-            fetch=FetchHandler(broker.replicas, clock=clock, disk=disk, turns=turns, access=access),
+            fetch=self._fetch_handler(turns, access),
             offsets=OffsetRequests(broker.replicas, disk=disk, access=access),
             admin=self._admin_requests(hosted, access),
             forwarder=self._forwarder(produce),
             add_to_transaction=link,
+        )
+
+    def _fetch_handler(self, turns: LoopBudget, access: Access) -> FetchHandler:
+        environment, broker = self._environment, self._broker
+        config = environment.config
+
+        def is_metadata_current() -> bool:
+            silence_ms = broker.lifecycle.silence_ms
+            return silence_ms is not None and silence_ms < config.broker.session_timeout_ms
+
+        follower_reads = FollowerReads(
+            config.node.id,
+            image=lambda: broker.loader.image,
+            is_enabled=lambda: True,
+            is_metadata_current=is_metadata_current,
+        )
+        return FetchHandler(
+            broker.replicas,
+            clock=environment.clock,
+            disk=environment.disk,
+            turns=turns,
+            access=access,
+            follower_reads=follower_reads,
         )
 
     def _admin_requests(self, hosted: HostedReplicas, access: Access) -> AdminRequests:

@@ -12,6 +12,7 @@ from logcluster.metrics.node_sources import (
     authentication_source,
     disk_source,
     error_source,
+    follower_read_source,
     node_source,
     quota_source,
     tls_source,
@@ -34,6 +35,8 @@ class CoreMetrics(Component):
         metrics.add(node_source(context.config, VERSION, self._view))
         metrics.add(disk_source(context.config.data.dir))
         metrics.add(error_source({"Produce": context.produce.errors, "Fetch": context.fetch.errors}))
+        if context.fetch.follower_reads is not None:
+            metrics.add(follower_read_source(context.fetch.follower_reads))
         metrics.add(quota_source(context.quotas.throttled_ms, context.storage_quotas))
         metrics.add(authentication_source(context.authentication.authenticator))
         if context.security.tls is not None:

@@ -243,6 +243,8 @@ class SimulatedNode:
         }
         if options.machines:
             tree["node"]["machine"] = f"machine-{self._world.machine_of(self.node_id)}"
+        if options.racks:
+            tree["node"]["rack"] = self._world.rack_of(self.node_id)
         if options.serves_kafka:
             tree["listeners"]["kafka_port"] = KAFKA_PORT
         for key, value in self._world.options.settings.items():

@@ -11,10 +11,11 @@ import contextlib
 import gc
 import random
 from collections.abc import Callable, Coroutine, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, Protocol, TypeVar
 
 from logcluster.client.client import Client
+from logcluster.client.context import ClientOptions
 from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.rpc.channels import ChannelPool
@@ -50,6 +51,7 @@ class WorldOptions:
         changes_per_entry_max: see `ControllerConfig`.
         serves_kafka: whether every node also has a Kafka listener.
         machines: the number of machines, each of which fails as a whole. With 0, each node has its own.
+        racks: the number of racks. Nodes are spread over them, and each client is in one. With 0, there are none.
     """
 
     brokers: int = 3
@@ -64,6 +66,7 @@ class WorldOptions:
     changes_per_entry_max: int = CHANGES_PER_ENTRY_MAX
     serves_kafka: bool = False
     machines: int = 0
+    racks: int = 0
 
 
 class Observer(Protocol):
@@ -132,6 +135,10 @@ class World:
         machines = self.options.machines
         return node_id % machines if machines else node_id
 
+    def rack_of(self, number: int) -> str:
+        """The rack of a node, or of a client process with this number. Empty in a world without racks."""
+        return f"rack-{number % self.options.racks}" if self.options.racks else ""
+
     async def sleep_ms(self, delay_ms: int) -> None:
         """Wait in virtual time."""
         await self._clock.sleep_ms(delay_ms)
@@ -155,6 +162,9 @@ class World:
     def connect(self, process: Process, **options: Any) -> Client:
         """Make a client that lives in `process`; enter it there."""
         pool = ChannelPool(clock=process.clock, network=process.network)
+        if self.options.racks:
+            given = options.get("options") or ClientOptions()
+            options["options"] = replace(given, rack=given.rack or self.rack_of(process.number))
         options.setdefault("standby", standby(self, process, **options))
         process.client_count += 1  # Two clients of one process must not draw the same identifiers.
         return Client(

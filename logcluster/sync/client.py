@@ -41,6 +41,7 @@ def connect(
     token: str | None = None,
     token_file: str | Path | None = None,
     traces: bool = False,
+    rack: str | None = None,
 ) -> BlockingClient:
     """Create a client for the cluster at the given addresses. The client connects when its block is entered.
 
@@ -64,12 +65,16 @@ def connect(
             expires.
         traces: Create OpenTelemetry spans for sending and processing, and propagate the trace context in record
             headers. Requires `pip install 'logcluster[traces]'`.
+        rack: The rack or zone of this client. Consumers read from an in-sync replica on a broker with the same
+            `node.rack`, if there is one. Defaults to the environment variable `LOGCLUSTER_RACK`. Without a rack, or
+            with `""`, consumers read from leaders. Producers and queues always use leaders.
 
     Returns:
         A client that is not connected yet.
 
     Raises:
-        InvalidConfig: An address, the transport or `tls` is invalid, the credential options conflict, or `traces` is
+        InvalidConfig: An address, the transport, `tls` or `rack` is invalid, the credential options conflict, or
+        `traces` is
             set and OpenTelemetry is not installed.
     """
     return BlockingClient(
@@ -87,6 +92,7 @@ def connect(
             token=token,
             token_file=token_file,
             traces=traces,
+            rack=rack,
         )
     )
 
@@ -203,6 +209,7 @@ class BlockingClient(BlockingContext, of=_Client):
         max_wait_ms: int | None = None,
         partition_size_bytes_max: int = 2 * 1024 * 1024,
         buffer_size_bytes: int = 64 * 1024 * 1024,
+        rack: str | None = None,
     ) -> BlockingConsumer: ...
 
     @overload
@@ -217,6 +224,7 @@ class BlockingClient(BlockingContext, of=_Client):
         max_wait_ms: int | None = None,
         partition_size_bytes_max: int = 2 * 1024 * 1024,
         buffer_size_bytes: int = 64 * 1024 * 1024,
+        rack: str | None = None,
         **group_options: Unpack[ConsumerGroupOptions],
     ) -> BlockingGroupConsumer: ...
 
@@ -234,6 +242,7 @@ class BlockingClient(BlockingContext, of=_Client):
         max_wait_ms: int | None = None,
         partition_size_bytes_max: int = 2 * 1024 * 1024,
         buffer_size_bytes: int = 64 * 1024 * 1024,
+        rack: str | None = None,
         **group_options: Unpack[ConsumerGroupOptions],
     ) -> BlockingConsumer:
         """Create a consumer. Open it with `with`, and read with `for`.
@@ -260,6 +269,8 @@ class BlockingClient(BlockingContext, of=_Client):
                 soon as records arrive. Defaults to 60,000, which is the maximum, or 500 with `transport="grpc"`.
             partition_size_bytes_max: The maximum number of bytes to fetch from one partition per request.
             buffer_size_bytes: The maximum number of bytes to prefetch, over all partitions.
+            rack: Read from an in-sync replica in this rack, if there is one. Defaults to the `rack` of `connect`.
+                With `""`, the consumer reads from leaders.
             **group_options: `group="billing"` makes the consumer a member of that group. `ConsumerGroupOptions`
                 describes the other options.
 
@@ -284,6 +295,7 @@ class BlockingClient(BlockingContext, of=_Client):
                     max_wait_ms=max_wait_ms,
                     partition_size_bytes_max=partition_size_bytes_max,
                     buffer_size_bytes=buffer_size_bytes,
+                    rack=rack,
                     **group_options,
                 )
             )

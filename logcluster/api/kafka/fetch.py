@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from typing import Final
+from weakref import WeakKeyDictionary
 
 from logcluster.api.kafka.brokers import KafkaBroker, KafkaBrokers
 from logcluster.api.kafka.codec.costs import STEP_COST
@@ -22,11 +23,13 @@ from logcluster.api.kafka.codec.fetch import (
     write_fetched,
 )
 from logcluster.api.kafka.errors import error_code, leader_of
-from logcluster.api.kafka.requests import Answer, Request, Served
+from logcluster.api.kafka.requests import Answer, Presence, Request, Served
 from logcluster.broker.requests.fetch import FetchedPartition, FetchHandler, FetchPartition
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
+from logcluster.core.replication.read_replica import ClientLocation, Redirects
 from logcluster.model.errors import UnknownTopicId
+from logcluster.model.ids import TopicPartition
 from logcluster.model.limits import FETCH_SIZE_BYTES_MAX
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN
@@ -58,6 +61,7 @@ class FetchRequests:
         self._brokers = brokers
         self._clock = clock
         self._known: list[KafkaBroker] = []
+        self._redirects: WeakKeyDictionary[Presence, Redirects] = WeakKeyDictionary()
         self._settled_ms = 0
         """When clients will know of the brokers that are there now."""
 
@@ -79,7 +83,7 @@ class FetchRequests:
             return await run_in_turns(
                 write_fetched((), request.version, error_code=FETCH_SESSION_ID_NOT_FOUND), request.turns
             )
-        writer = _Writer(asked)
+        writer = _Writer(asked, self._redirects_of(request) if asked.rack else None, self._clock)
         items = [writer.wanted(item) for item in asked.partitions if item.topic]
         unknown = [writer.unknown(item) for item in asked.partitions if not item.topic]
         size_bytes_max = max(asked.size_bytes_max, 1)  # 0 would mean the default
@@ -108,6 +112,11 @@ class FetchRequests:
         answer = write_fetched(parts, request.version, endpoints=self._brokers.leaders(parts))
         return await run_in_turns(answer, request.turns)
 
+    def _redirects_of(self, request: Request) -> Redirects:
+        if request.presence is None:
+            return Redirects()
+        return self._redirects.setdefault(request.presence, Redirects())
+
     async def _add_others(
         self, request: Request, writer: _Writer, items: Iterable[FetchPartition], parts: list[PartitionRecords]
     ) -> None:
@@ -122,9 +131,16 @@ class FetchRequests:
 
 
 class _Writer:
-    """Translates the partitions of one request and of its response."""
+    """Translates the partitions of one request and of its response.
 
-    def __init__(self, asked: FetchRequest) -> None:
+    Args:
+        redirects: those of the connection, or None if the client has no rack.
+    """
+
+    def __init__(self, asked: FetchRequest, redirects: Redirects | None, clock: Clock) -> None:
+        self._client = ClientLocation(asked.rack, is_kafka=True)
+        self._redirects = redirects
+        self._clock = clock
         self._is_committed_only = asked.is_committed_only
         self._topic_ids: dict[str, bytes] = {}
 
@@ -132,6 +148,9 @@ class _Writer:
         """What is asked of a partition."""
         if item.topic_id:
             self._topic_ids[item.topic] = item.topic_id
+        accepts_follower = self._redirects is not None and self._redirects.on_fetch(
+            TopicPartition(item.topic, item.partition), item.fetch_offset, self._clock.monotonic_ms()
+        )
         return FetchPartition(
             item.topic,
             item.partition,
@@ -141,6 +160,7 @@ class _Writer:
             None if item.last_epoch < 0 else item.last_epoch,
             max(item.size_bytes_max, 1),
             self._is_committed_only,
+            self._client if accepts_follower else None,
         )
 
     def unknown(self, item: PartitionPosition) -> PartitionRecords:
@@ -154,6 +174,9 @@ class _Writer:
     def part(self, fetched: FetchedPartition) -> PartitionRecords:
         """What there is to say of a partition."""
         error = fetched.error
+        if fetched.preferred_read_replica is not None and self._redirects is not None:
+            name = TopicPartition(fetched.topic, fetched.partition)
+            self._redirects.on_redirect(name, fetched.next_offset, self._clock.monotonic_ms())
         return PartitionRecords(
             fetched.topic,
             fetched.partition,
@@ -166,4 +189,5 @@ class _Writer:
             fetched.diverging_epoch,
             self._topic_ids.get(fetched.topic, b""),
             leader_of(error),
+            fetched.preferred_read_replica,
         )

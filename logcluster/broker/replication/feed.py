@@ -5,10 +5,10 @@ subscriptions are collected into one message, so the cost per partition falls un
 are read from the socket, so a batch needs no task. Data is sent from memory, within the follower's credit. A task reads
 older data off the event loop.
 
-A new high watermark is sent with the next data, and alone only after `HIGH_WATERMARK_DELAY_MS`. No client waits for a
-follower to learn it, and a separate message costs both brokers as much as one with a batch. Markers after which more
-data is expected are delayed in the same way, but only for `PATIENCE_MS`. Thousands of partitions may subscribe, report
-or become ready at once, so each turn of the event loop handles only some of them.
+A new high watermark is sent with the next data, and alone only after `HIGH_WATERMARK_DELAY_MS`, because a separate
+message costs both brokers as much as one with a batch. Only a follower that has consumers receives it at once. Markers
+after which more data is expected are delayed too, but only for `PATIENCE_MS`. Thousands of partitions may subscribe,
+report or become ready at once, so each turn of the event loop handles only some of them.
 
 Invariants: a subscription receives each byte of the log once and in order. A follower's reports count only after its
 history was found to agree with this log. A subscription that has ended never counts again.
@@ -86,6 +86,7 @@ class FeedSubscription:
         "is_reading",
         "leadership",
         "next_offset",
+        "readers_until_ms",
         "replica",
         "sent_high_watermark",
         "sent_log_start",
@@ -100,6 +101,7 @@ class FeedSubscription:
         self.next_offset = next_offset
         self.sent_high_watermark = -1
         self.sent_log_start = -1
+        self.readers_until_ms = 0
         self.is_reading = False
         """A cold read is under way: nothing else may be sent for it."""
 
@@ -133,7 +135,16 @@ class FeedSubscription:
 
     def on_high_watermark(self) -> None:
         """The high watermark moved."""
-        self.feed.high_watermark_moved(self)
+        if self.readers_until_ms and self.replica.clock.monotonic_ms() < self.readers_until_ms:
+            self.on_append()
+        else:
+            self.feed.high_watermark_moved(self)
+
+    def expect_readers(self, *, until_ms: int) -> None:
+        """Consumers read from this follower, so it needs every high watermark without delay."""
+        self.readers_until_ms = until_ms
+        if self.has_news_without_data():
+            self.on_append()
 
     def end(self, error: LogClusterError) -> None:
         """The subscription is over; the follower is told why."""

@@ -44,6 +44,15 @@ class Following(Role[int]):
             high_watermark=replica.high_watermark,
         )
 
+    @property
+    def is_connected(self) -> bool:
+        """Whether a stream to the leader is open."""
+        return self._stream.is_connected
+
+    def report_range(self) -> None:
+        """Send the log's offsets to the leader. Otherwise, it learns of a new log start only after the next append."""
+        self._stream.on_flushed(self)
+
     def begin(self) -> None:
         """Ask the leader for what comes next."""
         self._stream.follow(self)

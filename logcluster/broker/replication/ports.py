@@ -44,6 +44,9 @@ class FollowerSubscription(Protocol):
     def on_high_watermark(self) -> None:
         """The high watermark moved."""
 
+    def expect_readers(self, *, until_ms: int) -> None:
+        """Consumers read from this follower, so it needs every high watermark without delay."""
+
     def end(self, error: LogClusterError) -> None:
         """The subscription is over; the follower is told why."""
 
@@ -60,6 +63,9 @@ class StateMachine(Protocol):
 
 class LeaderStream(Protocol):
     """The stream to one leader broker, as the partitions that follow there see it."""
+
+    @property
+    def is_connected(self) -> bool: ...
 
     def follow(self, following: Following) -> None:
         """Fetch for it from now on."""

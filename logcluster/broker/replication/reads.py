@@ -38,7 +38,7 @@ def read_cached(
     read = log.read_tail(offset, size_bytes_max=size_bytes_max, end_offset=end_offset)
     if read is None:
         return None
-    if not (finds_aborted and read.data and log.transactions.may_concern(read.data, read.next_offset)):
+    if not (finds_aborted and _may_have_aborted(log, read)):
         return read, ()
     if not log.transactions.is_in_memory(offset):
         return None
@@ -50,7 +50,7 @@ def read_blocking(
 ) -> ReplicaRead:
     """Read from the segment files, like `read_cached`. This is for callers that already run on a disk thread."""
     read = log.read(offset, size_bytes_max=size_bytes_max, end_offset=end_offset)
-    if not (finds_aborted and read.data and log.transactions.may_concern(read.data, read.next_offset)):
+    if not (finds_aborted and _may_have_aborted(log, read)):
         return read, ()
     return read, log.transactions.find(offset, read.next_offset)
 
@@ -66,17 +66,22 @@ async def read_batches(
 ) -> ReplicaRead:
     """Read like `read_cached`, and use a disk thread for whichever part is not in memory.
 
-    Leadership may change before this returns. Cancellation: atomic.
+    The replica's role may change before this returns. Cancellation: atomic.
     """
     read = log.read_tail(offset, size_bytes_max=size_bytes_max, end_offset=end_offset)
     if read is None:
         read = await disk.run(lambda: log.read(offset, size_bytes_max=size_bytes_max, end_offset=end_offset))
-    transactions, next_offset = log.transactions, read.next_offset
-    if not (finds_aborted and read.data and transactions.may_concern(read.data, next_offset)):
+    if not (finds_aborted and _may_have_aborted(log, read)):
         return read, ()
+    transactions, next_offset = log.transactions, read.next_offset
     if transactions.is_in_memory(offset):
         return read, transactions.find(offset, next_offset)
     return read, await disk.run(lambda: transactions.find(offset, next_offset))
+
+
+def _may_have_aborted(log: PartitionLog, read: LogRead) -> bool:
+    """Whether the index of aborted transactions has to be searched for these batches."""
+    return bool(read.data) and log.transactions.may_concern(read.data, read.next_offset)
 
 
 async def find_by_timestamp(

@@ -7,7 +7,11 @@ the last stable offset. A response never exceeds what its client accepts. A cons
 first batch may exceed the requested size, and a batch that fits in no response is an error. A reader registers
 before it reads, so it misses no change of the high watermark.
 
-Source: KIP-320 (epochs), KIP-207.
+A consumer with a rack may be redirected to a follower (`replication.follower_reads`). A follower applies the same
+limits to its own high watermark. It never reports a range error or a divergence, because a consumer moves its position
+on those: it sends the consumer back to the leader.
+
+Source: KIP-320 (epochs), KIP-207, KIP-392 (followers).
 """
 
 from __future__ import annotations
@@ -18,6 +22,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeVar
 
+from logcluster.broker.replication.follower_reads import FollowerReads
+from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.reads import (
@@ -28,12 +34,14 @@ from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.partitions import PartitionFinder, find_partition
 from logcluster.broker.requests.typed_records import NoRoomLeft, ResponseSpace, Unpacker
 from logcluster.core.replication.aborted_transactions import AbortedTransaction
+from logcluster.core.replication.read_replica import ClientLocation
 from logcluster.model.caller import Caller
 from logcluster.model.epochs import EpochEnd
 from logcluster.model.errors import (
     LogClusterError,
     MessageTooLarge,
     NotLeaderOrFollower,
+    OffsetNotAvailable,
     OffsetOutOfRange,
     UnknownLeaderEpoch,
 )
@@ -53,6 +61,8 @@ from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, LoopBudget
 PARTITION_SIZE_BYTES_DEFAULT: Final = 1 * MIB
 ENDED_PER_S: Final = 5_000
 """Waits that `end_some_waits` ends."""
+FOLLOWER_RECHECK_MS: Final = 500
+"""How often a fetch that waits at a follower checks that the follower may still serve it."""
 
 
 class FetchPartition(NamedTuple):
@@ -71,6 +81,8 @@ class FetchPartition(NamedTuple):
     """0: the default."""
     is_committed_only: bool = False
     """Nothing of open and aborted transactions is wanted."""
+    client: ClientLocation | None = None
+    """Set if the client can read from a follower in its rack."""
 
 
 @dataclass(slots=True)
@@ -93,6 +105,8 @@ class FetchedPartition:
     diverging_epoch: EpochEnd | None = None
     """Where the reader's history parts from the leader's."""
     error: LogClusterError | None = None
+    preferred_read_replica: int | None = None
+    """The follower from which the client should read instead. There are no records then."""
 
 
 Part = TypeVar("Part")
@@ -105,6 +119,7 @@ class FetchHandler:
 
     Args:
         turns: the budget that all long-running work on this event loop shares.
+        follower_reads: without it, only leaders serve.
     """
 
     def __init__(
@@ -115,7 +130,9 @@ class FetchHandler:
         disk: DiskExecutor,
         turns: LoopBudget | None = None,
         access: Access,
+        follower_reads: FollowerReads | None = None,
     ) -> None:
+        self.follower_reads = follower_reads
         self._partitions = partitions
         self._access = access
         self._turns = turns or LoopBudget()
@@ -172,7 +189,9 @@ class FetchHandler:
         sizes = size_bytes_min, size_bytes_max, size_bytes_default
         wait_ms = min(wait_ms_max, DEADLINE_MS_MAX)
         if wait_ms <= 0:
-            parts, _ = await self._read_all(caller, items, _Budget(*sizes, as_records=as_records), write)
+            budget = _Budget(*sizes, as_records=as_records)
+            parts, _ = await self._read_all(caller, items, budget, write)
+            self._count(budget)
             return parts
         deadline_ms = self._clock.monotonic_ms() + wait_ms
         ends = self._ends if may_end else None
@@ -187,7 +206,10 @@ class FetchHandler:
                 parts, is_complete = await self._read_all(caller, items, budget, write)
                 remaining_ms = deadline_ms - self._clock.monotonic_ms()
                 if is_complete or remaining_ms <= 0 or self._is_ending or ends not in {None, self._ends}:
+                    self._count(budget)
                     return parts
+                if budget.has_follower:
+                    remaining_ms = min(remaining_ms, FOLLOWER_RECHECK_MS)
                 timer = loop.call_later(remaining_ms / 1000, _wake, woken)
                 self._waiting[woken] = may_end
                 await woken
@@ -204,10 +226,25 @@ class FetchHandler:
         try:
             self._access.check(caller, Operation.READ_TOPIC, item.topic)
             partition = find_partition(self._partitions, item)
-            partition.require_leader(item.leader_epoch)
+            self._require_role(partition, item)
             return _described(partition, item)
         except LogClusterError as error:
             return self._refusal(item, error)
+
+    def _count(self, budget: _Budget) -> None:
+        if budget.follower_size_bytes and self.follower_reads is not None:
+            self.follower_reads.served_size_bytes += budget.follower_size_bytes
+
+    def _require_role(self, partition: Partition, item: FetchPartition) -> Leadership | Following:
+        """Return the role in which this broker serves the request.
+
+        Raises: as `Partition.require_leader`. Every client returns to the leader after `NotLeaderOrFollower`.
+        """
+        if item.client is not None and self.follower_reads is not None:
+            role = partition.role
+            if isinstance(role, Following) and self.follower_reads.may_serve(role, item.client, item.leader_epoch):
+                return role
+        return partition.require_leader(item.leader_epoch)
 
     async def _watch(
         self, items: Sequence[FetchPartition], woken: asyncio.Future[None], watched: list[Partition]
@@ -248,13 +285,14 @@ class FetchHandler:
                 break
             part, part_size_bytes = await write(fetched)
             parts.append(part)
-            if fetched.next_offset != item.fetch_offset or fetched.error or fetched.diverging_epoch:
+            is_sent_elsewhere = fetched.diverging_epoch is not None or fetched.preferred_read_replica is not None
+            if fetched.next_offset != item.fetch_offset or fetched.error or is_sent_elsewhere:
                 telling.append(part)
                 budget.take(part_size_bytes)
             else:
                 quiet_size_bytes += part_size_bytes
             data_size_bytes += size_bytes
-            is_complete = is_complete or fetched.diverging_epoch is not None
+            is_complete = is_complete or is_sent_elsewhere
         if quiet_size_bytes > max(budget.room, 0):
             parts = telling
         return parts, is_complete or data_size_bytes >= budget.size_bytes_min
@@ -267,13 +305,59 @@ class FetchHandler:
             MessageTooLarge: its first batch or record fits no answer to this client.
         """
         partition = find_partition(self._partitions, item)
-        leadership = partition.require_leader(item.leader_epoch)
+        role = self._require_role(partition, item)
         fetched = _described(partition, item)
+        if isinstance(role, Following):
+            return fetched, await self._read_as_follower(partition, role, item, fetched, budget)
         if item.last_fetched_epoch is not None:
-            fetched.diverging_epoch = _find_divergence(partition, leadership, item, item.last_fetched_epoch)
+            fetched.diverging_epoch = _find_divergence(partition, role, item, item.last_fetched_epoch)
             if fetched.diverging_epoch is not None:
                 probe("fetch.diverging_epoch_found")
                 return fetched, 0
+        if item.client is not None and self.follower_reads is not None:
+            fetched.preferred_read_replica = self.follower_reads.redirect(role, item.client, item.fetch_offset)
+            if fetched.preferred_read_replica is not None:
+                self.follower_reads.redirect_count += 1
+                return fetched, 0
+        return fetched, await self._read_records(partition, item, fetched, budget)
+
+    async def _read_as_follower(
+        self,
+        partition: Partition,
+        following: Following,
+        item: FetchPartition,
+        fetched: FetchedPartition,
+        budget: _Budget,
+    ) -> int:
+        """Read like `_read_records`.
+
+        Raises:
+            OffsetNotAvailable: this log does not have the position. The leader's log may have it.
+        """
+        log, last_epoch = partition.log, item.last_fetched_epoch
+        if last_epoch is not None and (
+            last_epoch > following.leader_epoch
+            or log.leader_epochs.divergence(
+                last_epoch=last_epoch, position=item.fetch_offset, log_end_offset=log.log_end_offset
+            )
+        ):
+            raise _not_available(item)
+        try:
+            size_bytes = await self._read_records(partition, item, fetched, budget)
+        except OffsetOutOfRange:
+            following.report_range()
+            raise _not_available(item) from None
+        if size_bytes:
+            probe("fetch.served_by_follower")
+        budget.has_follower = True
+        budget.follower_size_bytes += size_bytes
+        return size_bytes
+
+    async def _read_records(
+        self, partition: Partition, item: FetchPartition, fetched: FetchedPartition, budget: _Budget
+    ) -> int:
+        """Add records to `fetched`, and return their size. Raises like `_read_within`."""
+        role = partition.role
         log, offset, is_committed_only = partition.log, item.fetch_offset, item.is_committed_only
         size_bytes_max = min(item.size_bytes_max or PARTITION_SIZE_BYTES_DEFAULT, budget.room)
         end_offset = fetched.last_stable_offset if is_committed_only else fetched.high_watermark
@@ -287,11 +371,11 @@ class FetchHandler:
             end_offset=end_offset,
             finds_aborted=is_committed_only,
         )
-        if leadership.is_over:
+        if partition.role is not role:
             probe("fetch.leader_changed_while_reading")
             raise NotLeaderOrFollower(leader_id=partition.leader_id, leader_epoch=partition.leader_epoch)
         if not read.data:
-            return fetched, 0
+            return 0
         if budget.is_of_records:
             room = ResponseSpace(size_bytes_max, budget.first_size_bytes_max, budget.first_size_bytes_max)
             if not budget.is_untouched:
@@ -299,7 +383,7 @@ class FetchHandler:
             unpacked = await self._unpacker.unpack(read.data, item.fetch_offset, room, aborted=fetched.aborted)
             fetched.aborted = ()
             fetched.records, fetched.next_offset, size_bytes = unpacked
-            return fetched, size_bytes
+            return size_bytes
         size_bytes = len(read.data)
         if size_bytes > budget.first_size_bytes_max:
             raise MessageTooLarge(
@@ -312,7 +396,7 @@ class FetchHandler:
             raise NoRoomLeft
         fetched.batches = read.data
         fetched.next_offset = read.next_offset
-        return fetched, size_bytes
+        return size_bytes
 
     def _refusal(self, item: FetchPartition, error: LogClusterError) -> FetchedPartition:
         self.errors[type(error).__name__] += 1
@@ -331,6 +415,16 @@ def _described(partition: Partition, item: FetchPartition) -> FetchedPartition:
         partition.high_watermark,
         partition.replica.last_stable_offset,
         partition.log.log_start_offset,
+    )
+
+
+def _not_available(item: FetchPartition) -> OffsetNotAvailable:
+    probe("fetch.follower_lacks_position")
+    return OffsetNotAvailable(
+        f"this follower cannot serve offset {item.fetch_offset}",
+        hint="fetch from the leader",
+        topic=item.topic,
+        partition=item.partition,
     )
 
 
@@ -370,7 +464,15 @@ class _Budget:
     be split.
     """
 
-    __slots__ = ("first_size_bytes_max", "is_of_records", "is_untouched", "room", "size_bytes_min")
+    __slots__ = (
+        "first_size_bytes_max",
+        "follower_size_bytes",
+        "has_follower",
+        "is_of_records",
+        "is_untouched",
+        "room",
+        "size_bytes_min",
+    )
 
     def __init__(self, size_bytes_min: int, size_bytes_max: int, size_bytes_default: int, *, as_records: bool) -> None:
         self.room = min(size_bytes_max or size_bytes_default, FETCH_SIZE_BYTES_MAX)
@@ -378,6 +480,9 @@ class _Budget:
         self.size_bytes_min = max(1, size_bytes_min)
         self.is_of_records = as_records
         self.is_untouched = True
+        self.has_follower = False
+        """Whether any partition was read as a follower."""
+        self.follower_size_bytes = 0
         if as_records:
             self.room = min(self.room, ANSWER_SIZE_BYTES_DEFAULT)
             self.first_size_bytes_max = min(self.first_size_bytes_max, BATCH_SIZE_BYTES_MAX)

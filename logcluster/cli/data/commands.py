@@ -303,6 +303,15 @@ IsolationOption = Annotated[
         ),
     ),
 ]
+RackOption = Annotated[
+    str | None,
+    typer.Option(
+        "--rack",
+        metavar="RACK",
+        envvar="LOGCLUSTER_RACK",
+        help="Read from an in-sync replica in this rack or zone, if there is one, instead of the leader.",
+    ),
+]
 FromOption = Annotated[
     str,
     typer.Option(
@@ -328,7 +337,7 @@ GroupOption = Annotated[
 ]
 
 
-async def consume_command(
+async def consume_command(  # noqa: PLR0913 - one argument for each option
     settings: Settings,
     topic: TopicArgument,
     start: FromOption = "beginning",
@@ -352,6 +361,7 @@ async def consume_command(
         bool, typer.Option("--with-expired", help="Include records whose time to live has expired.")
     ] = False,
     isolation: IsolationOption = IsolationChoice.READ_UNCOMMITTED,
+    rack: RackOption = None,
 ) -> None:
     """Read records from a topic and print them.
 
@@ -394,5 +404,6 @@ async def consume_command(
         group=group,
         with_expired=with_expired,
         isolation=isolation.value,
+        rack=rack,
     )
     await consume(settings, options)

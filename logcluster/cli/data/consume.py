@@ -46,6 +46,7 @@ class ConsumeOptions:
     group: str | None = None
     with_expired: bool = False
     isolation: Isolation = "read_uncommitted"
+    rack: str | None = None
 
 
 class _Range(NamedTuple):
@@ -67,6 +68,7 @@ async def consume(settings: Settings, options: ConsumeOptions) -> None:
     async with open_client(settings) as client:
         await client.admin.describe_topic(options.topic)
         await _check_start(client, options)
+        _check_rack(client, options.rack)
         try:
             await _print_records(settings, client, options, await _range(client, options))
         except OffsetOutOfRange as error:
@@ -81,6 +83,14 @@ async def consume(settings: Settings, options: ConsumeOptions) -> None:
             if problem is not None:
                 error.message, error.hint = f"{problem}; {error.message}", _range_hint(options)
             raise
+
+
+def _check_rack(client: Client, rack: str | None) -> None:
+    """Warn of a rack without brokers, which is usually a typing error."""
+    if rack:
+        racks = {broker.rack for broker in client._open().cache.brokers.values()}
+        if rack not in racks:
+            note(f"warning: no broker is in rack {rack!r}, so leaders serve all reads; see `logcluster broker ls`")
 
 
 def _range_hint(options: ConsumeOptions) -> str:
@@ -132,6 +142,7 @@ async def _print_records(settings: Settings, client: Client, options: ConsumeOpt
         max_records=options.count_max,
         with_expired=options.with_expired,
         isolation=options.isolation,
+        rack=options.rack,
         **group,
     ) as consumer:
         if found.first_offsets is not None:

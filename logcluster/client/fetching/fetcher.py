@@ -1,4 +1,4 @@
-"""Prefetches records within a byte budget, with one request per leader for all of its partitions that need data.
+"""Prefetches records within a byte budget, with one request per broker for all of its partitions that need data.
 
 A request that finds no records waits at the broker. It may wait long if it is the only request there. Additional
 requests, for partitions that were busy, wait only briefly and are then merged into one again.
@@ -16,12 +16,13 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable
-from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any
 
 from logcluster.client.connections import SILENCE_MS, call_patiently
 from logcluster.client.context import Context
 from logcluster.client.fetching.chunk import Chunk, placed
+from logcluster.client.fetching.options import FetchOptions
+from logcluster.client.fetching.read_replicas import ReadReplicas
 from logcluster.client.fetching.stalls import ACCESS_ERRORS, RETRY_MS, Stalls
 from logcluster.client.fetching.subscription import UNTIL_SEEK_MS, PartitionState, Subscription
 from logcluster.client.metadata_cache import Leader
@@ -52,23 +53,6 @@ FETCHES_PER_BROKER_MAX = 3
 """More than one only for partitions that began to want data later than others, which wait already."""
 WAIT_BESIDE_OTHERS_MS_MAX = 500
 OUT_OF_RANGE_HINT = 'create the consumer with `on_out_of_range="earliest"` or `"latest"`, or call `seek`'
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FetchOptions:
-    """The fetch options of a consumer; see `Client.consumer`."""
-
-    max_wait_ms: int
-    min_bytes: int
-    fetch_size_bytes_max: int
-    partition_size_bytes_max: int
-    buffer_size_bytes: int
-    isolation: str
-    with_expired: bool
-    on_out_of_range: Literal["earliest", "latest", "error"]
-    rack: str
-    grace_ms: int
-    """Beyond `max_wait_ms`, or a silence: an answer later than this is not waited for: the broker may be gone."""
 
 
 def _may_recover(error: LogClusterError) -> bool:
@@ -121,6 +105,7 @@ class Fetcher:
         self._options = options
         self._expiry_clock = None if options.with_expired else context.clock.now_ms
         self._discard = discard
+        self._replicas = ReadReplicas(context.metadata, context.clock)
         self._throttling = Throttling(context.clock, doing="reads")
         self._loop = asyncio.get_running_loop()
         self._chunks: deque[Chunk] = deque()
@@ -228,16 +213,17 @@ class Fetcher:
     def _launch_all(self) -> None:
         now_ms = self._clock.monotonic_ms()
         options = self._options
-        by_leader: dict[int, list[tuple[PartitionState, int]]] = {}
+        by_broker: dict[int, list[tuple[PartitionState, int]]] = {}
         due: list[int] = []
         for state in self._subscription.states:
             if state.wants_data(now_ms, buffered_size_bytes_max=options.partition_size_bytes_max):
                 leader = self._leader_of(state, now_ms)
                 if leader is not None and leader.broker_id is not None:
-                    by_leader.setdefault(leader.broker_id, []).append((state, leader.leader_epoch))
+                    broker_id = self._replicas.broker_for(state, leader.broker_id, leader.leader_epoch)
+                    by_broker.setdefault(broker_id, []).append((state, leader.leader_epoch))
             if now_ms < state.not_before_ms:
                 due.append(state.not_before_ms)
-        for broker_id, states in by_leader.items():
+        for broker_id, states in by_broker.items():
             quiet_until_ms = self._throttling.quiet_until_ms(broker_id)
             if quiet_until_ms > now_ms:
                 due.append(quiet_until_ms)
@@ -305,6 +291,8 @@ class Fetcher:
             )
             if state.last_epoch is not None:
                 item.last_fetched_epoch = state.last_epoch
+            if options.rack:
+                self._replicas.on_request(state, item)
             state.is_fetching = True
             fetch.asked[state.name] = (state, state.generation)
         others[fetch] = None
@@ -335,7 +323,8 @@ class Fetcher:
             self._connections.note_failure(fetch.broker_id, error)
             self._throttling.slow_down(fetch.broker_id, retry_after_ms(error))
             for state in fetch.current:
-                self._failed(state, error)
+                if not self._replicas.fall_back(state, is_unreachable=True):
+                    self._failed(state, error)
         self._throttling.slow_down(fetch.broker_id, response.throttle_ms)
         has_news = error is not None
         if self._stalls:
@@ -372,18 +361,10 @@ class Fetcher:
 
     def _metadata_changed(self) -> None:
         """More is known. Who waits at a broker that does not lead any more, and may not know that, waits in vain."""
-        leader_of = self._metadata.cache.leader
+        is_misdirected = self._replicas.is_misdirected
         for broker_id, fetches in self._fetches.items():
             self._call_back(
-                [
-                    fetch
-                    for fetch in fetches
-                    if any(
-                        (leader := leader_of(state.topic, state.partition)) is not None
-                        and leader.broker_id not in {None, broker_id}
-                        for state in fetch.current
-                    )
-                ]
+                [fetch for fetch in fetches if any(is_misdirected(state, broker_id) for state in fetch.current)]
             )
         self.pump()
 
@@ -398,8 +379,9 @@ class Fetcher:
                     leader_epoch=answer.leader.leader_epoch,
                     topic_id=state.topic_id,
                 )
-            state.log_start_offset = answer.log_start_offset
-            self._failed(state, error_from_detail(answer.error))
+            if not self._replicas.fall_back(state):
+                state.log_start_offset = answer.log_start_offset
+                self._failed(state, error_from_detail(answer.error))
             return True
         state.is_bound = True
         state.raised_error, state.error_generation = None, -1
@@ -412,15 +394,16 @@ class Fetcher:
             logger.warning("%s was truncated to offset %d; continuing from there", state.name, offset)
             state.move(offset)
             return True
-        state.high_watermark = answer.high_watermark
-        state.log_start_offset = answer.log_start_offset
+        if self._replicas.on_response(state, answer):
+            return True
         aborted = None
         if self._options.isolation == "read_committed":
             aborted = [(item.producer_id, item.first_offset) for item in answer.aborted_transactions]
         try:
             chunk = Chunk(state, batches, next_offset=answer.next_offset, aborted=aborted, wall_ms=self._expiry_clock)
         except LogClusterError as error:
-            self._failed(state, placed(error, state, state.fetch_offset, hint="skip the batch with `seek`"))
+            if not self._replicas.fall_back(state):
+                self._failed(state, placed(error, state, state.fetch_offset, hint="skip the batch with `seek`"))
             return True
         if chunk.next_offset <= state.fetch_offset and not chunk.size_bytes:
             state.attempts = 0

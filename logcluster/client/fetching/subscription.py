@@ -8,6 +8,7 @@ reached its `end_offset` is no longer fetched.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from logcluster.client.records import Point
 from logcluster.model.errors import InvalidRequest
@@ -15,6 +16,14 @@ from logcluster.model.ids import TopicPartition
 
 UNTIL_SEEK_MS = 1 << 62
 """A `not_before_ms` that only a seek ends."""
+
+
+class ReadReplica(NamedTuple):
+    """A follower that the leader of `leader_epoch` has named, valid until `until_ms` on the monotonic clock."""
+
+    broker_id: int
+    leader_epoch: int
+    until_ms: int
 
 
 class PartitionState:
@@ -26,18 +35,22 @@ class PartitionState:
         "end_offset",
         "error_generation",
         "fetch_offset",
+        "follower_failures",
         "generation",
         "high_watermark",
         "is_bound",
         "is_fetching",
         "is_paused",
         "last_epoch",
+        "leader_only_until_ms",
         "log_start_offset",
         "moves",
         "not_before_ms",
+        "offered_leader_epoch",
         "partition",
         "position",
         "raised_error",
+        "read_replica",
         "refused_since_ms",
         "start",
         "topic",
@@ -75,6 +88,12 @@ class PartitionState:
         """The generation for which an error was last queued for the application."""
         self.raised_error: type[Exception] | None = None
         """The kind of error that the application has been given since the last successful fetch."""
+        self.read_replica: ReadReplica | None = None
+        """The follower to read from; see `read_replicas`."""
+        self.offered_leader_epoch: int | None = None
+        """The leader epoch of the last fetch, if that fetch accepted a redirect."""
+        self.follower_failures = 0
+        self.leader_only_until_ms = 0
 
     @property
     def name(self) -> TopicPartition:
@@ -107,6 +126,7 @@ class PartitionState:
         self.position = position
         self.fetch_offset = position
         self.last_epoch = None
+        self.read_replica = None  # a follower may not know yet that the records there are deleted
         self.forget_fetched()
 
     def adopt(self, topic_id: bytes) -> None:
@@ -115,6 +135,7 @@ class PartitionState:
             self.topic_id = topic_id
             self.is_bound = False
             self.last_epoch = None
+            self.read_replica = None
             self.forget_fetched()
 
     def go_back(self, position: int) -> None:

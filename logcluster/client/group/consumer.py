@@ -14,7 +14,7 @@ from types import TracebackType
 from logcluster.client.consumer import Consumer
 from logcluster.client.context import Context
 from logcluster.client.fetching.deliveries import Deliveries, Item
-from logcluster.client.fetching.fetcher import FetchOptions
+from logcluster.client.fetching.options import FetchOptions
 from logcluster.client.fetching.subscription import Subscription
 from logcluster.client.group.assignment import Assignment
 from logcluster.client.group.dead_letters import DeadLetterProducer

@@ -74,7 +74,7 @@ class ConsumerGroupOptions(TypedDict, total=False):
     Processed records are committed before a revocation. May be a coroutine function.
     """
     rack_id: str
-    """The rack of the member, which is reported to the coordinator."""
+    """The rack of the member, which is reported to the coordinator. It and `rack` default to each other."""
 
 
 def group_options(topics: Sequence[str], given: ConsumerGroupOptions, *, start: Points) -> GroupOptions:

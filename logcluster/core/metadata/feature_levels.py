@@ -57,6 +57,8 @@ VERBATIM_PASSWORDS_LEVEL: Final = 3
 """From here on a verifier may have keys for two forms of a password; older nodes would drop the second."""
 MOVES_LEVEL: Final = 3
 """From here on the replicas of a partition may change; older nodes would keep the original ones."""
+FOLLOWER_READS_LEVEL: Final = 3
+"""From here on every broker serves consumers as a follower; older ones would send them back to the leader."""
 NEGATIVE_OFFSETS_LEVEL: Final = 3
 """From here on a group may store negative offsets; older brokers would pass them on to native clients."""
 

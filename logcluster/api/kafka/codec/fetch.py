@@ -7,8 +7,10 @@ from functools import partial
 from struct import Struct
 from typing import Final, NamedTuple
 
+from logcluster.api.kafka.codec.costs import PARTS_PER_STEP, STEP_COST
 from logcluster.api.kafka.codec.frames import FrameError
 from logcluster.api.kafka.codec.partitions import (
+    WITH_TOPIC_IDS,
     Endpoint,
     Leader,
     TopicNames,
@@ -70,6 +72,7 @@ class FetchRequest(NamedTuple):
     session_id: int
     session_epoch: int
     partitions: list[PartitionPosition]
+    rack: str = ""
 
 
 class PartitionRecords(NamedTuple):
@@ -86,10 +89,11 @@ class PartitionRecords(NamedTuple):
     diverging_epoch: tuple[int, int] | None = None
     topic_id: bytes = b""
     leader: Leader | None = None
+    preferred_read_replica: int | None = None
 
 
 def read_fetch(request: Request, name_of: TopicNames) -> Steps[FetchRequest]:
-    """Read a request, up to what is only for sessions and for followers.
+    """Read a request, except for the fields that only sessions and replicas use.
 
     Raises:
         FrameError: it is none.
@@ -102,12 +106,29 @@ def read_fetch(request: Request, name_of: TopicNames) -> Steps[FetchRequest]:
         wait_ms_max, size_bytes_min, size_bytes_max, isolation = reader.fields(_HEAD)
         session_id, session_epoch = reader.fields(_SESSION) if version >= WITH_SESSIONS else (0, -1)
         partitions = yield from read_partitions(reader, version, name_of, partial(_read_position, version=version))
+        rack = ""
+        if version >= WITH_PREFERRED_REPLICA:
+            yield from _skip_forgotten_topics(reader, version)
+            rack = reader.text() or ""
     except READ_ERRORS as error:
         raise FrameError(f"malformed Fetch request: {error}") from error
     is_committed_only = isolation == READ_COMMITTED
     return FetchRequest(
-        wait_ms_max, size_bytes_min, size_bytes_max, is_committed_only, session_id, session_epoch, partitions
+        wait_ms_max, size_bytes_min, size_bytes_max, is_committed_only, session_id, session_epoch, partitions, rack
     )
+
+
+def _skip_forgotten_topics(reader: Reader, version: int) -> Steps[None]:
+    for count in range(1, reader.size() + 1):
+        if version >= WITH_TOPIC_IDS:
+            reader.uuid()
+        else:
+            reader.text()
+        partition_count = reader.size()
+        reader.position += INT32.size * partition_count
+        reader.end_of_part()
+        if not count % PARTS_PER_STEP:
+            yield STEP_COST
 
 
 def _read_position(reader: Reader, topic: str, topic_id: bytes, *, version: int) -> PartitionPosition:
@@ -155,7 +176,7 @@ def _head(part: PartitionRecords, version: int, *, is_flexible: bool) -> bytes:
         head += size(len(part.aborted), is_flexible=is_flexible)
         head += b"".join(_ABORTED.pack(*transaction) + end_of_part for transaction in part.aborted)
     if version >= WITH_PREFERRED_REPLICA:
-        head += _NO_REPLICA
+        head += _NO_REPLICA if part.preferred_read_replica is None else INT32.pack(part.preferred_read_replica)
     return head + size(len(part.records), is_flexible=is_flexible)
 
 

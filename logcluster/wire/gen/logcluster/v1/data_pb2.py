@@ -16,21 +16,21 @@ from logcluster.wire.gen.logcluster.v1 import errors_pb2 as logcluster_dot_v1_do
 from logcluster.wire.gen.logcluster.v1 import record_pb2 as logcluster_dot_v1_dot_record__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18logcluster/v1/data.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/errors.proto\x1a\x1alogcluster/v1/record.proto\"\xaa\x01\n\x0eProduceRequest\x12!\n\x04\x61\x63ks\x18\x01 \x01(\x0e\x32\x13.logcluster.v1.Acks\x12\x12\n\ntimeout_ms\x18\x02 \x01(\x05\x12\x33\n\npartitions\x18\x03 \x03(\x0b\x32\x1f.logcluster.v1.PartitionProduce\x12\x18\n\x10transactional_id\x18\x04 \x01(\t\x12\x12\n\nslows_down\x18\x05 \x01(\x08\"\xce\x01\n\x10PartitionProduce\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x19\n\x0cleader_epoch\x18\x03 \x01(\x05H\x01\x88\x01\x01\x12\x0f\n\x05\x62\x61tch\x18\x04 \x01(\x0cH\x00\x12,\n\x07records\x18\x05 \x01(\x0b\x32\x19.logcluster.v1.RecordListH\x00\x12\x15\n\x08topic_id\x18\x06 \x01(\x0cH\x02\x88\x01\x01\x42\t\n\x07payloadB\x0f\n\r_leader_epochB\x0b\n\t_topic_id\"W\n\x0fProduceResponse\x12/\n\npartitions\x18\x01 \x03(\x0b\x32\x1b.logcluster.v1.PartitionAck\x12\x13\n\x0bthrottle_ms\x18\x02 \x01(\x05\"\xd1\x01\n\x0cPartitionAck\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x13\n\x0b\x62\x61se_offset\x18\x03 \x01(\x03\x12\x1a\n\x12log_append_time_ms\x18\x04 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x05 \x01(\x03\x12)\n\x05\x65rror\x18\x06 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\x12)\n\x06leader\x18\x07 \x01(\x0b\x32\x19.logcluster.v1.LeaderHint\"5\n\nLeaderHint\x12\x11\n\tleader_id\x18\x01 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x02 \x01(\x05\"\xe6\x01\n\x0c\x46\x65tchRequest\x12\x13\n\x0bmax_wait_ms\x18\x01 \x01(\x05\x12\x11\n\tmin_bytes\x18\x02 \x01(\x05\x12\x11\n\tmax_bytes\x18\x03 \x01(\x05\x12+\n\tisolation\x18\x04 \x01(\x0e\x32\x18.logcluster.v1.Isolation\x12*\n\x06\x66ormat\x18\x05 \x01(\x0e\x32\x1a.logcluster.v1.FetchFormat\x12\x0f\n\x07rack_id\x18\x06 \x01(\t\x12\x31\n\npartitions\x18\x07 \x03(\x0b\x32\x1d.logcluster.v1.FetchPartition\"\xe3\x01\n\x0e\x46\x65tchPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x14\n\x0c\x66\x65tch_offset\x18\x03 \x01(\x03\x12\x19\n\x0cleader_epoch\x18\x04 \x01(\x05H\x00\x88\x01\x01\x12\x1f\n\x12last_fetched_epoch\x18\x05 \x01(\x05H\x01\x88\x01\x01\x12\x11\n\tmax_bytes\x18\x06 \x01(\x05\x12\x15\n\x08topic_id\x18\x07 \x01(\x0cH\x02\x88\x01\x01\x42\x0f\n\r_leader_epochB\x15\n\x13_last_fetched_epochB\x0b\n\t_topic_id\"W\n\rFetchResponse\x12\x31\n\npartitions\x18\x01 \x03(\x0b\x32\x1d.logcluster.v1.PartitionFetch\x12\x13\n\x0bthrottle_ms\x18\x02 \x01(\x05\"\xbd\x03\n\x0ePartitionFetch\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x16\n\x0ehigh_watermark\x18\x03 \x01(\x03\x12\x1a\n\x12last_stable_offset\x18\x04 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x05 \x01(\x03\x12\x0f\n\x07\x62\x61tches\x18\x06 \x01(\x0c\x12&\n\x07records\x18\x07 \x03(\x0b\x32\x15.logcluster.v1.Record\x12?\n\x14\x61\x62orted_transactions\x18\x08 \x03(\x0b\x32!.logcluster.v1.AbortedTransaction\x12)\n\x05\x65rror\x18\t \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\x12)\n\x06leader\x18\n \x01(\x0b\x32\x19.logcluster.v1.LeaderHint\x12\x36\n\x0f\x64iverging_epoch\x18\x0b \x01(\x0b\x32\x1d.logcluster.v1.EpochEndOffset\x12\x1e\n\x16preferred_read_replica\x18\x0c \x01(\x05\x12\x13\n\x0bnext_offset\x18\r \x01(\x03\"?\n\x12\x41\x62ortedTransaction\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x14\n\x0c\x66irst_offset\x18\x02 \x01(\x03\":\n\x0e\x45pochEndOffset\x12\x14\n\x0cleader_epoch\x18\x01 \x01(\x05\x12\x12\n\nend_offset\x18\x02 \x01(\x03\"z\n\x12ListOffsetsRequest\x12+\n\tisolation\x18\x01 \x01(\x0e\x32\x18.logcluster.v1.Isolation\x12\x37\n\npartitions\x18\x02 \x03(\x0b\x32#.logcluster.v1.ListOffsetsPartition\"\xdc\x01\n\x14ListOffsetsPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x19\n\x0cleader_epoch\x18\x03 \x01(\x05H\x01\x88\x01\x01\x12\x31\n\x08position\x18\x04 \x01(\x0e\x32\x1d.logcluster.v1.OffsetPositionH\x00\x12\x16\n\x0ctimestamp_ms\x18\x05 \x01(\x03H\x00\x12\x15\n\x08topic_id\x18\x06 \x01(\x0cH\x02\x88\x01\x01\x42\x07\n\x05queryB\x0f\n\r_leader_epochB\x0b\n\t_topic_id\"I\n\x13ListOffsetsResponse\x12\x32\n\npartitions\x18\x01 \x03(\x0b\x32\x1e.logcluster.v1.PartitionOffset\"\x81\x02\n\x0fPartitionOffset\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x13\n\x06offset\x18\x03 \x01(\x03H\x00\x88\x01\x01\x12\x19\n\x0ctimestamp_ms\x18\x04 \x01(\x03H\x01\x88\x01\x01\x12\x19\n\x0cleader_epoch\x18\x05 \x01(\x05H\x02\x88\x01\x01\x12)\n\x05\x65rror\x18\x06 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\x12)\n\x06leader\x18\x07 \x01(\x0b\x32\x19.logcluster.v1.LeaderHintB\t\n\x07_offsetB\x0f\n\r_timestamp_msB\x0f\n\r_leader_epoch\"S\n\x19GetEpochEndOffsetsRequest\x12\x36\n\npartitions\x18\x01 \x03(\x0b\x32\".logcluster.v1.EpochEndOffsetQuery\"\xad\x01\n\x13\x45pochEndOffsetQuery\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12!\n\x14\x63urrent_leader_epoch\x18\x03 \x01(\x05H\x00\x88\x01\x01\x12\x14\n\x0cleader_epoch\x18\x04 \x01(\x05\x12\x15\n\x08topic_id\x18\x05 \x01(\x0cH\x01\x88\x01\x01\x42\x17\n\x15_current_leader_epochB\x0b\n\t_topic_id\"X\n\x1aGetEpochEndOffsetsResponse\x12:\n\npartitions\x18\x01 \x03(\x0b\x32&.logcluster.v1.PartitionEpochEndOffset\"\x98\x01\n\x17PartitionEpochEndOffset\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x30\n\tepoch_end\x18\x03 \x01(\x0b\x32\x1d.logcluster.v1.EpochEndOffset\x12)\n\x05\x65rror\x18\x04 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\"Q\n\x15InitProducerIdRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x1e\n\x16transaction_timeout_ms\x18\x02 \x01(\x05\"E\n\x16InitProducerIdResponse\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05*J\n\x04\x41\x63ks\x12\x14\n\x10\x41\x43KS_UNSPECIFIED\x10\x00\x12\r\n\tACKS_NONE\x10\x01\x12\x0f\n\x0b\x41\x43KS_LEADER\x10\x02\x12\x0c\n\x08\x41\x43KS_ALL\x10\x03*d\n\tIsolation\x12\x19\n\x15ISOLATION_UNSPECIFIED\x10\x00\x12\x1e\n\x1aISOLATION_READ_UNCOMMITTED\x10\x01\x12\x1c\n\x18ISOLATION_READ_COMMITTED\x10\x02*_\n\x0b\x46\x65tchFormat\x12\x1c\n\x18\x46\x45TCH_FORMAT_UNSPECIFIED\x10\x00\x12\x18\n\x14\x46\x45TCH_FORMAT_BATCHES\x10\x01\x12\x18\n\x14\x46\x45TCH_FORMAT_RECORDS\x10\x02*\x8e\x01\n\x0eOffsetPosition\x12\x1f\n\x1bOFFSET_POSITION_UNSPECIFIED\x10\x00\x12\x1c\n\x18OFFSET_POSITION_EARLIEST\x10\x01\x12\x1a\n\x16OFFSET_POSITION_LATEST\x10\x02\x12!\n\x1dOFFSET_POSITION_MAX_TIMESTAMP\x10\x03\x32\xbb\x03\n\x0b\x44\x61taService\x12H\n\x07Produce\x12\x1d.logcluster.v1.ProduceRequest\x1a\x1e.logcluster.v1.ProduceResponse\x12\x42\n\x05\x46\x65tch\x12\x1b.logcluster.v1.FetchRequest\x1a\x1c.logcluster.v1.FetchResponse\x12T\n\x0bListOffsets\x12!.logcluster.v1.ListOffsetsRequest\x1a\".logcluster.v1.ListOffsetsResponse\x12i\n\x12GetEpochEndOffsets\x12(.logcluster.v1.GetEpochEndOffsetsRequest\x1a).logcluster.v1.GetEpochEndOffsetsResponse\x12]\n\x0eInitProducerId\x12$.logcluster.v1.InitProducerIdRequest\x1a%.logcluster.v1.InitProducerIdResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18logcluster/v1/data.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/errors.proto\x1a\x1alogcluster/v1/record.proto\"\xaa\x01\n\x0eProduceRequest\x12!\n\x04\x61\x63ks\x18\x01 \x01(\x0e\x32\x13.logcluster.v1.Acks\x12\x12\n\ntimeout_ms\x18\x02 \x01(\x05\x12\x33\n\npartitions\x18\x03 \x03(\x0b\x32\x1f.logcluster.v1.PartitionProduce\x12\x18\n\x10transactional_id\x18\x04 \x01(\t\x12\x12\n\nslows_down\x18\x05 \x01(\x08\"\xce\x01\n\x10PartitionProduce\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x19\n\x0cleader_epoch\x18\x03 \x01(\x05H\x01\x88\x01\x01\x12\x0f\n\x05\x62\x61tch\x18\x04 \x01(\x0cH\x00\x12,\n\x07records\x18\x05 \x01(\x0b\x32\x19.logcluster.v1.RecordListH\x00\x12\x15\n\x08topic_id\x18\x06 \x01(\x0cH\x02\x88\x01\x01\x42\t\n\x07payloadB\x0f\n\r_leader_epochB\x0b\n\t_topic_id\"W\n\x0fProduceResponse\x12/\n\npartitions\x18\x01 \x03(\x0b\x32\x1b.logcluster.v1.PartitionAck\x12\x13\n\x0bthrottle_ms\x18\x02 \x01(\x05\"\xd1\x01\n\x0cPartitionAck\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x13\n\x0b\x62\x61se_offset\x18\x03 \x01(\x03\x12\x1a\n\x12log_append_time_ms\x18\x04 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x05 \x01(\x03\x12)\n\x05\x65rror\x18\x06 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\x12)\n\x06leader\x18\x07 \x01(\x0b\x32\x19.logcluster.v1.LeaderHint\"5\n\nLeaderHint\x12\x11\n\tleader_id\x18\x01 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x02 \x01(\x05\"\xe6\x01\n\x0c\x46\x65tchRequest\x12\x13\n\x0bmax_wait_ms\x18\x01 \x01(\x05\x12\x11\n\tmin_bytes\x18\x02 \x01(\x05\x12\x11\n\tmax_bytes\x18\x03 \x01(\x05\x12+\n\tisolation\x18\x04 \x01(\x0e\x32\x18.logcluster.v1.Isolation\x12*\n\x06\x66ormat\x18\x05 \x01(\x0e\x32\x1a.logcluster.v1.FetchFormat\x12\x0f\n\x07rack_id\x18\x06 \x01(\t\x12\x31\n\npartitions\x18\x07 \x03(\x0b\x32\x1d.logcluster.v1.FetchPartition\"\xfd\x01\n\x0e\x46\x65tchPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x14\n\x0c\x66\x65tch_offset\x18\x03 \x01(\x03\x12\x19\n\x0cleader_epoch\x18\x04 \x01(\x05H\x00\x88\x01\x01\x12\x1f\n\x12last_fetched_epoch\x18\x05 \x01(\x05H\x01\x88\x01\x01\x12\x11\n\tmax_bytes\x18\x06 \x01(\x05\x12\x15\n\x08topic_id\x18\x07 \x01(\x0cH\x02\x88\x01\x01\x12\x18\n\x10\x61\x63\x63\x65pts_follower\x18\x08 \x01(\x08\x42\x0f\n\r_leader_epochB\x15\n\x13_last_fetched_epochB\x0b\n\t_topic_id\"W\n\rFetchResponse\x12\x31\n\npartitions\x18\x01 \x03(\x0b\x32\x1d.logcluster.v1.PartitionFetch\x12\x13\n\x0bthrottle_ms\x18\x02 \x01(\x05\"\xbd\x03\n\x0ePartitionFetch\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x16\n\x0ehigh_watermark\x18\x03 \x01(\x03\x12\x1a\n\x12last_stable_offset\x18\x04 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x05 \x01(\x03\x12\x0f\n\x07\x62\x61tches\x18\x06 \x01(\x0c\x12&\n\x07records\x18\x07 \x03(\x0b\x32\x15.logcluster.v1.Record\x12?\n\x14\x61\x62orted_transactions\x18\x08 \x03(\x0b\x32!.logcluster.v1.AbortedTransaction\x12)\n\x05\x65rror\x18\t \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\x12)\n\x06leader\x18\n \x01(\x0b\x32\x19.logcluster.v1.LeaderHint\x12\x36\n\x0f\x64iverging_epoch\x18\x0b \x01(\x0b\x32\x1d.logcluster.v1.EpochEndOffset\x12\x1e\n\x16preferred_read_replica\x18\x0c \x01(\x05\x12\x13\n\x0bnext_offset\x18\r \x01(\x03\"?\n\x12\x41\x62ortedTransaction\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x14\n\x0c\x66irst_offset\x18\x02 \x01(\x03\":\n\x0e\x45pochEndOffset\x12\x14\n\x0cleader_epoch\x18\x01 \x01(\x05\x12\x12\n\nend_offset\x18\x02 \x01(\x03\"z\n\x12ListOffsetsRequest\x12+\n\tisolation\x18\x01 \x01(\x0e\x32\x18.logcluster.v1.Isolation\x12\x37\n\npartitions\x18\x02 \x03(\x0b\x32#.logcluster.v1.ListOffsetsPartition\"\xdc\x01\n\x14ListOffsetsPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x19\n\x0cleader_epoch\x18\x03 \x01(\x05H\x01\x88\x01\x01\x12\x31\n\x08position\x18\x04 \x01(\x0e\x32\x1d.logcluster.v1.OffsetPositionH\x00\x12\x16\n\x0ctimestamp_ms\x18\x05 \x01(\x03H\x00\x12\x15\n\x08topic_id\x18\x06 \x01(\x0cH\x02\x88\x01\x01\x42\x07\n\x05queryB\x0f\n\r_leader_epochB\x0b\n\t_topic_id\"I\n\x13ListOffsetsResponse\x12\x32\n\npartitions\x18\x01 \x03(\x0b\x32\x1e.logcluster.v1.PartitionOffset\"\x81\x02\n\x0fPartitionOffset\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x13\n\x06offset\x18\x03 \x01(\x03H\x00\x88\x01\x01\x12\x19\n\x0ctimestamp_ms\x18\x04 \x01(\x03H\x01\x88\x01\x01\x12\x19\n\x0cleader_epoch\x18\x05 \x01(\x05H\x02\x88\x01\x01\x12)\n\x05\x65rror\x18\x06 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\x12)\n\x06leader\x18\x07 \x01(\x0b\x32\x19.logcluster.v1.LeaderHintB\t\n\x07_offsetB\x0f\n\r_timestamp_msB\x0f\n\r_leader_epoch\"S\n\x19GetEpochEndOffsetsRequest\x12\x36\n\npartitions\x18\x01 \x03(\x0b\x32\".logcluster.v1.EpochEndOffsetQuery\"\xad\x01\n\x13\x45pochEndOffsetQuery\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12!\n\x14\x63urrent_leader_epoch\x18\x03 \x01(\x05H\x00\x88\x01\x01\x12\x14\n\x0cleader_epoch\x18\x04 \x01(\x05\x12\x15\n\x08topic_id\x18\x05 \x01(\x0cH\x01\x88\x01\x01\x42\x17\n\x15_current_leader_epochB\x0b\n\t_topic_id\"X\n\x1aGetEpochEndOffsetsResponse\x12:\n\npartitions\x18\x01 \x03(\x0b\x32&.logcluster.v1.PartitionEpochEndOffset\"\x98\x01\n\x17PartitionEpochEndOffset\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x30\n\tepoch_end\x18\x03 \x01(\x0b\x32\x1d.logcluster.v1.EpochEndOffset\x12)\n\x05\x65rror\x18\x04 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\"Q\n\x15InitProducerIdRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x1e\n\x16transaction_timeout_ms\x18\x02 \x01(\x05\"E\n\x16InitProducerIdResponse\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05*J\n\x04\x41\x63ks\x12\x14\n\x10\x41\x43KS_UNSPECIFIED\x10\x00\x12\r\n\tACKS_NONE\x10\x01\x12\x0f\n\x0b\x41\x43KS_LEADER\x10\x02\x12\x0c\n\x08\x41\x43KS_ALL\x10\x03*d\n\tIsolation\x12\x19\n\x15ISOLATION_UNSPECIFIED\x10\x00\x12\x1e\n\x1aISOLATION_READ_UNCOMMITTED\x10\x01\x12\x1c\n\x18ISOLATION_READ_COMMITTED\x10\x02*_\n\x0b\x46\x65tchFormat\x12\x1c\n\x18\x46\x45TCH_FORMAT_UNSPECIFIED\x10\x00\x12\x18\n\x14\x46\x45TCH_FORMAT_BATCHES\x10\x01\x12\x18\n\x14\x46\x45TCH_FORMAT_RECORDS\x10\x02*\x8e\x01\n\x0eOffsetPosition\x12\x1f\n\x1bOFFSET_POSITION_UNSPECIFIED\x10\x00\x12\x1c\n\x18OFFSET_POSITION_EARLIEST\x10\x01\x12\x1a\n\x16OFFSET_POSITION_LATEST\x10\x02\x12!\n\x1dOFFSET_POSITION_MAX_TIMESTAMP\x10\x03\x32\xbb\x03\n\x0b\x44\x61taService\x12H\n\x07Produce\x12\x1d.logcluster.v1.ProduceRequest\x1a\x1e.logcluster.v1.ProduceResponse\x12\x42\n\x05\x46\x65tch\x12\x1b.logcluster.v1.FetchRequest\x1a\x1c.logcluster.v1.FetchResponse\x12T\n\x0bListOffsets\x12!.logcluster.v1.ListOffsetsRequest\x1a\".logcluster.v1.ListOffsetsResponse\x12i\n\x12GetEpochEndOffsets\x12(.logcluster.v1.GetEpochEndOffsetsRequest\x1a).logcluster.v1.GetEpochEndOffsetsResponse\x12]\n\x0eInitProducerId\x12$.logcluster.v1.InitProducerIdRequest\x1a%.logcluster.v1.InitProducerIdResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.v1.data_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_ACKS']._serialized_start=3304
-  _globals['_ACKS']._serialized_end=3378
-  _globals['_ISOLATION']._serialized_start=3380
-  _globals['_ISOLATION']._serialized_end=3480
-  _globals['_FETCHFORMAT']._serialized_start=3482
-  _globals['_FETCHFORMAT']._serialized_end=3577
-  _globals['_OFFSETPOSITION']._serialized_start=3580
-  _globals['_OFFSETPOSITION']._serialized_end=3722
+  _globals['_ACKS']._serialized_start=3330
+  _globals['_ACKS']._serialized_end=3404
+  _globals['_ISOLATION']._serialized_start=3406
+  _globals['_ISOLATION']._serialized_end=3506
+  _globals['_FETCHFORMAT']._serialized_start=3508
+  _globals['_FETCHFORMAT']._serialized_end=3603
+  _globals['_OFFSETPOSITION']._serialized_start=3606
+  _globals['_OFFSETPOSITION']._serialized_end=3748
   _globals['_PRODUCEREQUEST']._serialized_start=100
   _globals['_PRODUCEREQUEST']._serialized_end=270
   _globals['_PARTITIONPRODUCE']._serialized_start=273
@@ -44,35 +44,35 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_FETCHREQUEST']._serialized_start=838
   _globals['_FETCHREQUEST']._serialized_end=1068
   _globals['_FETCHPARTITION']._serialized_start=1071
-  _globals['_FETCHPARTITION']._serialized_end=1298
-  _globals['_FETCHRESPONSE']._serialized_start=1300
-  _globals['_FETCHRESPONSE']._serialized_end=1387
-  _globals['_PARTITIONFETCH']._serialized_start=1390
-  _globals['_PARTITIONFETCH']._serialized_end=1835
-  _globals['_ABORTEDTRANSACTION']._serialized_start=1837
-  _globals['_ABORTEDTRANSACTION']._serialized_end=1900
-  _globals['_EPOCHENDOFFSET']._serialized_start=1902
-  _globals['_EPOCHENDOFFSET']._serialized_end=1960
-  _globals['_LISTOFFSETSREQUEST']._serialized_start=1962
-  _globals['_LISTOFFSETSREQUEST']._serialized_end=2084
-  _globals['_LISTOFFSETSPARTITION']._serialized_start=2087
-  _globals['_LISTOFFSETSPARTITION']._serialized_end=2307
-  _globals['_LISTOFFSETSRESPONSE']._serialized_start=2309
-  _globals['_LISTOFFSETSRESPONSE']._serialized_end=2382
-  _globals['_PARTITIONOFFSET']._serialized_start=2385
-  _globals['_PARTITIONOFFSET']._serialized_end=2642
-  _globals['_GETEPOCHENDOFFSETSREQUEST']._serialized_start=2644
-  _globals['_GETEPOCHENDOFFSETSREQUEST']._serialized_end=2727
-  _globals['_EPOCHENDOFFSETQUERY']._serialized_start=2730
-  _globals['_EPOCHENDOFFSETQUERY']._serialized_end=2903
-  _globals['_GETEPOCHENDOFFSETSRESPONSE']._serialized_start=2905
-  _globals['_GETEPOCHENDOFFSETSRESPONSE']._serialized_end=2993
-  _globals['_PARTITIONEPOCHENDOFFSET']._serialized_start=2996
-  _globals['_PARTITIONEPOCHENDOFFSET']._serialized_end=3148
-  _globals['_INITPRODUCERIDREQUEST']._serialized_start=3150
-  _globals['_INITPRODUCERIDREQUEST']._serialized_end=3231
-  _globals['_INITPRODUCERIDRESPONSE']._serialized_start=3233
-  _globals['_INITPRODUCERIDRESPONSE']._serialized_end=3302
-  _globals['_DATASERVICE']._serialized_start=3725
-  _globals['_DATASERVICE']._serialized_end=4168
+  _globals['_FETCHPARTITION']._serialized_end=1324
+  _globals['_FETCHRESPONSE']._serialized_start=1326
+  _globals['_FETCHRESPONSE']._serialized_end=1413
+  _globals['_PARTITIONFETCH']._serialized_start=1416
+  _globals['_PARTITIONFETCH']._serialized_end=1861
+  _globals['_ABORTEDTRANSACTION']._serialized_start=1863
+  _globals['_ABORTEDTRANSACTION']._serialized_end=1926
+  _globals['_EPOCHENDOFFSET']._serialized_start=1928
+  _globals['_EPOCHENDOFFSET']._serialized_end=1986
+  _globals['_LISTOFFSETSREQUEST']._serialized_start=1988
+  _globals['_LISTOFFSETSREQUEST']._serialized_end=2110
+  _globals['_LISTOFFSETSPARTITION']._serialized_start=2113
+  _globals['_LISTOFFSETSPARTITION']._serialized_end=2333
+  _globals['_LISTOFFSETSRESPONSE']._serialized_start=2335
+  _globals['_LISTOFFSETSRESPONSE']._serialized_end=2408
+  _globals['_PARTITIONOFFSET']._serialized_start=2411
+  _globals['_PARTITIONOFFSET']._serialized_end=2668
+  _globals['_GETEPOCHENDOFFSETSREQUEST']._serialized_start=2670
+  _globals['_GETEPOCHENDOFFSETSREQUEST']._serialized_end=2753
+  _globals['_EPOCHENDOFFSETQUERY']._serialized_start=2756
+  _globals['_EPOCHENDOFFSETQUERY']._serialized_end=2929
+  _globals['_GETEPOCHENDOFFSETSRESPONSE']._serialized_start=2931
+  _globals['_GETEPOCHENDOFFSETSRESPONSE']._serialized_end=3019
+  _globals['_PARTITIONEPOCHENDOFFSET']._serialized_start=3022
+  _globals['_PARTITIONEPOCHENDOFFSET']._serialized_end=3174
+  _globals['_INITPRODUCERIDREQUEST']._serialized_start=3176
+  _globals['_INITPRODUCERIDREQUEST']._serialized_end=3257
+  _globals['_INITPRODUCERIDRESPONSE']._serialized_start=3259
+  _globals['_INITPRODUCERIDRESPONSE']._serialized_end=3328
+  _globals['_DATASERVICE']._serialized_start=3751
+  _globals['_DATASERVICE']._serialized_end=4194
 # @@protoc_insertion_point(module_scope)

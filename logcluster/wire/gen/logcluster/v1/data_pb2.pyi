@@ -320,6 +320,7 @@ class FetchRequest(_message.Message):
     isolation: Global___Isolation.ValueType
     format: Global___FetchFormat.ValueType
     rack_id: _builtins.str
+    """The rack of the client. It applies to the partitions that set `accepts_follower`."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___FetchPartition]: ...
     def __init__(
@@ -352,6 +353,7 @@ class FetchPartition(_message.Message):
     LAST_FETCHED_EPOCH_FIELD_NUMBER: _builtins.int
     MAX_BYTES_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
+    ACCEPTS_FOLLOWER_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     fetch_offset: _builtins.int
@@ -364,6 +366,11 @@ class FetchPartition(_message.Message):
     """
     topic_id: _builtins.bytes
     """As in PartitionProduce."""
+    accepts_follower: _builtins.bool
+    """The client handles `preferred_read_replica`. Set it in requests to the leader and to the
+    follower. After any error from a follower, fetch from the leader, and leave this unset for a
+    few seconds.
+    """
     def __init__(
         self,
         *,
@@ -374,10 +381,11 @@ class FetchPartition(_message.Message):
         last_fetched_epoch: _builtins.int | None = ...,
         max_bytes: _builtins.int = ...,
         topic_id: _builtins.bytes | None = ...,
+        accepts_follower: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_last_fetched_epoch", b"_last_fetched_epoch", "_leader_epoch", b"_leader_epoch", "_topic_id", b"_topic_id", "last_fetched_epoch", b"last_fetched_epoch", "leader_epoch", b"leader_epoch", "topic_id", b"topic_id"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last_fetched_epoch", b"_last_fetched_epoch", "_leader_epoch", b"_leader_epoch", "_topic_id", b"_topic_id", "fetch_offset", b"fetch_offset", "last_fetched_epoch", b"last_fetched_epoch", "leader_epoch", b"leader_epoch", "max_bytes", b"max_bytes", "partition", b"partition", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last_fetched_epoch", b"_last_fetched_epoch", "_leader_epoch", b"_leader_epoch", "_topic_id", b"_topic_id", "accepts_follower", b"accepts_follower", "fetch_offset", b"fetch_offset", "last_fetched_epoch", b"last_fetched_epoch", "leader_epoch", b"leader_epoch", "max_bytes", b"max_bytes", "partition", b"partition", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__last_fetched_epoch: _TypeAlias = _typing.Literal["last_fetched_epoch"]  # noqa: Y015
     _WhichOneofArgType__last_fetched_epoch: _TypeAlias = _typing.Literal["_last_fetched_epoch", b"_last_fetched_epoch"]  # noqa: Y015
@@ -449,6 +457,9 @@ class PartitionFetch(_message.Message):
     batches: _builtins.bytes
     """Complete record batches. The first may start before `fetch_offset`."""
     preferred_read_replica: _builtins.int
+    """The follower in the client's rack from which to fetch this partition, or -1. If it is set, there
+    are no records.
+    """
     next_offset: _builtins.int
     """The `fetch_offset` for the next request. It may be inside a batch, or beyond the last returned
     record if control records were skipped.
