@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     )
     from logcluster.client.admin.groups import GroupAdmin as GroupAdmin
     from logcluster.client.admin.lag import PartitionLag as PartitionLag
+    from logcluster.client.admin.moves import MoveFacts as MoveFacts
     from logcluster.client.admin.queue_descriptions import (
         QueuedRecord as QueuedRecord,
         QueueFacts as QueueFacts,
@@ -107,6 +108,7 @@ if TYPE_CHECKING:
     from logcluster.client.transactions.transaction import Transaction as Transaction
     from logcluster.model.errors import *  # noqa: F403
     from logcluster.model.ids import Endpoint as Endpoint, TopicPartition as TopicPartition
+    from logcluster.model.moves import MoveOrigin as MoveOrigin, PartitionMove as PartitionMove
     from logcluster.model.queues import QueueStall as QueueStall
     from logcluster.model.rights import (
         Acl as Acl,
@@ -152,10 +154,13 @@ _NAMES = {
     "LastRecords": "logcluster.client.admin.group_descriptions",
     "LetterHistory": "logcluster.record.dead_letters",
     "MemberFacts": "logcluster.client.admin.group_descriptions",
+    "MoveFacts": "logcluster.client.admin.moves",
+    "MoveOrigin": "logcluster.model.moves",
     "NodeFeatureLevel": "logcluster.client.admin.descriptions",
     "OffsetChange": "logcluster.client.admin.group_descriptions",
     "PartitionFacts": "logcluster.client.metadata_cache",
     "PartitionLag": "logcluster.client.admin.lag",
+    "PartitionMove": "logcluster.model.moves",
     "PatternType": "logcluster.model.rights",
     "Permission": "logcluster.model.rights",
     "PreparedFacts": "logcluster.client.transactions.prepared",

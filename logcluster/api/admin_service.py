@@ -57,6 +57,12 @@ class AdminServicer(change_servicer(ADMIN_SERVICE)):  # type: ignore[misc]
         replicas, strays = await self._replicas.describe(caller_of(context), list(request.topics))
         return pb.DescribeReplicasResponse(broker_id=self._broker_id, replicas=replicas, stray_directories=strays)
 
+    async def ListReassignments(  # noqa: N802
+        self, request: pb.ListReassignmentsRequest, context: Context
+    ) -> pb.ListReassignmentsResponse:
+        moves = await self._replicas.moves(caller_of(context), list(request.topics), led_only=request.led_only)
+        return pb.ListReassignmentsResponse(partitions=moves)
+
     async def DeleteRecords(  # noqa: N802
         self, request: pb.DeleteRecordsRequest, context: Context
     ) -> pb.DeleteRecordsResponse:

@@ -12,6 +12,7 @@ from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.internal_topics import is_internal
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2 as pb
+from logcluster.wire.move_messages import write_move
 
 CHUNK_COST: Final = 150
 """Of encoding one, in the unit of `LoopBudget`."""
@@ -46,6 +47,7 @@ def _encode_chunk(chunk: Chunk[PartitionRegistration], online: Collection[int]) 
             in_sync_replicas=partition.in_sync_replicas,
             eligible_leader_replicas=partition.eligible_leader_replicas,
             offline_replicas=[member for member in partition.replicas if member not in online],
+            move=write_move(partition.move),
         )
         for partition in chunk
         if partition is not None

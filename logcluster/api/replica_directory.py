@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from logcluster.broker.metadata.move_watch import MoveStatus, MoveWatch
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.broker.requests.metadata import LogDirectory
@@ -11,6 +12,7 @@ from logcluster.model.ids import TopicIdPartition
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.loop_budget import in_turns
 from logcluster.wire.gen.logcluster.v1 import admin_pb2 as pb
+from logcluster.wire.move_messages import write_move
 
 
 class HostedReplicas:
@@ -19,6 +21,7 @@ class HostedReplicas:
     def __init__(self, manager: ReplicaManager, clock: Clock) -> None:
         self._manager = manager
         self._clock = clock
+        self.moves = MoveWatch(manager, clock)
 
     async def describe_replicas(self, topics: Sequence[str]) -> list[pb.ReplicaStatus]:
         """Replicas of these topics, or of all when none is named, by topic and partition."""
@@ -28,6 +31,18 @@ class HostedReplicas:
         async for some in in_turns(chosen, self._clock):
             replicas.extend(map(self._status, some))
         return sorted(replicas, key=lambda replica: (replica.topic, replica.partition))
+
+    async def describe_moves(self, topics: Sequence[str], *, led_only: bool) -> list[pb.OngoingReassignment]:
+        """The cluster's moves in progress, of all topics when none is named."""
+        wanted = frozenset(topics)
+        moves: list[pb.OngoingReassignment] = []
+        async for some in in_turns(self.moves.partitions(), self._clock):
+            moves.extend(
+                _ongoing(status)
+                for status in map(self.moves.status, some)
+                if status and (not wanted or status.topic in wanted) and (status.progress or not led_only)
+            )
+        return moves
 
     def log_directory(self) -> LogDirectory:
         """Where the replicas are."""
@@ -85,3 +100,17 @@ class HostedReplicas:
                 for remote in leader.remotes.values()
             )
         return status
+
+
+def _ongoing(status: MoveStatus) -> pb.OngoingReassignment:
+    partition, progress = status.partition, status.progress
+    return pb.OngoingReassignment(
+        topic=status.topic,
+        partition=partition.partition,
+        topic_id=partition.topic_id,
+        partition_epoch=partition.partition_epoch,
+        move=write_move(partition.move),
+        leader_id=partition.leader_id,
+        progress=None if progress is None else pb.MoveProgress(**progress._asdict()),
+        stall_reason=status.stall_reason,
+    )

@@ -32,6 +32,7 @@ from logcluster.model.rights import AclOperation, ResourceType
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2
+from logcluster.wire.move_messages import read_move
 from logcluster.wire.status import error_from_detail
 
 logger = logging.getLogger("logcluster.client")
@@ -132,6 +133,7 @@ def _partition_facts(partition: metadata_pb2.Partition) -> PartitionFacts:
         in_sync_replicas=tuple(partition.in_sync_replicas),
         eligible_leader_replicas=tuple(partition.eligible_leader_replicas),
         offline_replicas=tuple(partition.offline_replicas),
+        move=read_move(partition.move) if partition.HasField("move") else None,
     )
 
 

@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint
+from logcluster.model.moves import PartitionMove
 from logcluster.model.probes import probe
 
 
@@ -89,6 +90,18 @@ class PartitionFacts:
     """The broker ids of replicas outside the ISR that have all committed records and may become leader."""
     offline_replicas: tuple[int, ...] = ()
     """The broker ids of the replicas that are offline."""
+    move: PartitionMove | None = None
+    """The move in progress, if any. `replicas` then contains both the original and the target replicas."""
+
+    @property
+    def replication_factor(self) -> int:
+        """The number of replicas, not counting those that a move is adding."""
+        return len(self.replicas if self.move is None else self.move.original)
+
+    @property
+    def target_replicas(self) -> tuple[int, ...]:
+        """The replicas once the move, if any, has completed."""
+        return self.replicas if self.move is None else self.move.target
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,8 +119,8 @@ class TopicFacts:
 
     @property
     def replication_factor(self) -> int:
-        """The highest number of replicas of any partition."""
-        return max((len(partition.replicas) for partition in self.partitions), default=0)
+        """The highest number of replicas of any partition, not counting those that a move is adding."""
+        return max((partition.replication_factor for partition in self.partitions), default=0)
 
 
 class TopicNews(NamedTuple):

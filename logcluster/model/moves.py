@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum
 
@@ -23,18 +24,16 @@ class MoveOrigin(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PartitionMove:
-    """A change of a partition's replicas that is in progress (KIP-455).
-
-    Attributes:
-        original: the replicas before the move, which a cancellation restores.
-        target: the replicas after the move. The first is the preferred leader.
-        throttle_bytes_per_second: the limit for copying to adding replicas that are not in sync; 0 is unlimited.
-    """
+    """A change of a partition's replicas that is in progress (KIP-455)."""
 
     original: tuple[int, ...]
+    """The replicas before the move, which a cancellation restores."""
     target: tuple[int, ...]
+    """The replicas after the move, with the preferred leader first."""
     throttle_bytes_per_second: int = 0
+    """The limit for copying to adding replicas that are not in sync. 0 is unlimited."""
     origin: MoveOrigin = MoveOrigin.OPERATOR
+    """Who started the move, and why."""
 
     @property
     def adding(self) -> tuple[int, ...]:
@@ -50,3 +49,8 @@ class PartitionMove:
     def replicas(self) -> tuple[int, ...]:
         """The replicas during the move. The original ones come first, so the preferred leader does not change yet."""
         return self.original + self.adding
+
+
+def name_brokers(broker_ids: Sequence[int]) -> str:
+    """`broker 1` or `brokers 1, 2`, for messages."""
+    return f"broker{'' if len(broker_ids) == 1 else 's'} {', '.join(map(str, broker_ids))}"

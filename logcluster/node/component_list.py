@@ -10,6 +10,7 @@ from logcluster.node.context import NodeContext
 from logcluster.node.coordinator_store import CoordinatorStore
 from logcluster.node.core_metrics import CoreMetrics
 from logcluster.node.groups import Groups
+from logcluster.node.moves import Moves
 from logcluster.node.queues import Queues
 from logcluster.node.schedules import Schedules
 from logcluster.node.services import ClusterServices, DataServices, InternalServices
@@ -37,6 +38,7 @@ COMPONENTS: Final[tuple[ComponentFactory, ...]] = (
     DataServices,
     ClusterServices,
     InternalServices,
+    Moves,
     on_brokers(CoordinatorStore),
     on_brokers(Groups),
     on_brokers(Transactions),

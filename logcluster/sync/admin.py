@@ -13,6 +13,7 @@ from logcluster.client.admin.descriptions import (
     ReplicaFacts,
     UpgradeFacts,
 )
+from logcluster.client.admin.moves import MoveFacts
 from logcluster.client.admin.rights import AclDecision, CallerFacts, UserFacts
 from logcluster.client.metadata_cache import BrokerFacts, TopicFacts
 from logcluster.client.option_names import explains_options
@@ -377,6 +378,80 @@ class BlockingAdmin(Blocking, of=_Admin):
             RequestTimedOut: The node did not catch up in time. The change continues in the background.
         """
         return self._wait(self._target.replace_voter(node_id, address=address, wait=wait, timeout_ms=timeout_ms))
+
+    def move_partitions(
+        self,
+        targets: Mapping[tuple[str, int], Sequence[int]],
+        *,
+        throttle_bytes_per_second: int | None = None,
+        validate_only: bool = False,
+    ) -> list[MoveFacts]:
+        """Start moving partitions to other brokers, and return the result for each. Check its `error`.
+
+        The cluster completes the moves by itself; see `wait_for_moves`. A new target replaces that of a move in
+        progress.
+
+        Args:
+            targets: The new replicas by `(topic, partition)`, with the preferred leader first.
+            throttle_bytes_per_second: Limits what each broker sends and receives for all moves with this throttle
+                together. 0 is unlimited. By default, a move in progress keeps its throttle, and a new move has none.
+            validate_only: Check the request without changing anything.
+
+        Raises:
+            UnsupportedVersion: The cluster is below feature level 3.
+        """
+        return self._wait(
+            self._target.move_partitions(
+                targets, throttle_bytes_per_second=throttle_bytes_per_second, validate_only=validate_only
+            )
+        )
+
+    def list_moves(self, topics: Sequence[str] = ()) -> list[MoveFacts]:
+        """Return the moves in progress with their progress, sorted by topic and partition.
+
+        Args:
+            topics: The topics to include. Defaults to all topics.
+        """
+        return self._wait(self._target.list_moves(topics))
+
+    def cancel_moves(self, partitions: Iterable[tuple[str, int]] | None = None) -> list[MoveFacts]:
+        """Cancel moves and restore the original replicas, and return the result for each. Check its `error`.
+
+        Args:
+            partitions: `(topic, partition)` pairs. Defaults to all moves in progress.
+        """
+        return self._wait(self._target.cancel_moves(partitions))
+
+    def throttle_moves(
+        self, bytes_per_second: int, partitions: Iterable[tuple[str, int]] | None = None
+    ) -> list[MoveFacts]:
+        """Change the throttle of moves in progress, and return the result for each. Check its `error`.
+
+        Args:
+            bytes_per_second: The new throttle. 0 is unlimited.
+            partitions: `(topic, partition)` pairs. Defaults to all moves in progress.
+        """
+        return self._wait(self._target.throttle_moves(bytes_per_second, partitions))
+
+    def describe_moves(self, moves: Iterable[MoveFacts]) -> list[MoveFacts]:
+        """Return the current state of moves, including those that have ended.
+
+        Args:
+            moves: Results of `move_partitions` or `list_moves`.
+        """
+        return self._wait(self._target.describe_moves(moves))
+
+    def wait_for_moves(self, moves: Iterable[MoveFacts], *, timeout_ms: int | None = None) -> list[MoveFacts]:
+        """Wait until moves have ended, also across broker failures, and return them. Their `state` says how.
+
+        Args:
+            moves: Results of `move_partitions` or `list_moves`.
+            timeout_ms: The timeout in milliseconds. By default, there is none.
+
+        Raises:
+            RequestTimedOut: A move did not end in time. It continues in the background.
+        """
+        return self._wait(self._target.wait_for_moves(moves, timeout_ms=timeout_ms))
 
     def who_am_i(self) -> CallerFacts:
         """Return the identity that the cluster assigns to this client.

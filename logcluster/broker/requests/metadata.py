@@ -16,7 +16,7 @@ from logcluster.model.ids import TopicId
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.names import check_topic_name
 from logcluster.model.rights import AclOperation, ResourceType
-from logcluster.wire.gen.logcluster.v1.admin_pb2 import ReplicaStatus
+from logcluster.wire.gen.logcluster.v1.admin_pb2 import OngoingReassignment, ReplicaStatus
 from logcluster.wire.gen.logcluster.v1.metadata_pb2 import DescribeQuorumResponse
 
 Result = TypeVar("Result")
@@ -146,6 +146,10 @@ class ReplicaDirectory(Protocol):
         """Sizes and offsets of hosted replicas, of all topics when none is named."""
         ...
 
+    async def describe_moves(self, topics: Sequence[str], *, led_only: bool) -> list[OngoingReassignment]:
+        """The cluster's moves in progress, of all topics when none is named."""
+        ...
+
     def stray_directories(self) -> list[str]:
         """Topic ids found on disk that the metadata does not know."""
         ...
@@ -175,6 +179,11 @@ class ReplicaRequests:
             access.check(caller, Operation.DESCRIBE_TOPIC, topic)
         replicas = await self._replicas.describe_replicas(topics)
         return [replica for replica in replicas if access.may(caller, Operation.DESCRIBE_TOPIC, replica.topic)], []
+
+    async def moves(self, caller: Caller, topics: Sequence[str], *, led_only: bool) -> list[OngoingReassignment]:
+        """The moves of these topics, or of all, with the progress of those led here. Cancellation: atomic."""
+        self._access.check(caller, Operation.DESCRIBE_CLUSTER)
+        return await self._replicas.describe_moves(topics, led_only=led_only)
 
     async def log_directory(
         self, caller: Caller, topics: Sequence[str] | None

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 
-from logcluster.client.admin import rights, topics as topic_calls
+from logcluster.client.admin import moves as move_calls, rights, topics as topic_calls
 from logcluster.client.admin.calls import ATTEMPT_MS, AdminCalls
 from logcluster.client.admin.config_values import config_changes, config_values, of_groups
 from logcluster.client.admin.descriptions import (
@@ -25,6 +25,7 @@ from logcluster.client.admin.descriptions import (
 )
 from logcluster.client.admin.group_descriptions import detail_error
 from logcluster.client.admin.groups import GroupAdmin
+from logcluster.client.admin.moves import MoveFacts
 from logcluster.client.admin.queues import QueueAdmin
 from logcluster.client.admin.rights import AclDecision, CallerFacts, UserFacts
 from logcluster.client.admin.schedules import ScheduleAdmin
@@ -492,6 +493,78 @@ class Admin:
             timeout_ms=self._calls.timeout_ms(timeout_ms, self._context.options.request_timeout_ms),
             clock=self._context.clock,
         )
+
+    # Moves.
+
+    async def move_partitions(
+        self,
+        targets: Mapping[tuple[str, int], Sequence[int]],
+        *,
+        throttle_bytes_per_second: int | None = None,
+        validate_only: bool = False,
+    ) -> list[MoveFacts]:
+        """Start moving partitions to other brokers, and return the result for each. Check its `error`.
+
+        The cluster completes the moves by itself; see `wait_for_moves`. A new target replaces that of a move in
+        progress.
+
+        Args:
+            targets: The new replicas by `(topic, partition)`, with the preferred leader first.
+            throttle_bytes_per_second: Limits what each broker sends and receives for all moves with this throttle
+                together. 0 is unlimited. By default, a move in progress keeps its throttle, and a new move has none.
+            validate_only: Check the request without changing anything.
+
+        Raises:
+            UnsupportedVersion: The cluster is below feature level 3.
+        """
+        return await move_calls.move(self._calls, targets, throttle_bytes_per_second, validate_only=validate_only)
+
+    async def list_moves(self, topics: Sequence[str] = ()) -> list[MoveFacts]:
+        """Return the moves in progress with their progress, sorted by topic and partition.
+
+        Args:
+            topics: The topics to include. Defaults to all topics.
+        """
+        return await move_calls.list_moves(self._calls, topics)
+
+    async def cancel_moves(self, partitions: Iterable[tuple[str, int]] | None = None) -> list[MoveFacts]:
+        """Cancel moves and restore the original replicas, and return the result for each. Check its `error`.
+
+        Args:
+            partitions: `(topic, partition)` pairs. Defaults to all moves in progress.
+        """
+        return await move_calls.cancel(self._calls, partitions)
+
+    async def throttle_moves(
+        self, bytes_per_second: int, partitions: Iterable[tuple[str, int]] | None = None
+    ) -> list[MoveFacts]:
+        """Change the throttle of moves in progress, and return the result for each. Check its `error`.
+
+        Args:
+            bytes_per_second: The new throttle. 0 is unlimited.
+            partitions: `(topic, partition)` pairs. Defaults to all moves in progress.
+        """
+        return await move_calls.throttle(self._calls, bytes_per_second, partitions)
+
+    async def describe_moves(self, moves: Iterable[MoveFacts]) -> list[MoveFacts]:
+        """Return the current state of moves, including those that have ended.
+
+        Args:
+            moves: Results of `move_partitions` or `list_moves`.
+        """
+        return await move_calls.describe(self._calls, list(moves))
+
+    async def wait_for_moves(self, moves: Iterable[MoveFacts], *, timeout_ms: int | None = None) -> list[MoveFacts]:
+        """Wait until moves have ended, also across broker failures, and return them. Their `state` says how.
+
+        Args:
+            moves: Results of `move_partitions` or `list_moves`.
+            timeout_ms: The timeout in milliseconds. By default, there is none.
+
+        Raises:
+            RequestTimedOut: A move did not end in time. It continues in the background.
+        """
+        return await move_calls.wait(self._calls, list(moves), timeout_ms)
 
     # Users.
 

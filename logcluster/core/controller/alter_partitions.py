@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from logcluster.core.controller.partitions import LiveBrokers, PartitionRules, change_partition
+from logcluster.core.controller.partitions import LiveBrokers, PartitionRules, change_partition, unchanged
 from logcluster.core.controller.requests import AlterPartition, AlterPartitionResult, AlterPartitions, Result
 from logcluster.core.controller.state import ControllerState
 from logcluster.core.metadata.records import MetadataRecord, PartitionChangeRecord
@@ -74,7 +74,7 @@ def alter_partitions(
             continue
         if record is None:
             probe("controller.alter.confirmed")
-            record = _confirmation(before, f"confirmed for leader {request.broker_id}")
+            record = unchanged(before, f"confirmed for leader {request.broker_id}")
         records.append(record)
         results.append(_result(item, record, None))
     done = (*request.done, *results)
@@ -99,22 +99,6 @@ def check_broker_epoch(state: ControllerState, broker_id: int, broker_epoch: int
             current_broker_epoch=None if broker is None else broker.broker_epoch,
         )
     return broker
-
-
-def _confirmation(before: PartitionRegistration, reason: str) -> PartitionChangeRecord:
-    """The partition as it is, under the next partition epoch."""
-    return PartitionChangeRecord(
-        topic_id=before.topic_id,
-        partition=before.partition,
-        in_sync_replicas=before.in_sync_replicas,
-        eligible_leader_replicas=before.eligible_leader_replicas,
-        last_known_leaders=before.last_known_leaders,
-        leader_id=before.leader_id,
-        leader_epoch=before.leader_epoch,
-        partition_epoch=before.partition_epoch + 1,
-        recovering=before.is_recovering,
-        reason=reason,
-    )
 
 
 def _unknown(state: ControllerState, item: AlterPartition) -> LogClusterError:

@@ -22,6 +22,8 @@ from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX, BulkC
 from logcluster.core.controller.creation import PreparedTopics, prepare
 from logcluster.core.controller.groups import alter_group_config
 from logcluster.core.controller.leaders import Leaders
+from logcluster.core.controller.move_requests import AlterReassignments, CompleteMoves
+from logcluster.core.controller.reassignments import Reassignments
 from logcluster.core.controller.requests import (
     AdminRequest,
     AllocateProducerIds,
@@ -146,6 +148,7 @@ class Controller:
             trust_synced_logs=trust,
             changes_max=config.changes_per_entry_max,
         )
+        self._moves = Reassignments(self.state, self.sessions, changes_max=changes_max, trust_synced_logs=trust)
         self._upgrades = Upgrades(self.state, self.sessions, feature_level_max=config.feature_level_max)
         self._rights = Rights(
             self.state, self.sessions, demands_proof_of_nodes=config.demands_proof_of_nodes, now_ms=now_ms
@@ -204,6 +207,8 @@ class Controller:
                 return self._leaders.elect(request)
             case RebalanceLeaders():
                 return self._leaders.rebalance(request)
+            case AlterReassignments() | CompleteMoves():
+                return self._moves.handle(request)
             case DrainBroker():
                 return self._brokers.drain(request)
             case UnregisterBroker():
@@ -241,6 +246,9 @@ class Controller:
         rebalance = self._leaders.due(now_ms)
         if rebalance is not None:
             requests.append(rebalance)
+        completions = self._moves.due(now_ms)
+        if completions is not None:
+            requests.append(completions)
         return requests
 
     def upgrade_due(self, voters: VoterLevels) -> UpgradeCluster | None:

@@ -5,10 +5,10 @@ decides the ELR, leader and epochs together, so that no code path can omit a rul
 
 Election order: the current leader while it is in sync and active; the ISR in assignment order; if the ISR is
 empty, the ELR; if that is also empty, the last known leader; then, only if the topic allows it, any active
-replica. An inactive replica is never elected (KAFKA-19522).
+replica that a move is not adding. An inactive replica is never elected (KAFKA-19522).
 
-ELR: while fewer than min(min.insync.replicas, replicas) are in sync, the high watermark does not advance, so a
-replica that leaves the ISR then has all committed records. The ELR is cleared when enough replicas are in sync
+ELR: while fewer than min(min.insync.replicas, replication factor) are in sync, the high watermark does not advance,
+so a replica that leaves the ISR then has all committed records. The ELR is cleared when enough replicas are in sync
 again (KIP-966).
 
 Unclean stops: a replica whose process crashed may have lost records that it acknowledged from its page cache, so
@@ -24,19 +24,24 @@ The leader epoch increases when the leader changes, also to no leader. The parti
 change. An ordinary ISR change keeps the leader epoch (KAFKA-15021). Removing a damaged replica does not: the
 progress that it reported in this epoch must not readmit its new, empty log. For a restarted broker, the new broker
 epoch has the same effect (KIP-903).
+
+Moves: the change that leaves every adding replica and enough target replicas in sync also completes the move.
+Dropping a replica increases the leader epoch, as removing a damaged one does. So does a new effective minimum: a
+leader learns its ISR from responses too, and must not commit with an ISR that it judges by the old minimum.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import NamedTuple
 
 from logcluster.core.controller.sessions import DamagedReplicas
-from logcluster.core.metadata.records import PartitionChangeRecord
+from logcluster.core.metadata.records import Assignment, PartitionChangeRecord
 from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration
 from logcluster.core.metadata.topic_config import TopicConfig
+from logcluster.model.moves import PartitionMove
 from logcluster.model.probes import probe
 
 
@@ -178,7 +183,9 @@ def elect(
                 probe("controller.election.last_known_leader")
                 return Election(member, (member,), is_unclean=not rules.is_synced)
     if rules.is_unclean_allowed or wish.allow_unclean:
-        survivors = [member for member in before.replicas if member in active]
+        # An adding replica may be empty. If it led, the move would complete and delete the real copies.
+        originals = before.replicas if before.move is None else before.move.original
+        survivors = [member for member in originals if member in active]
         if survivors:
             probe("controller.election.unclean")
             chosen = _most_wanted(survivors, live, wish)
@@ -242,7 +249,58 @@ def change_partition(
         recovering=recovering,
         reason=reason,
     )
+    move = before.move
+    if move is not None and not recovering and can_complete_move(move, record.in_sync_replicas, live, rules):
+        return _complete_move(before, move, record, live, rules)
     return record if _differs(record, before) else None
+
+
+def can_complete_move(move: PartitionMove, in_sync: Collection[int], live: LiveBrokers, rules: PartitionRules) -> bool:
+    """Whether every adding replica is in sync, and the target replicas alone would accept writes."""
+    staying = [member for member in move.target if member in in_sync and member in live.active]
+    has_caught_up = all(member in staying for member in move.adding)
+    return has_caught_up and len(staying) >= min(rules.min_in_sync, len(move.target))
+
+
+def _complete_move(
+    before: PartitionRegistration,
+    move: PartitionMove,
+    record: PartitionChangeRecord,
+    live: LiveBrokers,
+    rules: PartitionRules,
+) -> PartitionChangeRecord:
+    probe("controller.move.completed")
+    in_sync = tuple(member for member in move.target if member in record.in_sync_replicas)
+    leader_id = record.leader_id
+    if leader_id not in in_sync:
+        probe("controller.move.leader_removed")
+        leader_id = _most_wanted([member for member in in_sync if member in live.active], live, NO_WISH)
+    changes_minimum = min(rules.min_in_sync, len(move.target)) != rules.effective_min_in_sync(before)
+    return replace(
+        record,
+        in_sync_replicas=in_sync,
+        eligible_leader_replicas=(),
+        leader_id=leader_id,
+        leader_epoch=before.leader_epoch + 1 if move.removing or changes_minimum else record.leader_epoch,
+        reason="move completed",
+        assignment=Assignment(move.target),
+    )
+
+
+def unchanged(before: PartitionRegistration, reason: str) -> PartitionChangeRecord:
+    """The partition as it is, under the next partition epoch."""
+    return PartitionChangeRecord(
+        topic_id=before.topic_id,
+        partition=before.partition,
+        in_sync_replicas=before.in_sync_replicas,
+        eligible_leader_replicas=before.eligible_leader_replicas,
+        last_known_leaders=before.last_known_leaders,
+        leader_id=before.leader_id,
+        leader_epoch=before.leader_epoch,
+        partition_epoch=before.partition_epoch + 1,
+        recovering=before.is_recovering,
+        reason=reason,
+    )
 
 
 def _eligible_after(

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
+from logcluster.core.controller.move_requests import AlterReassignments, CompleteMoves, ReassignmentResult
 from logcluster.core.controller.rights_requests import RightsRequest, RightsResponse
 from logcluster.core.metadata.records import MetadataRecord
 from logcluster.model.errors import LogClusterError
@@ -357,6 +358,8 @@ AdminRequest = (
     | AlterGroupConfig
     | ElectLeaders
     | RebalanceLeaders
+    | AlterReassignments
+    | CompleteMoves
     | DrainBroker
     | UnregisterBroker
     | UpgradeCluster
@@ -377,6 +380,7 @@ Response = (
     | tuple[AlterPartitionResult, ...]
     | tuple[TopicResult, ...]
     | tuple[ElectResult, ...]
+    | tuple[ReassignmentResult, ...]
     | RightsResponse
 )
 

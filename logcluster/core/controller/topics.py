@@ -223,7 +223,7 @@ class Topics:
             partitions=count,
             replication_factor=replication_factor,
             rng=self._random,
-            existing=() if topic is None else [partition.replicas for partition in topic.partitions.values()],
+            existing=() if topic is None else [partition.target_replicas for partition in topic.partitions.values()],
         )
 
     def _check_assignments(self, assignments: list[tuple[int, ...]], *, replication_factor: int) -> None:
@@ -309,7 +309,7 @@ class Topics:
         self._check_count(added, pending=0)
         if request.partitions > PARTITIONS_PER_TOPIC_MAX or added > METADATA_BATCH_RECORDS_MAX:
             raise InvalidPartitions(f"a topic may have at most {PARTITIONS_PER_TOPIC_MAX} partitions")
-        replication_factor = len(topic.partitions[0].replicas)
+        replication_factor = len(topic.partitions[0].target_replicas)
         if request.assignments:
             assignments = list(request.assignments)
             if len(assignments) != added:

@@ -58,6 +58,16 @@ class AdminServiceStub:
                 request_serializer=logcluster_dot_v1_dot_admin__pb2.ElectLeadersRequest.SerializeToString,
                 response_deserializer=logcluster_dot_v1_dot_admin__pb2.ElectLeadersResponse.FromString,
                 _registered_method=True)
+        self.AlterReassignments = channel.unary_unary(
+                '/logcluster.v1.AdminService/AlterReassignments',
+                request_serializer=logcluster_dot_v1_dot_admin__pb2.AlterReassignmentsRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_admin__pb2.AlterReassignmentsResponse.FromString,
+                _registered_method=True)
+        self.ListReassignments = channel.unary_unary(
+                '/logcluster.v1.AdminService/ListReassignments',
+                request_serializer=logcluster_dot_v1_dot_admin__pb2.ListReassignmentsRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_admin__pb2.ListReassignmentsResponse.FromString,
+                _registered_method=True)
         self.DeleteRecords = channel.unary_unary(
                 '/logcluster.v1.AdminService/DeleteRecords',
                 request_serializer=logcluster_dot_v1_dot_admin__pb2.DeleteRecordsRequest.SerializeToString,
@@ -142,6 +152,21 @@ class AdminServiceServicer:
     def ElectLeaders(self, request, context):
         """Moves leadership to the preferred (first) replica. An unclean election may choose any live
         replica.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AlterReassignments(self, request, context):
+        """Starts, changes or cancels moves of partitions to other brokers, without waiting for them to
+        complete. Repeating a request is safe. Requires feature level 3.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListReassignments(self, request, context):
+        """Returns the moves in progress. Only a partition's leader reports the progress of its move.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -234,6 +259,16 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.ElectLeaders,
                     request_deserializer=logcluster_dot_v1_dot_admin__pb2.ElectLeadersRequest.FromString,
                     response_serializer=logcluster_dot_v1_dot_admin__pb2.ElectLeadersResponse.SerializeToString,
+            ),
+            'AlterReassignments': grpc.unary_unary_rpc_method_handler(
+                    servicer.AlterReassignments,
+                    request_deserializer=logcluster_dot_v1_dot_admin__pb2.AlterReassignmentsRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_admin__pb2.AlterReassignmentsResponse.SerializeToString,
+            ),
+            'ListReassignments': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListReassignments,
+                    request_deserializer=logcluster_dot_v1_dot_admin__pb2.ListReassignmentsRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_admin__pb2.ListReassignmentsResponse.SerializeToString,
             ),
             'DeleteRecords': grpc.unary_unary_rpc_method_handler(
                     servicer.DeleteRecords,
@@ -484,6 +519,60 @@ class AdminService:
             '/logcluster.v1.AdminService/ElectLeaders',
             logcluster_dot_v1_dot_admin__pb2.ElectLeadersRequest.SerializeToString,
             logcluster_dot_v1_dot_admin__pb2.ElectLeadersResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AlterReassignments(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.AdminService/AlterReassignments',
+            logcluster_dot_v1_dot_admin__pb2.AlterReassignmentsRequest.SerializeToString,
+            logcluster_dot_v1_dot_admin__pb2.AlterReassignmentsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListReassignments(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.AdminService/ListReassignments',
+            logcluster_dot_v1_dot_admin__pb2.ListReassignmentsRequest.SerializeToString,
+            logcluster_dot_v1_dot_admin__pb2.ListReassignmentsResponse.FromString,
             options,
             channel_credentials,
             insecure,

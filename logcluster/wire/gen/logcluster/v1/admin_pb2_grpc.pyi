@@ -46,6 +46,12 @@ class AdminServiceStub:
     """Moves leadership to the preferred (first) replica. An unclean election may choose any live
     replica.
     """
+    AlterReassignments: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AlterReassignmentsRequest, _admin_pb2.AlterReassignmentsResponse]
+    """Starts, changes or cancels moves of partitions to other brokers, without waiting for them to
+    complete. Repeating a request is safe. Requires feature level 3.
+    """
+    ListReassignments: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ListReassignmentsRequest, _admin_pb2.ListReassignmentsResponse]
+    """Returns the moves in progress. Only a partition's leader reports the progress of its move."""
     DeleteRecords: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DeleteRecordsRequest, _admin_pb2.DeleteRecordsResponse]
     """Deletes all records below an offset."""
     DescribeReplicas: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeReplicasRequest, _admin_pb2.DescribeReplicasResponse]
@@ -84,6 +90,12 @@ class AdminServiceAsyncStub(AdminServiceStub):
     """Moves leadership to the preferred (first) replica. An unclean election may choose any live
     replica.
     """
+    AlterReassignments: _aio.UnaryUnaryMultiCallable[_admin_pb2.AlterReassignmentsRequest, _admin_pb2.AlterReassignmentsResponse]  # type: ignore[assignment]
+    """Starts, changes or cancels moves of partitions to other brokers, without waiting for them to
+    complete. Repeating a request is safe. Requires feature level 3.
+    """
+    ListReassignments: _aio.UnaryUnaryMultiCallable[_admin_pb2.ListReassignmentsRequest, _admin_pb2.ListReassignmentsResponse]  # type: ignore[assignment]
+    """Returns the moves in progress. Only a partition's leader reports the progress of its move."""
     DeleteRecords: _aio.UnaryUnaryMultiCallable[_admin_pb2.DeleteRecordsRequest, _admin_pb2.DeleteRecordsResponse]  # type: ignore[assignment]
     """Deletes all records below an offset."""
     DescribeReplicas: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeReplicasRequest, _admin_pb2.DescribeReplicasResponse]  # type: ignore[assignment]
@@ -167,6 +179,24 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         """Moves leadership to the preferred (first) replica. An unclean election may choose any live
         replica.
         """
+
+    @_abc_1.abstractmethod
+    def AlterReassignments(
+        self,
+        request: _admin_pb2.AlterReassignmentsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.AlterReassignmentsResponse, _abc.Awaitable[_admin_pb2.AlterReassignmentsResponse]]:
+        """Starts, changes or cancels moves of partitions to other brokers, without waiting for them to
+        complete. Repeating a request is safe. Requires feature level 3.
+        """
+
+    @_abc_1.abstractmethod
+    def ListReassignments(
+        self,
+        request: _admin_pb2.ListReassignmentsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.ListReassignmentsResponse, _abc.Awaitable[_admin_pb2.ListReassignmentsResponse]]:
+        """Returns the moves in progress. Only a partition's leader reports the progress of its move."""
 
     @_abc_1.abstractmethod
     def DeleteRecords(

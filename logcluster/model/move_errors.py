@@ -1,0 +1,14 @@
+"""Errors of partition moves. Import them from `errors`, which describes the whole tree."""
+
+from __future__ import annotations
+
+from logcluster.model.error_families import RequestError
+
+
+class NoReassignmentInProgress(RequestError):
+    """The partition has no move in progress that could be canceled or changed."""
+
+    code = 85
+    retriable = False
+    definite = True
+    default_hint = "`logcluster partition moves` shows the moves in progress"
