@@ -153,11 +153,11 @@ async def add(
         ),
     ] = None,
 ) -> None:
-    """Add brokers to the running local cluster and wait until they are ready.
+    """Add brokers to the running local cluster.
 
-    Broker i listens on the ports described in `dev up`, and starts with the --set options of the last `dev up`. It has
-    no replicas until you create topics or run `cluster rebalance`. It can take over the vote of a node that is
-    decommissioned. A local cluster has at most 32 brokers.
+    The command waits until they are ready. Broker i listens on the ports described in `dev up`, and starts with the
+    --set options of the last `dev up`. It has no replicas until you create topics or run `cluster rebalance`. It can
+    take over the vote of a node that is decommissioned. A local cluster has at most 32 brokers.
     """
     from logcluster.devcluster.cluster import READY_TIMEOUT_MS
     from logcluster.devcluster.growth import add_brokers

@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -139,11 +139,25 @@ class Examined:
     Attributes:
         config: None if the file cannot be read. Invalid values are replaced by defaults or placeholders.
         wrong: the keys of the invalid values, as `section.key`.
+        sources: `file`, `environment` or `command line`, for each setting that one of them gives.
     """
 
     config: NodeConfig | None
     mistakes: tuple[InvalidConfig, ...]
     wrong: frozenset[str] = frozenset()
+    sources: Mapping[str, str] = field(default_factory=dict)
+
+    def require(self) -> NodeConfig:
+        """Return the configuration, or raise its first error as `load` does."""
+        if self.config is not None and not self.mistakes:
+            return self.config
+        first, *others = self.mistakes
+        if not others:
+            raise first
+        raise InvalidConfig(
+            f"{first.message} (and {len(others)} more)",
+            hint=f"{first.hint}; run `logcluster serve --check` to list all errors",
+        ) from first
 
 
 def load(
@@ -160,16 +174,7 @@ def load(
         InvalidConfig: the file cannot be read or parsed, a key is unknown, a value is not allowed, or keys
             contradict each other; the message names key and limit.
     """
-    examined = examine(path, overrides, environment=environment)
-    if examined.config is not None and not examined.mistakes:
-        return examined.config
-    first, *others = examined.mistakes
-    if not others:
-        raise first
-    raise InvalidConfig(
-        f"{first.message} (and {len(others)} more)",
-        hint=f"{first.hint}; run `logcluster serve --check` to list all errors",
-    ) from first
+    return examine(path, overrides, environment=environment).require()
 
 
 def examine(
@@ -182,12 +187,15 @@ def examine(
         return Examined(None, (error,))
     mistakes: list[InvalidConfig] = []
     variables = environment or {}
+    sources = {f"{section}.{key}": "file" for section, keys in tree.items() if isinstance(keys, dict) for key in keys}
     for name in sorted(variables):
         with _collecting(mistakes):
             apply_variable(tree, NodeConfig, name, variables[name])
+    sources |= {key: "environment" for key, name in environment_variables().items() if variables.get(name)}
     for override in overrides:
         with _collecting(mistakes):
             apply_override(tree, override)
+            sources[override.partition("=")[0].strip()] = "command line"
     wrong: set[str] = set()
     try:
         resolve_placeholders(tree, variables)
@@ -205,7 +213,7 @@ def examine(
     mistakes += [error for keys, error in find_conflicts(config) if wrong.isdisjoint(keys)]
     if config.node.process is not None:
         config = config.of_process(config.node.process)
-    return Examined(config, tuple(mistakes), frozenset(wrong))
+    return Examined(config, tuple(mistakes), frozenset(wrong), sources)
 
 
 @contextmanager

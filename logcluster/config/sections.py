@@ -2,11 +2,15 @@
 
 The name of a setting ends with its unit, and its type has its range. The docstring below each setting is its
 description in docs/reference/settings.md; run scripts/generate-reference after a change.
+
+`Dynamic[...]` and `ClusterWide[...]` mark a setting that `logcluster config set` can change. Whoever uses such a
+setting must read it from `LiveSettings`.
 """
 
 from __future__ import annotations
 
-from typing import Annotated, Final, Literal
+from enum import StrEnum
+from typing import Annotated, Final, Literal, TypeAlias, TypeVar
 
 import msgspec
 from msgspec import Meta
@@ -28,6 +32,20 @@ from logcluster.model.limits import (
     VOTERS_MAX,
 )
 
+
+class Scope(StrEnum):
+    """Where the value of a dynamic setting can be set."""
+
+    BROKER = "broker"
+    """For the cluster, and for each node."""
+    CLUSTER = "cluster"
+    """Only for the cluster, because the active controller uses it, or because all brokers must agree on it."""
+
+
+_Value = TypeVar("_Value")
+Dynamic: TypeAlias = Annotated[_Value, Scope.BROKER]
+ClusterWide: TypeAlias = Annotated[_Value, Scope.CLUSTER]
+
 PORT_MAX: Final = 65_535
 Port = Annotated[int, Meta(ge=1, le=PORT_MAX)]
 Milliseconds = Annotated[int, Meta(ge=1, le=24 * 60 * 60 * 1000)]
@@ -44,7 +62,7 @@ class ClusterSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     id: Annotated[str, Meta(min_length=1, max_length=64)]
     """Name of the cluster. It must be the same on every node and differ from that of other clusters. A data directory
     is bound to its cluster permanently."""
-    auto_upgrade: bool = True
+    auto_upgrade: ClusterWide[bool] = True
     """Whether the controller raises the feature level as soon as every node supports a newer one. If false, run
     `logcluster cluster upgrade`."""
 
@@ -223,7 +241,7 @@ class BrokerSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     validate_records: bool = True
     """Whether to validate every record before a batch is appended. If false, only the batch header and checksum are
     validated."""
-    leader_rebalance_interval_ms: Milliseconds = 10_000
+    leader_rebalance_interval_ms: ClusterWide[Milliseconds] = 10_000
     """How often the controller returns leadership to preferred replicas that are in sync."""
 
 
@@ -326,7 +344,7 @@ class KafkaSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 class LogSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The node's own log, which is written to standard error."""
 
-    level: Literal["debug", "info", "warning", "error"] = "info"
+    level: Dynamic[Literal["debug", "info", "warning", "error"]] = "info"
     """Lowest level that is logged."""
     format: Literal["json", "console"] = "json"
     """`json` writes one object per line; `console` writes the same fields as readable text."""

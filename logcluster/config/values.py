@@ -76,7 +76,7 @@ def take_values(tree: Mapping[str, Any], root: type[msgspec.Struct]) -> tuple[Tr
                 if isinstance(value, str) and _WITH_UNIT.fullmatch(value):
                     hint = "write the number without quotation marks and without a unit"
                 wrong[key] = InvalidConfig(
-                    f"{key} = {shown(value)}: must be {_expected(key, hints[field.name])}", hint=hint
+                    f"{key} = {shown(value)}: must be {expected(key, hints[field.name])}", hint=hint
                 )
     return good, wrong
 
@@ -106,7 +106,7 @@ def shown(value: object) -> str:
     return truncated(text, _SHOWN_CHARACTERS_MAX)
 
 
-def _expected(key: str, annotation: object) -> str:
+def expected(key: str, annotation: object) -> str:
     """Describe the values that a setting accepts."""
     words = re.split(r"[._]", key)
     unit = " of bytes" if "bytes" in words else " of milliseconds" if "ms" in words else ""

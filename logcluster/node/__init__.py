@@ -8,7 +8,7 @@ running with a part missing.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Final
@@ -21,6 +21,7 @@ from logcluster.broker.metadata.session import BrokerLifecycle
 from logcluster.broker.raft.driver import RaftDriver
 from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.config import NodeConfig
+from logcluster.config.live import LiveSettings
 from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.model.disk_space_level import DiskSpaceLevel
@@ -34,6 +35,7 @@ from logcluster.node.environment import Environment
 from logcluster.node.listeners import NodeListeners
 from logcluster.node.metrics import NodeMetrics
 from logcluster.node.security import NodeSecurity
+from logcluster.node.settings import SettingsFollower
 from logcluster.observability import logs
 from logcluster.rpc.lane.network import LaneNetwork
 from logcluster.runtime.build import running_build
@@ -62,6 +64,7 @@ class Node:
         feature_level_max: the newest feature level that the node supports; lower it to emulate an older version.
         changes_per_entry_max: see `ControllerConfig`; a small value makes a small cluster behave like a large one.
         components: the factories of the node's components, in the order of startup.
+        sources: where the values of `config` came from; see `Examined.sources`.
 
     Attributes:
         context, listeners: available once the node has been entered.
@@ -85,11 +88,14 @@ class Node:
         feature_level_max: int = FEATURE_LEVEL_MAX,
         changes_per_entry_max: int = CHANGES_PER_ENTRY_MAX,
         components: Sequence[ComponentFactory] = COMPONENTS,
+        sources: Mapping[str, str] | None = None,
     ) -> None:
         entropy = entropy or SystemEntropy()
         self.config = config
+        self.settings = LiveSettings(config, sources)
         self._environment = Environment(
             config=config,
+            settings=self.settings,
             clock=clock or SystemClock(),
             entropy=entropy,
             disk=disk or ThreadedDisk(threads_max=config.data.flush_threads + 2, name=f"disk-{config.node.id}"),
@@ -206,6 +212,7 @@ class Node:
         )
         self.context = context = builder.build(self.components, facts=self.observer.facts)
         self.raft, self.controller = context.quorum.raft, context.quorum.controller
+        context.loader.subscribe(SettingsFollower(context))
         for factory in self._factories:
             component = factory(context)
             if component is not None:

@@ -21,6 +21,7 @@ from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.config import NodeConfig
+from logcluster.config.live import LiveSettings
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.transactions import AddToTransaction
 from logcluster.node.authentication import NodeAuthentication
@@ -45,6 +46,8 @@ class NodeContext:
     """The only argument of a component's constructor. Every field is complete before the first component is built."""
 
     config: NodeConfig
+    """The configuration that the node started with. Read dynamic settings from `settings` instead."""
+    settings: LiveSettings
     incarnation_id: bytes
     """Identifies this run of the process."""
     feature_level_max: int

@@ -94,6 +94,7 @@ class ContextBuilder:
         )
         return NodeContext(
             config=config,
+            settings=environment.settings,
             incarnation_id=environment.incarnation_id,
             feature_level_max=environment.feature_level_max,
             components=components,

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from logcluster.config import NodeConfig
+from logcluster.config.live import LiveSettings
 from logcluster.rpc.lane.network import LaneNetwork
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
@@ -21,6 +22,7 @@ class Environment:
     """The arguments of `Node` with defaults applied. Components use `NodeContext` instead."""
 
     config: NodeConfig
+    settings: LiveSettings
     clock: Clock
     entropy: Entropy
     disk: DiskExecutor

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+from collections.abc import Mapping
 
 from logcluster.config import NodeConfig
 from logcluster.model.errors import LogClusterError
@@ -17,14 +18,17 @@ from logcluster.runtime.open_files import within_open_files
 log = logs.get_logger("node")
 
 
-async def serve(config: NodeConfig) -> None:
+async def serve(config: NodeConfig, sources: Mapping[str, str] | None = None) -> None:
     """Run one node until SIGTERM or SIGINT, then transfer its leaderships and shut down cleanly.
 
     Raises:
         LogClusterError: the node could not start, or had to stop.
     """
     loop = asyncio.get_running_loop()
-    async with Node(config) as node:
+    node = Node(config, sources=sources)
+    # The log level belongs to the process, which a node shares with others in tests.
+    node.settings.watch(lambda current: current.log.level, logs.set_level)
+    async with node:
         # Install these first: until then a signal kills the process, and other nodes already rely on it.
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, node.end)
@@ -35,7 +39,7 @@ async def serve(config: NodeConfig) -> None:
     log.info("stopped")
 
 
-def run(config: NodeConfig) -> int:
+def run(config: NodeConfig, sources: Mapping[str, str] | None = None) -> int:
     """Run one node in this process; returns the exit code: 0 after a signal.
 
     `LOGCLUSTER_FAILPOINTS` arms failpoints, for tests (docs/development/testing.md).
@@ -50,7 +54,7 @@ def run(config: NodeConfig) -> int:
 
     async def main() -> int:
         try:
-            await serve(config)
+            await serve(config, sources)
         except LogClusterError as error:
             # Logged as an event, so that merged logs show which node failed.
             log.error("node_failed", error=error.message, hint=error.hint)

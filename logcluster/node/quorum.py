@@ -63,7 +63,7 @@ class NodeQuorum:
         stack.callback(store.close)
         self.controller = controller = ControllerDriver(
             node_id=config.node.id,
-            config=_controller_config(environment),
+            config=_controller_config(environment, config),
             clock=environment.clock,
             prober=LaneProber(channels, cluster_id=config.cluster.id),
             random=environment.entropy.stream("controller"),
@@ -82,6 +82,7 @@ class NodeQuorum:
             on_fault=environment.on_fault,
         )
         controller.attach(self.raft)
+        environment.settings.watch(partial(_controller_config, environment), controller.reconfigure)
 
     @property
     def leader_id(self) -> int | None:
@@ -203,8 +204,7 @@ def raft_config(config: NodeConfig, *, directory_id: bytes) -> RaftConfig:
     )
 
 
-def _controller_config(environment: Environment) -> ControllerConfig:
-    config = environment.config
+def _controller_config(environment: Environment, config: NodeConfig) -> ControllerConfig:
     return ControllerConfig(
         cluster_id=config.cluster.id,
         session_timeout_ms=config.broker.session_timeout_ms,

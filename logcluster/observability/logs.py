@@ -16,9 +16,21 @@ from logcluster.runtime.event_log import Event, get_logger
 if TYPE_CHECKING:
     from types import ModuleType
 
-__all__ = ["LEVELS", "configure", "get_logger"]
+__all__ = ["LEVELS", "configure", "get_logger", "set_level"]
 
 LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
+
+
+def set_level(level: str) -> None:
+    """Change the lowest level that this process logs. Audit events that it has logged so far are never turned off."""
+    audit = logging.getLogger("logcluster.audit")
+    audit.setLevel(min(audit.getEffectiveLevel(), LEVELS[level]))
+    _set_level(level)
+
+
+def _set_level(level: str) -> None:
+    logging.getLogger().setLevel(max(LEVELS[level], logging.WARNING))
+    logging.getLogger("logcluster").setLevel(LEVELS[level])
 
 
 def configure(*, level: str, format_name: str, node_id: int) -> None:
@@ -31,10 +43,8 @@ def configure(*, level: str, format_name: str, node_id: int) -> None:
     """
     handler = logging.StreamHandler(sys.stderr)
     handler.setFormatter(formatter(format_name=format_name, node_id=node_id))
-    root = logging.getLogger()
-    root.handlers[:] = [handler]
-    root.setLevel(max(LEVELS[level], logging.WARNING))
-    logging.getLogger("logcluster").setLevel(LEVELS[level])
+    logging.getLogger().handlers[:] = [handler]
+    _set_level(level)
 
 
 def formatter(*, format_name: str, node_id: int) -> logging.Formatter:

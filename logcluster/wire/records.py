@@ -28,6 +28,7 @@ from logcluster.core.metadata.records import (
     FeatureLevelRecord,
     GroupConfigRecord,
     MetadataRecord,
+    NodeSettingRecord,
     NoOpRecord,
     PartitionChangeRecord,
     PartitionRecord,
@@ -293,6 +294,8 @@ def record_to_pb(record: MetadataRecord) -> pb.MetadataRecord:
                     move=move_to_pb(record.move),
                 )
             )
+        case NodeSettingRecord(node_id=node_id, key=key, value=value):
+            return pb.MetadataRecord(node_setting=pb.NodeSettingRecord(node_id=node_id, key=key, value=value))
         case RightsRecord():
             return rights_record_to_pb(record)
         case _:
@@ -434,6 +437,11 @@ _FROM_PB: Final[dict[str, Callable[[Any], MetadataRecord]]] = {
     ),
     "group_config": lambda message: GroupConfigRecord(
         group=message.group, key=message.key, value=message.value if message.HasField("value") else None
+    ),
+    "node_setting": lambda message: NodeSettingRecord(
+        node_id=message.node_id if message.HasField("node_id") else None,
+        key=message.key,
+        value=message.value if message.HasField("value") else None,
     ),
     "producer_ids": lambda message: ProducerIdsRecord(
         broker_id=message.broker_id,

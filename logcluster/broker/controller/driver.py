@@ -112,6 +112,8 @@ class ControllerDriver:
         )
         self.on_change: Callable[[MetadataImage, MetadataDelta], None] | None = None
         """On the active controller, told the image before each committed entry, and what the entry changed."""
+        self.on_committed_image: Callable[[MetadataImage], None] = lambda _image: None
+        """On every voter, called with the committed metadata after entries are applied, and at every tick."""
 
     async def __aenter__(self) -> ControllerDriver:
         self._scope.spawn(self._tick(), name="tick")
@@ -151,6 +153,10 @@ class ControllerDriver:
         invariant(self._attached is None, "a controller driver has one quorum")
         self._attached = quorum
 
+    def reconfigure(self, config: ControllerConfig) -> None:
+        """Use new values of dynamic settings, now and in later terms."""
+        self._config = config
+
     @property
     def _quorum(self) -> MetadataQuorum:
         assert self._attached is not None, "attach() must be called first"
@@ -183,6 +189,7 @@ class ControllerDriver:
                 objects_replaced(len(pending.records))
                 yield 1 + len(pending.records) // 5
         yield from self._metadata.publish()
+        self.on_committed_image(self.committed)
         if self._active is not None:
             for feed in self._active.feeds.values():
                 feed.wake()
@@ -229,6 +236,7 @@ class ControllerDriver:
             self.committed, config=self._config, random=self._random, now_ms=now_ms, state=self._metadata.state
         )
         self._active = ActiveTerm(controller, term=term, first_index=self.committed.offset)
+        self.on_committed_image(self.committed)
         image = controller.image
         log.info(
             "controller_elected",
@@ -553,6 +561,7 @@ class ControllerDriver:
             if self._active is None and self._may_reactivate():
                 probe("controller.reign.began_again")
                 self._activate(self._quorum.term)
+            self.on_committed_image(self.committed)
             if self._active is not None:
                 self._run_due(self._active)
 

@@ -61,11 +61,11 @@ def serve(
 
         run_coroutine(check_configuration(settings, config, overrides or []))
         return
-    from logcluster.config import load
+    from logcluster.config import examine
 
     if exit_with_parent and not stop_with_parent():
         return
-    node = load(config, overrides or [], environment=os.environ)
-    exit_code = run(node, ServeOptions(config, overrides or [], exit_with_parent))
+    examined = examine(config, overrides or [], environment=os.environ)
+    exit_code = run(examined.require(), ServeOptions(config, overrides or [], exit_with_parent), examined.sources)
     if exit_code:
         raise typer.Exit(exit_code)

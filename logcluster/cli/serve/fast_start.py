@@ -64,9 +64,10 @@ def prepare(arguments: Sequence[str], environment: Mapping[str, str]) -> Callabl
 
     try:
         require_server_extra("logcluster serve")
-        from logcluster.config import load
+        from logcluster.config import examine
 
-        node = load(options.config, options.overrides, environment=environment)
+        examined = examine(options.config, options.overrides, environment=environment)
+        node = examined.require()
     except (LogClusterError, OSError):
         return None
 
@@ -74,7 +75,7 @@ def prepare(arguments: Sequence[str], environment: Mapping[str, str]) -> Callabl
         if options.exit_with_parent and not stop_with_parent():
             return
         try:
-            exit_code = run(node, options)
+            exit_code = run(node, options, examined.sources)
         except (LogClusterError, OSError, KeyboardInterrupt) as error:
             exit_code = _report(error)
         sys.exit(exit_code)
@@ -82,7 +83,7 @@ def prepare(arguments: Sequence[str], environment: Mapping[str, str]) -> Callabl
     return serve
 
 
-def run(node: NodeConfig, options: ServeOptions) -> int:
+def run(node: NodeConfig, options: ServeOptions, sources: Mapping[str, str] | None = None) -> int:
     """Run the node, or its several brokers, to the end; returns the exit code.
 
     Raises:
@@ -94,7 +95,7 @@ def run(node: NodeConfig, options: ServeOptions) -> int:
         return supervise(node, options.config, options.overrides)
     from logcluster.node.program import run as run_node
 
-    return run_node(node)
+    return run_node(node, sources)
 
 
 def stop_with_parent() -> bool:

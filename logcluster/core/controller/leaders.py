@@ -64,6 +64,11 @@ class Leaders:
         self._changes_max = changes_max
         self._trust_synced_logs = trust_synced_logs
 
+    def set_interval(self, interval_ms: int | None, *, now_ms: int) -> None:
+        """Change the rebalance interval. A shorter one does not wait for the end of the current one."""
+        self._scan_interval_ms = None if interval_ms is None else max(1, interval_ms // 2)
+        self._next_scan_ms = min(self._next_scan_ms, now_ms + (self._scan_interval_ms or 0))
+
     def due(self, now_ms: int) -> RebalanceLeaders | None:
         """Which partitions should be moved now, if it is time to look or to move, and there are any."""
         if self._scan_interval_ms is None:

@@ -131,10 +131,10 @@ def parse_value(keys: Mapping[str, ConfigKey], owner: str, name: str, text: str)
     try:
         return key.parse(text)
     except ValueError as error:
-        raise InvalidConfig(f"{name}={text!r} {error}", hint=_unit_hint(name, text), key=name, value=text) from error
+        raise InvalidConfig(f"{name}={text!r} {error}", hint=unit_hint(name, text), key=name, value=text) from error
 
 
-def _unit_hint(name: str, text: str) -> str:
+def unit_hint(name: str, text: str) -> str:
     """Return advice for a duration or size that is not a plain number, with the converted value if there is one."""
     for suffix, unit, factors in ((".ms", "milliseconds", _MILLISECONDS), (".bytes", "bytes", _BYTES)):
         if name.endswith(suffix) and not text.removeprefix("-").isdigit():

@@ -19,6 +19,7 @@ from logcluster.core.metadata.records import (
     FeatureLevelRecord,
     GroupConfigRecord,
     MetadataRecord,
+    NodeSettingRecord,
     PartitionChangeRecord,
     PartitionRecord,
     RightsRecord,
@@ -59,6 +60,8 @@ MOVES_LEVEL: Final = 3
 """From here on the replicas of a partition may change; older nodes would keep the original ones."""
 FOLLOWER_READS_LEVEL: Final = 3
 """From here on every broker serves consumers as a follower; older ones would send them back to the leader."""
+NODE_SETTINGS_LEVEL: Final = 3
+"""From here on every node applies dynamic settings."""
 NEGATIVE_OFFSETS_LEVEL: Final = 3
 """From here on a group may store negative offsets; older brokers would pass them on to native clients."""
 
@@ -78,6 +81,8 @@ def level_needed(record: MetadataRecord) -> int:
             return GROUP_CONFIG_KEYS[key].level_of(value) if key in GROUP_CONFIG_KEYS else GROUP_CONFIG_LEVEL
         case UserRecord(user=user) if any(verifier.verbatim_stored_key for verifier in user.verifiers):
             return VERBATIM_PASSWORDS_LEVEL
+        case NodeSettingRecord():
+            return NODE_SETTINGS_LEVEL
         case RightsRecord():
             return RIGHTS_LEVEL
         case TopicRecord(name=name) if name.startswith(ONCE_INTERNAL_PREFIX) and not is_internal(name):

@@ -24,6 +24,7 @@ from logcluster.core.metadata.records import (
     FeatureLevelRecord,
     GroupConfigRecord,
     MetadataRecord,
+    NodeSettingRecord,
     NoOpRecord,
     PartitionChangeRecord,
     PartitionRecord,
@@ -86,6 +87,7 @@ class MetadataImage:
     slept through a deletion may delete its data when it finds its topic id here, never because the id is absent.
     `feature_level` says which kinds of records and settings may be written (see `feature_levels`).
     `group_configs` has the groups with settings that differ from the defaults, and only those settings.
+    `node_settings` has the dynamic values of node settings by node ID, and the cluster-wide ones under None.
     """
 
     offset: int
@@ -99,6 +101,11 @@ class MetadataImage:
     feature_level: int = 1
     group_configs: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     rights: RightsImage = field(default_factory=RightsImage)
+    node_settings: Mapping[int | None, Mapping[str, str]] = field(default_factory=dict)
+
+    def settings_of(self, node_id: int | None) -> Mapping[str, str]:
+        """Return the overrides of one node, or the cluster-wide values for None."""
+        return self.node_settings.get(node_id, _NO_CONFIG)
 
     def group_config(self, group: str) -> Mapping[str, str]:
         """What differs from the defaults in the settings of a group, be there one or not."""
@@ -313,6 +320,7 @@ class MetadataDraft:
         self._topic_ids: dict[str, TopicId] | None = None
         self._deleted: dict[TopicId, None] | None = None
         self._group_configs: dict[str, Mapping[str, str]] | None = None
+        self._node_settings = base.node_settings
         self._rights: RightsDraft | None = None
         self._drafts: dict[TopicId, _TopicDraft] = {}
         self._changes = _Changes()
@@ -364,6 +372,7 @@ class MetadataDraft:
             feature_level=self._feature_level,
             group_configs=base.group_configs if self._group_configs is None else self._group_configs,
             rights=base.rights if self._rights is None else self._rights.build(),
+            node_settings=self._node_settings,
         )
         topics_now = image.topics
         delta = MetadataDelta(
@@ -397,8 +406,12 @@ class MetadataDraft:
             self._brokers = dict(self._base.brokers)
         return self._brokers
 
-    def _change_cluster(self, record: ProducerIdsRecord | ClusterRecord | FeatureLevelRecord | NoOpRecord) -> None:
+    def _change_cluster(
+        self, record: ProducerIdsRecord | ClusterRecord | FeatureLevelRecord | NodeSettingRecord | NoOpRecord
+    ) -> None:
         match record:
+            case NodeSettingRecord(node_id=node_id, key=key, value=value):
+                self._put_settings(node_id, {**self._node_settings.get(node_id, _NO_CONFIG), key: value})
             case ProducerIdsRecord():
                 self._next_producer_id = record.next_producer_id
             case ClusterRecord():
@@ -509,6 +522,11 @@ class MetadataDraft:
         if self._notes_changes:
             self._changes.group_configs[record.group] = None
 
+    def _put_settings(self, node_id: int | None, values: Mapping[str, str | None]) -> None:
+        kept = {key: value for key, value in values.items() if value is not None}
+        others = {other: settings for other, settings in self._node_settings.items() if other != node_id}
+        self._node_settings = {**others, node_id: kept} if kept else others
+
     def _register(self, record: RegisterBrokerRecord) -> None:
         brokers = self._writable_brokers()
         before = brokers.get(record.broker_id)
@@ -558,4 +576,5 @@ class MetadataDraft:
             "an unregistered broker was registered",
             broker_id=broker_id,
         )
+        self._put_settings(broker_id, _NO_CONFIG)
         self._changes.brokers[broker_id] = None

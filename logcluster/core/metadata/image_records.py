@@ -12,6 +12,7 @@ from logcluster.core.metadata.records import (
     FeatureLevelRecord,
     GroupConfigRecord,
     MetadataRecord,
+    NodeSettingRecord,
     PartitionRecord,
     ProducerIdsRecord,
     RegisterBrokerRecord,
@@ -40,6 +41,9 @@ def image_records(image: MetadataImage) -> Iterator[MetadataRecord]:
     for group, config in image.group_configs.items():
         for key, value in config.items():
             yield GroupConfigRecord(group=group, key=key, value=value)
+    for node_id, settings in image.node_settings.items():
+        for key, value in settings.items():
+            yield NodeSettingRecord(node_id=node_id, key=key, value=value)
     yield from image.rights.to_records()
     if image.next_producer_id:
         yield ProducerIdsRecord(broker_id=-1, broker_epoch=-1, next_producer_id=image.next_producer_id)

@@ -146,6 +146,15 @@ class GroupConfigRecord:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class NodeSettingRecord:
+    """A dynamic value of a node setting, for one node or, if `node_id` is None, for all. A None `value` removes it."""
+
+    node_id: int | None
+    key: str
+    value: str | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ProducerIdsRecord:
     """Producer ids below `next_producer_id` are allocated."""
 
@@ -219,6 +228,7 @@ MetadataRecord = (
     | PartitionChangeRecord
     | ConfigRecord
     | GroupConfigRecord
+    | NodeSettingRecord
     | ProducerIdsRecord
     | FeatureLevelRecord
     | RightsRecord

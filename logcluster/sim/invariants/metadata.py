@@ -238,6 +238,7 @@ def _difference(expected: MetadataImage, found: MetadataImage) -> str:
         "deleted_topic_ids",
         "brokers",
         "group_configs",
+        "node_settings",
     ):
         wanted, has = getattr(expected, field), getattr(found, field)
         if wanted != has:

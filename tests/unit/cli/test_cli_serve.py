@@ -12,6 +12,7 @@ import typer.testing
 from logcluster.cli.app import app
 from logcluster.cli.serve import commands
 from logcluster.cli.serve.fast_start import ServeOptions, prepare, read_plain
+from logcluster.config import Examined
 from logcluster.model.errors import InvalidConfig
 
 BASE = ("cluster.id=c", "node.id=0", 'quorum.voters=["0@127.0.0.1:7071"]', "data.dir=/d")
@@ -36,11 +37,11 @@ def test_a_plain_line_means_what_it_means_to_the_full_command_line(
     class Nothing:
         each_process = ()
 
-    def run(node: object, options: ServeOptions) -> int:
+    def run(node: object, options: ServeOptions, sources: object) -> int:
         given.append(options)
         return 0
 
-    monkeypatch.setattr("logcluster.config.load", lambda *arguments, **keywords: Nothing())
+    monkeypatch.setattr("logcluster.config.examine", lambda *arguments, **keywords: Examined(Nothing(), ()))
     monkeypatch.setattr(commands, "run", run)
     monkeypatch.setattr(commands, "stop_with_parent", lambda: True)
     monkeypatch.delenv("LOGCLUSTER_CONFIG", raising=False)

@@ -69,6 +69,7 @@ class MetadataRecord(_message.Message):
     QUOTA_FIELD_NUMBER: _builtins.int
     BLOCKED_CERTIFICATE_FIELD_NUMBER: _builtins.int
     PARTITION_CHANGES_FIELD_NUMBER: _builtins.int
+    NODE_SETTING_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def register_broker(self) -> Global___RegisterBrokerRecord: ...
     @_builtins.property
@@ -107,6 +108,8 @@ class MetadataRecord(_message.Message):
     def blocked_certificate(self) -> Global___BlockedCertificateRecord: ...
     @_builtins.property
     def partition_changes(self) -> Global___PartitionChangesRecord: ...
+    @_builtins.property
+    def node_setting(self) -> Global___NodeSettingRecord: ...
     def __init__(
         self,
         *,
@@ -129,16 +132,53 @@ class MetadataRecord(_message.Message):
         quota: Global___QuotaRecord | None = ...,
         blocked_certificate: Global___BlockedCertificateRecord | None = ...,
         partition_changes: Global___PartitionChangesRecord | None = ...,
+        node_setting: Global___NodeSettingRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "blocked_certificate", b"blocked_certificate", "broker_change", b"broker_change", "cluster", b"cluster", "config", b"config", "feature_level", b"feature_level", "group_config", b"group_config", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "producer_ids", b"producer_ids", "quota", b"quota", "record", b"record", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "remove_user", b"remove_user", "topic", b"topic", "unregister_broker", b"unregister_broker", "user", b"user"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "blocked_certificate", b"blocked_certificate", "broker_change", b"broker_change", "cluster", b"cluster", "config", b"config", "feature_level", b"feature_level", "group_config", b"group_config", "no_op", b"no_op", "node_setting", b"node_setting", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "producer_ids", b"producer_ids", "quota", b"quota", "record", b"record", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "remove_user", b"remove_user", "topic", b"topic", "unregister_broker", b"unregister_broker", "user", b"user"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "blocked_certificate", b"blocked_certificate", "broker_change", b"broker_change", "cluster", b"cluster", "config", b"config", "feature_level", b"feature_level", "group_config", b"group_config", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "producer_ids", b"producer_ids", "quota", b"quota", "record", b"record", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "remove_user", b"remove_user", "topic", b"topic", "unregister_broker", b"unregister_broker", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "blocked_certificate", b"blocked_certificate", "broker_change", b"broker_change", "cluster", b"cluster", "config", b"config", "feature_level", b"feature_level", "group_config", b"group_config", "no_op", b"no_op", "node_setting", b"node_setting", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "producer_ids", b"producer_ids", "quota", b"quota", "record", b"record", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "remove_user", b"remove_user", "topic", b"topic", "unregister_broker", b"unregister_broker", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["register_broker", "unregister_broker", "broker_change", "topic", "remove_topic", "partition", "partition_change", "config", "producer_ids", "cluster", "no_op", "feature_level", "group_config", "user", "remove_user", "acl", "quota", "blocked_certificate", "partition_changes"]  # noqa: Y015
+    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["register_broker", "unregister_broker", "broker_change", "topic", "remove_topic", "partition", "partition_change", "config", "producer_ids", "cluster", "no_op", "feature_level", "group_config", "user", "remove_user", "acl", "quota", "blocked_certificate", "partition_changes", "node_setting"]  # noqa: Y015
     _WhichOneofArgType_record: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_record) -> _WhichOneofReturnType_record | None: ...
 
 Global___MetadataRecord: _TypeAlias = MetadataRecord  # noqa: Y015
+
+@_typing.final
+class NodeSettingRecord(_message.Message):
+    """A dynamic value of a node setting. Requires feature level 3."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_ID_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
+    VALUE_FIELD_NUMBER: _builtins.int
+    node_id: _builtins.int
+    """If absent, the value applies to all nodes."""
+    key: _builtins.str
+    value: _builtins.str
+    """If absent, the value is removed."""
+    def __init__(
+        self,
+        *,
+        node_id: _builtins.int | None = ...,
+        key: _builtins.str = ...,
+        value: _builtins.str | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_node_id", b"_node_id", "_value", b"_value", "node_id", b"node_id", "value", b"value"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_node_id", b"_node_id", "_value", b"_value", "key", b"key", "node_id", b"node_id", "value", b"value"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__node_id: _TypeAlias = _typing.Literal["node_id"]  # noqa: Y015
+    _WhichOneofArgType__node_id: _TypeAlias = _typing.Literal["_node_id", b"_node_id"]  # noqa: Y015
+    _WhichOneofReturnType__value: _TypeAlias = _typing.Literal["value"]  # noqa: Y015
+    _WhichOneofArgType__value: _TypeAlias = _typing.Literal["_value", b"_value"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__node_id) -> _WhichOneofReturnType__node_id | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__value) -> _WhichOneofReturnType__value | None: ...
+
+Global___NodeSettingRecord: _TypeAlias = NodeSettingRecord  # noqa: Y015
 
 @_typing.final
 class ClusterRecord(_message.Message):
