@@ -127,12 +127,12 @@ class Cluster:
     @property
     def bootstrap(self) -> str:
         """The gRPC addresses of all brokers, separated by commas."""
-        return ",".join(plan.grpc_endpoint for plan in self.processes.plans.values())
+        return ",".join(plan.grpc_endpoint for plan in self.processes.members)
 
     @property
     def kafka_bootstrap(self) -> str:
         """The addresses of all Kafka listeners, separated by commas."""
-        return ",".join(plan.kafka_endpoint for plan in self.processes.plans.values())
+        return ",".join(plan.kafka_endpoint for plan in self.processes.members)
 
     @property
     def broker_ids(self) -> list[int]:

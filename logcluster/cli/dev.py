@@ -99,7 +99,8 @@ async def up(
     clients 3 higher. The first three nodes are controllers and brokers; further nodes are brokers only.
 
     The directory contains `dev.json`, `cluster.secret` and, for each node, `node.toml`, `node.log` and `data/`. Data
-    from an earlier run is reused; `dev down --purge` deletes it.
+    from an earlier run is reused; `dev down --purge` deletes it. Brokers from `dev add` start too, and decommissioned
+    ones do not.
 
     With the default port and the default directory (or `LOGCLUSTER_DEV_DIR`), other commands find any running broker
     automatically. Otherwise, set `LOGCLUSTER_BOOTSTRAP` as the output shows. Applications connect to the addresses on
@@ -163,8 +164,8 @@ async def add(
     from logcluster.devcluster.growth import add_brokers
 
     with _loaded(data) as cluster:
-        if len(cluster.plans) + nodes > NODES_MAX:
-            message = f"the cluster has {len(cluster.plans)} brokers, and the maximum is {NODES_MAX}"
+        if len(cluster.processes.members) + nodes > NODES_MAX:
+            message = f"the cluster has {len(cluster.processes.members)} brokers, and the maximum is {NODES_MAX}"
             raise typer.BadParameter(message, param_hint="--nodes")
         added = await add_brokers(
             cluster,
@@ -237,8 +238,9 @@ async def _start_all(
 
     processes, cluster.overrides = cluster.processes, overrides
     processes.write_configs(cluster_id=cluster.cluster_id)
-    with progress("starting brokers", total=len(cluster.plans), unit="broker") as bar:
-        processes.spawn_noted(processes.plans, note=cluster.save, overrides=overrides)
+    node_ids = [plan.node_id for plan in processes.members]
+    with progress("starting brokers", total=len(node_ids), unit="broker") as bar:
+        processes.spawn_noted(node_ids, note=cluster.save, overrides=overrides)
         ready: list[int] = []
 
         def on_ready(node_id: int) -> None:
@@ -311,7 +313,7 @@ async def _status_rows(cluster: DevCluster) -> list[dict[str, object]]:
     from logcluster.devcluster.processes import ProcessState
 
     rows: list[dict[str, object]] = []
-    for plan in cluster.plans:
+    for plan in cluster.processes.members:
         state = cluster.processes.state(plan.node_id)
         probe = await readiness(plan, timeout_ms=300) if state is ProcessState.RUNNING else None
         rows.append(
@@ -336,7 +338,7 @@ async def _status_rows(cluster: DevCluster) -> list[dict[str, object]]:
 async def status(settings: Settings, data: DataOption = None) -> None:
     """Show the brokers of the local cluster.
 
-    Exits with code 5 if any broker is not ready.
+    Exits with code 5 if any broker is not ready. Decommissioned brokers are left out.
     """
     from logcluster.devcluster.state import DevCluster
 
@@ -449,6 +451,7 @@ async def start(
     with _loaded(data) as cluster:
         cluster.processes.spawn_noted([node_id], note=cluster.save, overrides=overrides or [])
         await cluster.processes.wait_ready([node_id], timeout_ms=settings.timeout_ms)
+        cluster.processes.check_member(node_id)  # it may have been decommissioned while it was stopped
     done(
         settings,
         {"broker_id": node_id, "process": "running", "pid": cluster.processes.pid(node_id)},
@@ -471,16 +474,16 @@ async def down(
 
     timeout_ms = settings.timeout_ms if settings.has_timeout else STOP_TIMEOUT_MS
     with _loaded(data) as cluster:
-        killed = await cluster.processes.stop(timeout_ms=timeout_ms)
+        killed, members = await cluster.processes.stop(timeout_ms=timeout_ms), cluster.processes.members
         if purge:
             _delete(cluster)
     facts: dict[str, object] = {
-        "stopped": [plan.node_id for plan in cluster.plans],
+        "stopped": [plan.node_id for plan in members],
         "killed": killed,
         "purged": purge,
         "directory": str(cluster.directory),
     }
-    count = len(cluster.plans)
+    count = len(members)
     what = f"stopped {count} broker{'s' if count > 1 else ''}" + (
         f", of which {len(killed)} had to be killed" if killed else ""
     )

@@ -66,6 +66,18 @@ class NodeProcesses:
             raise NotFound(f"there is no broker {node_id} in this cluster", hint=f"brokers: {known}")
         return plan
 
+    @property
+    def members(self) -> list[NodePlan]:
+        """The plans of the nodes that have not been decommissioned."""
+        return [plan for plan in self.plans.values() if not plan.is_decommissioned]
+
+    def check_member(self, node_id: int) -> None:
+        """Raise `InvalidRequest` if the node was decommissioned."""
+        if self.plan(node_id).is_decommissioned:
+            raise InvalidRequest(
+                f"broker {node_id} was decommissioned", hint="add a new broker with `logcluster dev add`"
+            )
+
     def state(self, node_id: int) -> ProcessState:
         """Return the state of the node's process."""
         state = state_of(self.identities.get(node_id))
@@ -132,6 +144,7 @@ class NodeProcesses:
         plan = self.plan(node_id)
         if self.state(node_id) is not ProcessState.STOPPED:
             raise InvalidRequest(f"broker {node_id} is already running (pid {self.pid(node_id)})")
+        self.check_member(node_id)
         check_ports([plan])
         child = spawn_node(plan, overrides=overrides, dies_with_parent=self._dies_with_parent, is_held=is_held)
         self._children[node_id] = child
@@ -150,6 +163,7 @@ class NodeProcesses:
         """
         self.plan(node_id)
         if not send_signal(self.identities.get(node_id), number):
+            self.check_member(node_id)
             raise InvalidRequest(
                 f"broker {node_id} is not running", hint=f"start it with `logcluster dev start {node_id}`"
             )
@@ -201,7 +215,7 @@ class NodeProcesses:
         on_ready: Callable[[int], None] | None = None,
         is_stopping: Callable[[], bool] = lambda: False,
     ) -> dict[int, Readiness]:
-        """Wait until each node reports that it is ready.
+        """Wait until each node reports that it is ready, or finds that it was decommissioned.
 
         Args:
             on_ready: Called once for each node that becomes ready.
@@ -217,7 +231,12 @@ class NodeProcesses:
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
         while True:
             for node_id in [waiting_id for waiting_id in waiting if waiting_id not in ready]:
-                self._check_alive(node_id)
+                has_exited = self.state(node_id) is ProcessState.STOPPED  # read first: the marker precedes the exit
+                if self.plans[node_id].is_decommissioned:
+                    waiting.remove(node_id)
+                    continue
+                if has_exited:
+                    raise self._exited(node_id)
                 left_ms = max(1, deadline_ms - self._clock.monotonic_ms())
                 last[node_id] = await self.probe(node_id, timeout_ms=min(PROBE_TIMEOUT_MS, left_ms))
                 if last[node_id].is_ready:
@@ -238,13 +257,12 @@ class NodeProcesses:
             shutil.rmtree(plan.directory, ignore_errors=True)
             plan.secret_path.unlink(missing_ok=True)
 
-    def _check_alive(self, node_id: int) -> None:
-        if self.state(node_id) is ProcessState.STOPPED:
-            plan = self.plans[node_id]
-            raise NotReady(
-                f"broker {node_id} exited during startup; last lines of its log:\n{log_tail(plan.log_path)}",
-                hint=f"see the full log in {plan.log_path}",
-            )
+    def _exited(self, node_id: int) -> NotReady:
+        plan = self.plans[node_id]
+        return NotReady(
+            f"broker {node_id} exited during startup; last lines of its log:\n{log_tail(plan.log_path)}",
+            hint=f"see the full log in {plan.log_path}",
+        )
 
     def _late(
         self, waiting: list[int], ready: dict[int, Readiness], last: dict[int, Readiness], timeout_ms: int

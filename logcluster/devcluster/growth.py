@@ -49,8 +49,9 @@ def open_or_create(
         plans = [replace(plan, machine=machine_name(plan.node_id % machines)) for plan in plans]
     if racks:
         plans = [replace(plan, rack=racks[plan.node_id % len(racks)]) for plan in plans]
-    check_ports(plans)
-    return DevCluster(directory, cluster_id=cluster_id, processes=NodeProcesses(plans))
+    processes = NodeProcesses(plans)
+    check_ports(processes.members)
+    return DevCluster(directory, cluster_id=cluster_id, processes=processes)
 
 
 def _plans_for_restart(old: DevCluster, nodes: int | None, port: int) -> list[NodePlan]:

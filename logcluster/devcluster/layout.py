@@ -77,6 +77,11 @@ class NodePlan:
         return ["controller", "broker"] if self.is_controller or self.is_standby else ["broker"]
 
     @property
+    def is_decommissioned(self) -> bool:
+        """Whether the node has left the cluster for good. It then records this in its data directory, and exits."""
+        return (self.data_directory / "decommissioned").exists()
+
+    @property
     def config_path(self) -> Path:
         """The path of `node.toml`."""
         return self.directory / "node.toml"
@@ -182,6 +187,7 @@ def plan_added_node(plans: Sequence[NodePlan], node_id: int, ports: NodePorts, *
     Args:
         rack: None chooses the rack that has the fewest nodes, if the cluster has racks.
     """
+    members = [plan for plan in plans if not plan.is_decommissioned]
     return NodePlan(
         node_id=node_id,
         host=plans[0].host,
@@ -189,8 +195,8 @@ def plan_added_node(plans: Sequence[NodePlan], node_id: int, ports: NodePorts, *
         directory=plans[0].directory.with_name(f"node-{node_id}"),
         is_controller=False,
         is_standby=True,
-        machine=_least_used([plan.machine for plan in plans]),
-        rack=_least_used([plan.rack for plan in plans]) if rack is None else rack,
+        machine=_least_used([plan.machine for plan in members]),
+        rack=_least_used([plan.rack for plan in members]) if rack is None else rack,
     )
 
 
@@ -234,7 +240,9 @@ def update_voters(plans: Sequence[NodePlan]) -> None:
 
 def _voters(plan: NodePlan, plans: Sequence[NodePlan]) -> list[str]:
     """An initial voter lists exactly the nodes that it bootstraps with; the others list every node that may vote."""
-    found = [other for other in plans if other.is_controller or (other.is_standby and not plan.is_controller)]
+    found = [other for other in plans if other.is_controller]
+    if not plan.is_controller:
+        found = [other for other in plans if "controller" in other.roles and not other.is_decommissioned] or found
     return [f"{other.node_id}@{other.lane_endpoint}" for other in found[:VOTERS_MAX]]
 
 

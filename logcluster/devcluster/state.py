@@ -74,18 +74,18 @@ class DevCluster:
 
     @property
     def bootstrap(self) -> str:
-        """Address of the first node."""
-        return self.plans[0].grpc_endpoint
+        """Address of the first node that has not been decommissioned."""
+        return self.processes.members[0].grpc_endpoint
 
     @property
     def kafka_bootstrap_servers(self) -> str:
         """The bootstrap addresses for Kafka clients, separated by commas."""
-        return ",".join(plan.kafka_endpoint for plan in self.plans)
+        return ",".join(plan.kafka_endpoint for plan in self.processes.members)
 
     @property
     def bootstrap_servers(self) -> str:
         """Addresses of all nodes, with commas: whichever of them is killed, the others are found."""
-        return ",".join(plan.grpc_endpoint for plan in self.plans)
+        return ",".join(plan.grpc_endpoint for plan in self.processes.members)
 
     @classmethod
     def create(
