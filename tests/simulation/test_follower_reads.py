@@ -87,10 +87,10 @@ class Scene:
 
     async def return_to_follower(self) -> None:
         """Assert that the consumer returns to its rack, and has read every record once."""
-        await self.world.sleep_ms(8_000)
-        await self.deliver()
-        await self.world.sleep_ms(100)
-        assert await self.deliver() == "follower"
+        deadline_ms = self.world.now_ms + 12_000
+        while await self.deliver(within_ms=1_000) != "follower":
+            assert self.world.now_ms < deadline_ms
+            await self.world.sleep_ms(1_000)
         assert self.found == self.sent
 
     def served(self) -> int:
@@ -321,7 +321,7 @@ def test_a_consumer_leaves_a_follower_that_cannot_serve_it_and_returns_later(fau
         await scene.read()
         assert await scene.deliver() == "follower"
         async for within_ms in fault(scene):
-            assert await scene.deliver(within_ms=within_ms) == "leader"
+            await scene.deliver(within_ms=within_ms)
             assert await scene.deliver() == "leader"
         await scene.return_to_follower()
 

@@ -68,9 +68,12 @@ class ReadReplicas:
         broker_id, leader_epoch = answer.preferred_read_replica, state.offered_leader_epoch
         if leader_epoch is None or broker_id < 0:
             return False
-        state.read_replica = ReadReplica(broker_id, leader_epoch, self._clock.monotonic_ms() + LEASE_MS)
-        if not self._is_active(broker_id):
-            self.fall_back(state)
+        now_ms = self._clock.monotonic_ms()
+        if self._is_active(broker_id):
+            state.read_replica = ReadReplica(broker_id, leader_epoch, now_ms + LEASE_MS)
+        else:  # the leader has newer metadata
+            state.leader_only_until_ms = now_ms + LEADER_ONLY_MS_MIN
+            self._metadata.request_refresh()
         return True
 
     def fall_back(self, state: PartitionState, *, is_unreachable: bool = False) -> bool:
