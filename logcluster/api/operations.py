@@ -72,6 +72,9 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         "CancelSchedules": Operation.WRITE_TOPIC,
         "ListSchedules": Operation.READ_TOPIC,
     },
+    "logcluster.v1.RestoreService": {
+        "AppendBatches": Operation.ALTER_CLUSTER,
+    },
     "logcluster.internal.v1.NodeService": {
         "Probe": Operation.ACT_AS_NODE,
     },

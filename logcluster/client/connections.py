@@ -41,6 +41,7 @@ from logcluster.wire.gen.logcluster.v1.data_pb2_grpc import DataServiceStub
 from logcluster.wire.gen.logcluster.v1.groups_pb2_grpc import GroupServiceStub
 from logcluster.wire.gen.logcluster.v1.metadata_pb2_grpc import MetadataServiceStub
 from logcluster.wire.gen.logcluster.v1.queues_pb2_grpc import QueueServiceStub
+from logcluster.wire.gen.logcluster.v1.restore_pb2_grpc import RestoreServiceStub
 from logcluster.wire.gen.logcluster.v1.rights_pb2_grpc import RightsServiceStub
 from logcluster.wire.gen.logcluster.v1.schedules_pb2_grpc import ScheduleServiceStub
 from logcluster.wire.gen.logcluster.v1.transactions_pb2_grpc import TransactionServiceStub
@@ -87,6 +88,7 @@ class Stubs:
         "metadata",
         "produce",
         "queues",
+        "restore",
         "rights",
         "schedules",
         "transactions",
@@ -110,6 +112,7 @@ class Stubs:
         self.admin: Any = AdminServiceStub(channel)
         self.groups: Any = GroupServiceStub(channel)
         self.queues: Any = QueueServiceStub(channel)
+        self.restore: Any = RestoreServiceStub(channel)
         self.rights: Any = RightsServiceStub(channel)
         self.authentication: Any = AuthenticationServiceStub(channel)
         self.schedules: Any = ScheduleServiceStub(channel)

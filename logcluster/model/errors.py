@@ -18,6 +18,12 @@ of docs/reference/errors.md.
 
 from __future__ import annotations
 
+from logcluster.model.backup_errors import (
+    BackupDamaged as BackupDamaged,
+    BackupRefused as BackupRefused,
+    BackupStoreFailed as BackupStoreFailed,
+    TopicBeingRestored as TopicBeingRestored,
+)
 from logcluster.model.error_families import (
     CorruptionError as CorruptionError,
     FencedError as FencedError,

@@ -12,18 +12,26 @@ from logcluster.api.node_service import NodeServicer
 from logcluster.api.quorum_description import voters_of
 from logcluster.api.raft_service import RaftService
 from logcluster.api.replication_service import ReplicationServicer, add_replication_service
+from logcluster.api.restore_service import RestoreServicer
 from logcluster.api.rights_service import RightsServicer
 from logcluster.broker.requests.metadata import MetadataRequests, ReplicaRequests
 from logcluster.broker.requests.producers import ProducerIdRequests
+from logcluster.broker.requests.restore import RestoreRequests
 from logcluster.broker.requests.rights import RightsRequests
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2_grpc, raft_pb2_grpc
-from logcluster.wire.gen.logcluster.v1 import admin_pb2_grpc, data_pb2_grpc, metadata_pb2_grpc, rights_pb2_grpc
+from logcluster.wire.gen.logcluster.v1 import (
+    admin_pb2_grpc,
+    data_pb2_grpc,
+    metadata_pb2_grpc,
+    restore_pb2_grpc,
+    rights_pb2_grpc,
+)
 
 
 class DataServices(Component):
-    """Produce, fetch and offset requests."""
+    """Produce, fetch, offset and restore requests."""
 
     def __init__(self, context: NodeContext) -> None:
         self._fetch = context.fetch
@@ -35,9 +43,11 @@ class DataServices(Component):
             turns=context.turns,
             quotas=context.quotas,
         )
+        self._restore = RestoreServicer(RestoreRequests(context.replicas, access=context.access))
 
     def add_services(self, server: RpcServer) -> None:
         server.add_public(data_pb2_grpc.add_DataServiceServicer_to_server, self._servicer)
+        server.add_public(restore_pb2_grpc.add_RestoreServiceServicer_to_server, self._restore)
         if server.lane is not None:
             serve_fetch_encoded(self._servicer, server.lane)
 

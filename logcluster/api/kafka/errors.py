@@ -20,6 +20,7 @@ _LIKE: Final[dict[type[LogClusterError], int]] = {
     errors.BrokerNotAvailable: errors.Disconnected.code,
     errors.CorruptLog: errors.StorageFailure.code,
     errors.DiskFull: errors.NotEnoughReplicas.code,
+    errors.TopicBeingRestored: errors.LeaderNotAvailable.code,
     errors.NotFound: errors.InvalidRequest.code,
     # Another try would have to wait for the end of a retention time: clients give up at once, and show the message.
     errors.StorageQuotaExceeded: POLICY_VIOLATION,

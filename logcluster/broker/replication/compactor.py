@@ -121,7 +121,8 @@ class Compactor:
 
     def _wants_compaction(self, partition: Partition) -> bool:
         log = partition.log
-        if not partition.replica.config.is_compacted or log.failure is not None:
+        config = partition.replica.config
+        if not config.is_compacted or config.restore_id or log.failure is not None:
             return False
         return not is_internal(partition.topic) or log.size_bytes >= self._settings.internal_log_bytes_min
 

@@ -203,12 +203,13 @@ class HostedPartitions:
 
     def _log_config(self, config: TopicConfig) -> LogConfig:
         """What of a topic's settings concerns the log, within the broker's own bounds."""
+        is_deleted = config.is_deleted and not config.restore_id
         return LogConfig(
             segment_bytes=min(config.segment_bytes, self._segment_bytes_max),
             # Only closed segments are compacted.
             segment_ms=min(config.segment_ms, config.max_compaction_lag_ms if config.is_compacted else INT64_MAX),
-            retention_ms=config.retention_ms if config.is_deleted else None,
-            retention_bytes=config.retention_bytes if config.is_deleted else None,
+            retention_ms=config.retention_ms if is_deleted else None,
+            retention_bytes=config.retention_bytes if is_deleted else None,
             max_message_bytes=max(1, config.max_message_bytes),
             tail_cache_bytes_max=self._tail_cache_bytes_max,
         )

@@ -308,6 +308,31 @@ class Leadership(Role[int]):
             self._committed()
         return appended
 
+    def append_restored(self, data: bytes, headers: Sequence[BatchHeader]) -> None:
+        """Append checked batches of this leader epoch at their own offsets. Their producers are recorded, not judged.
+
+        Raises: as `append` with `acks_all`, for the log's own reasons.
+        """
+        replica, state = self.replica, self.state
+        log, clock = replica.log, replica.clock
+        if replica.space is not None and replica.space.take(len(data)) >= _FULL:
+            self._refuse_full()
+        state.check_can_commit()
+        try:
+            log.append(data, headers, allow_gap=True, now_ms=clock.now_ms())
+        except (CorruptLog, DiskFull) as error:
+            self._refuse_append(error)
+        replica.appended_record_count += sum([header.record_count for header in headers])
+        replica.appended_size_bytes += len(data)
+        replica.record_producers(data, headers)
+        state.on_append(log.log_end_offset, clock.monotonic_ms())
+        for subscription in self.subscriptions.values():
+            subscription.on_append()
+        if not replica.is_dirty:
+            replica.mark_dirty()
+        if not replica.is_synced_before_report and state.on_local_report(log.log_end_offset, clock.monotonic_ms()):
+            self._committed()
+
     def _refuse_append(self, error: LogClusterError) -> NoReturn:
         """The log looked, before it wrote, whether it can be used, and cut off what found no room."""
         if isinstance(error, DiskFull):

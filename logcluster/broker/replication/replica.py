@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable
 from logcluster.broker.replication.producer_recovery import load_producers
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.producer_state import ProducerStates
+from logcluster.model.errors import TopicBeingRestored
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.probes import probe
@@ -102,6 +103,11 @@ class Replica:
         self.stamps_append_time = config.message_timestamp_type == "LogAppendTime"
         if self.is_dirty:
             self._on_dirty()
+
+    def check_not_restoring(self) -> None:
+        """Raise `TopicBeingRestored` while the topic is incomplete, and only its restore may use it."""
+        if self.config.restore_id:
+            raise TopicBeingRestored(f"topic {self.topic!r} is being restored from a backup", topic=self.topic)
 
     def mark_dirty(self) -> None:
         """There is something to flush."""

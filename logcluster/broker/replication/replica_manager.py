@@ -228,7 +228,9 @@ class ReplicaManager:
             NotLeaderOrFollower, UnknownTopicOrPartition: ask the leader.
             OffsetOutOfRange: beyond the high watermark.
         """
-        return self.hosted.partition(topic, index).require_leader().delete_records(before_offset)
+        leadership = self.hosted.partition(topic, index).require_leader()
+        leadership.replica.check_not_restoring()
+        return leadership.delete_records(before_offset)
 
     def open_feed(
         self, stream: DirectStream, *, follower_id: int, follower_broker_epoch: int, reads_fixed_fields: bool

@@ -128,6 +128,7 @@ class LedTransactions:
         replica = leadership.replica
         if leadership.is_over:
             raise NotLeaderOrFollower("the leader has changed", topic=replica.topic, partition=replica.index)
+        replica.check_not_restoring()  # the marker would take the offset of a restored record
         producer_id, marker_epoch = end.producer_id, end.producer_epoch + (end.number is None)
         entry = replica.producers.get(producer_id)
         if entry is not None:

@@ -10,7 +10,7 @@ from logcluster.broker.replication.reads import (
     find_max_timestamp,
 )
 from logcluster.broker.requests.access import Access, Operation
-from logcluster.broker.requests.partitions import NamesPartition, PartitionFinder, find_partition
+from logcluster.broker.requests.partitions import NamesPartition, PartitionFinder, find_any_partition
 from logcluster.model.caller import Caller
 from logcluster.model.epochs import EpochEnd
 from logcluster.model.errors import OffsetNotAvailable
@@ -66,7 +66,7 @@ class OffsetRequests:
             UnknownTopicId, UnknownTopicOrPartition, NotLeaderOrFollower, FencedLeaderEpoch, UnknownLeaderEpoch
         """
         self._access.check(caller, Operation.DESCRIBE_TOPIC, item.topic)
-        partition = find_partition(self._partitions, item)
+        partition = find_any_partition(self._partitions, item)
         leadership = partition.require_leader(leader_epoch)
         log = partition.log
         timestamp_ms: int | None = None
@@ -98,6 +98,6 @@ class OffsetRequests:
         Raises: as `find`, short of `OffsetNotAvailable`.
         """
         self._access.check(caller, Operation.DESCRIBE_TOPIC, item.topic)
-        partition = find_partition(self._partitions, item)
+        partition = find_any_partition(self._partitions, item)
         partition.require_leader(leader_epoch)
         return partition.log.end_offset_for_epoch(epoch)

@@ -44,7 +44,20 @@ class NamesPartition(Protocol):
 
 
 def find_partition(partitions: PartitionFinder, item: NamesPartition) -> Partition:
-    """The hosted replica of the partition that a client means.
+    """The hosted replica of the partition whose records a client reads or writes.
+
+    Raises:
+        TopicBeingRestored: the topic is incomplete.
+        LogClusterError: as `find_any_partition`.
+    """
+    partition = find_any_partition(partitions, item)
+    if partition.replica.config.restore_id:
+        partition.replica.check_not_restoring()
+    return partition
+
+
+def find_any_partition(partitions: PartitionFinder, item: NamesPartition) -> Partition:
+    """The hosted replica of the partition that a client means, even if it is being restored.
 
     Raises:
         UnknownTopicId: the topic of this name is another one than the client believes.

@@ -6,6 +6,7 @@ before it proposes it, so an invalid value never enters the log.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
@@ -41,6 +42,12 @@ def _cleanup_policy(text: str) -> str:
     if not set(policies) <= {"compact", "delete"}:
         raise ValueError("must be delete, compact, or compact,delete")
     return ",".join(policies)
+
+
+def _restore_id(text: str) -> str:
+    if not re.fullmatch(r"[a-z0-9.-]{0,100}", text):
+        raise ValueError("must have at most 100 characters from a-z 0-9 . -")
+    return text
 
 
 CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
@@ -136,6 +143,14 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             "replication factor.",
         ),
         ConfigKey(
+            name="restore.id",
+            default="",
+            parse=Parser("string", "at most 100 characters from `a-z 0-9 . -`", _restore_id),
+            description="Set by `backup restore` while it fills the topic. As long as it is not empty, clients cannot "
+            "read or write the topic, and retention and compaction are paused.",
+            feature_level=3,
+        ),
+        ConfigKey(
             name="retention.bytes",
             default="-1",
             parse=integer(-1, INT64_MAX),
@@ -188,6 +203,7 @@ class TopicConfig:
     min_cleanable_dirty_ratio: float
     min_compaction_lag_ms: int
     min_insync_replicas: int
+    restore_id: str
     retention_bytes: int | None
     retention_ms: int | None
     segment_bytes: int

@@ -17,6 +17,7 @@ from logcluster.api.group_service import GroupServicer
 from logcluster.api.metadata_service import MetadataServicer
 from logcluster.api.operations import OPERATIONS, guard
 from logcluster.api.queue_service import QueueServicer
+from logcluster.api.restore_service import RestoreServicer
 from logcluster.api.rights_service import RightsServicer
 from logcluster.api.schedule_service import ScheduleServicer
 from logcluster.api.transaction_service import TransactionServicer
@@ -29,6 +30,7 @@ from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.broker.requests.queues import QueueRequests
+from logcluster.broker.requests.restore import RestoreRequests
 from logcluster.broker.requests.rights import RightsRequests
 from logcluster.broker.requests.schedules import ScheduleRequests
 from logcluster.broker.requests.transactions import PreparedRequests, TransactionRequests
@@ -135,6 +137,7 @@ def servicers(access: Access) -> dict[str, Any]:
             QueueRequests(beyond, kept=beyond, locate_states=beyond, unpacker=beyond, access=access, quotas=beyond),
             turns=LoopBudget(),
         ),
+        "RestoreService": RestoreServicer(RestoreRequests(beyond, access=access)),
         "ScheduleService": ScheduleServicer(ScheduleRequests(beyond, access=access, quotas=beyond, storage=beyond)),
         "TransactionService": TransactionServicer(
             TransactionRequests(beyond, image=beyond, access=access),
