@@ -243,6 +243,9 @@ class BrokerSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     validated."""
     leader_rebalance_interval_ms: ClusterWide[Milliseconds] = 10_000
     """How often the controller returns leadership to preferred replicas that are in sync."""
+    follower_reads: Dynamic[bool] = True
+    """Whether consumers that have a rack read from an in-sync follower with the same `node.rack`. If false, this broker
+    neither sends consumers to a follower nor serves them as one."""
 
 
 class GroupsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -331,7 +334,7 @@ class SchedulesSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
 
 
 class KafkaSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Behavior that Kafka clients expect. These settings must be the same on every broker."""
+    """Behavior that Kafka clients expect. Except for the throttles, these settings must be the same on every broker."""
 
     auto_create_topics_enable: bool = True
     """Whether to create a missing topic when a Kafka client requests it, unless the client disables automatic
@@ -339,6 +342,12 @@ class KafkaSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     num_partitions: Annotated[int, Meta(ge=1, le=PARTITIONS_PER_TOPIC_MAX)] = 1
     """Number of partitions of a topic that is created automatically, or by a Kafka client that gives no count. Kafka's
     name is `num.partitions`."""
+    leader_throttle_bytes_per_second: Dynamic[Annotated[int, Meta(ge=0)]] = 0
+    """Throttle of the moves that Kafka's tools start, if `leader.replication.throttled.replicas` lists this broker. 0
+    means no limit. Only a dynamic value applies. Kafka's name is `leader.replication.throttled.rate`."""
+    follower_throttle_bytes_per_second: Dynamic[Annotated[int, Meta(ge=0)]] = 0
+    """Throttle of the moves that Kafka's tools start, if `follower.replication.throttled.replicas` lists this broker. 0
+    means no limit. Only a dynamic value applies. Kafka's name is `follower.replication.throttled.rate`."""
 
 
 class LogSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -140,16 +140,16 @@ class ContextBuilder:
 
     def _fetch_handler(self, turns: LoopBudget, access: Access) -> FetchHandler:
         environment, broker = self._environment, self._broker
-        config = environment.config
+        settings = environment.settings
 
         def is_metadata_current() -> bool:
             silence_ms = broker.lifecycle.silence_ms
-            return silence_ms is not None and silence_ms < config.broker.session_timeout_ms
+            return silence_ms is not None and silence_ms < settings.current.broker.session_timeout_ms
 
         follower_reads = FollowerReads(
-            config.node.id,
+            environment.config.node.id,
             image=lambda: broker.loader.image,
-            is_enabled=lambda: True,
+            is_enabled=lambda: settings.current.broker.follower_reads,
             is_metadata_current=is_metadata_current,
         )
         return FetchHandler(

@@ -12,6 +12,7 @@ from logcluster.api.kafka.admin.cluster import ClusterRequests
 from logcluster.api.kafka.admin.configs import ConfigRequests
 from logcluster.api.kafka.admin.partitions import PartitionRequests
 from logcluster.api.kafka.admin.quorum import KafkaQuorumRequests
+from logcluster.api.kafka.admin.reassignments import ReassignmentRequests
 from logcluster.api.kafka.admin.scram_users import ScramUserRequests
 from logcluster.api.kafka.admin.topics import TopicRequests
 from logcluster.api.kafka.brokers import KafkaBrokers
@@ -113,11 +114,14 @@ class Kafka(Component):
             partitions=config.kafka.num_partitions,
         )
         rights = RightsRequests(context.image, access=access)
+        replicas = ReplicaRequests(context.hosted, access=access)
+        reassignments = ReassignmentRequests(changes, replicas)
         for requests in (
             KafkaMetadataRequests(brokers, automatic=automatic, metadata=metadata, clock=clock, turns=context.turns),
             TopicRequests(changes, brokers, partitions=config.kafka.num_partitions),
             PartitionRequests(changes, brokers, metadata),
-            ClusterRequests(brokers, ReplicaRequests(context.hosted, access=access), metadata),
+            reassignments,
+            ClusterRequests(brokers, replicas, metadata),
             KafkaQuorumRequests(context.quorum.requests(access), clock=clock),
             ConfigRequests(changes, brokers, broker_settings=partial(broker_settings, config), metadata=metadata),
             AclRequests(changes, rights),

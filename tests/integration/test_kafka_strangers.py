@@ -50,6 +50,7 @@ REFUSALS = {
         "AlterClientQuotas", "AlterUserScramCredentials", "CreateAcls", "DeleteAcls", "DescribeAcls",
         "DescribeClientQuotas", "DescribeCluster", "DescribeLogDirs", "DescribeQuorum", "DescribeUserScramCredentials",
         "ElectLeaders", "ListConfigResources", "ListGroups", "ListPartitionReassignments", "ListTransactions",
+        "AlterPartitionReassignments", "AlterReplicaLogDirs", "UnregisterBroker",
     },
 }  # fmt: skip
 """What those who have no right are told."""

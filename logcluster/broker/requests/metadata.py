@@ -84,11 +84,6 @@ class MetadataRequests:
         """What the caller may do with the cluster."""
         return self._access.allowed_operations(caller, ResourceType.CLUSTER)
 
-    def reassignments(self, caller: Caller) -> Sequence[object]:
-        """The partitions that are moving to other brokers: none, since replicas cannot be moved."""
-        self._access.check(caller, Operation.DESCRIBE_CLUSTER)
-        return ()
-
     def node_status(self, caller: Caller, read: Callable[[], Result]) -> Result:
         """This node's status, as `read` gives it."""
         self._access.check(caller, Operation.SEE_STATUS)
@@ -184,6 +179,10 @@ class ReplicaRequests:
         """The moves of these topics, or of all, with the progress of those led here. Cancellation: atomic."""
         self._access.check(caller, Operation.DESCRIBE_CLUSTER)
         return await self._replicas.describe_moves(topics, led_only=led_only)
+
+    def check_alter_log_directory(self, caller: Caller) -> None:
+        """Return if the caller may choose the log directory of replicas."""
+        self._access.check(caller, Operation.ALTER_CLUSTER)
 
     async def log_directory(
         self, caller: Caller, topics: Sequence[str] | None

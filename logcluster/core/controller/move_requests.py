@@ -43,6 +43,8 @@ class AlterReassignments:
     Args:
         throttle_bytes_per_second: 0 is unlimited. None keeps the throttle of a move in progress.
         throttle_only: ignore the targets, and change only the throttle of moves in progress.
+        uses_throttle_settings: Kafka's throttle settings determine the throttle of the moves that they list.
+        keeps_replication_factor: refuse a target with a different number of replicas.
         done: the results of earlier steps, if the request is too large for one entry.
     """
 
@@ -50,6 +52,8 @@ class AlterReassignments:
     throttle_bytes_per_second: int | None = None
     throttle_only: bool = False
     validate_only: bool = False
+    uses_throttle_settings: bool = False
+    keeps_replication_factor: bool = False
     origin: MoveOrigin = MoveOrigin.OPERATOR
     done: tuple[ReassignmentResult, ...] = ()
 

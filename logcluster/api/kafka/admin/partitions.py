@@ -1,4 +1,4 @@
-"""Admin requests about individual partitions: their replicas, reassignments and leader elections."""
+"""Admin requests about individual partitions: their replicas and leader elections."""
 
 from __future__ import annotations
 
@@ -20,7 +20,6 @@ from logcluster.model.errors import InvalidRequest, LeaderNotAvailable, LogClust
 from logcluster.model.internal_topics import is_internal
 
 DESCRIBE_TOPIC_PARTITIONS: Final = MessageApi("DescribeTopicPartitions", (0, 0))
-LIST_PARTITION_REASSIGNMENTS: Final = MessageApi("ListPartitionReassignments", (0, 0))
 ELECT_LEADERS: Final = MessageApi("ElectLeaders", (0, 2))
 PARTITIONS_PER_ANSWER_MAX: Final = 2_000
 PARTITION_COST: Final = 60
@@ -30,7 +29,7 @@ PREFERRED, UNCLEAN = range(2)
 
 
 class PartitionRequests:
-    """Serves DescribeTopicPartitions, ListPartitionReassignments and ElectLeaders.
+    """Serves DescribeTopicPartitions and ElectLeaders.
 
     Args:
         changes: takes elections to the active controller.
@@ -45,7 +44,6 @@ class PartitionRequests:
         """What is answered here."""
         return (
             DESCRIBE_TOPIC_PARTITIONS.served_to(self.describe),
-            LIST_PARTITION_REASSIGNMENTS.served(self.list_reassignments),
             ELECT_LEADERS.served(self.elect_leaders),
         )
 
@@ -83,11 +81,6 @@ class PartitionRequests:
                 break
             left -= len(partitions)
         return response(topics=topics, next_cursor=cursor)
-
-    async def list_reassignments(self, _request: Any, caller: Caller) -> Any:
-        """No partition is ever on its way to other brokers."""
-        topics = list(self._metadata.reassignments(caller))
-        return LIST_PARTITION_REASSIGNMENTS.response(error_code=NONE, error_message=None, topics=topics)
 
     async def elect_leaders(self, request: Any, caller: Caller) -> Any:
         """Have preferred replicas lead, or any replica where nobody does."""

@@ -41,6 +41,8 @@ def _read_request(message: pb.AlterReassignmentsRequest) -> AlterReassignments:
         ),
         throttle_bytes_per_second=message.throttle_bytes_per_second if has_throttle else None,
         throttle_only=message.throttle_only,
+        uses_throttle_settings=message.uses_throttle_settings,
+        keeps_replication_factor=message.keeps_replication_factor,
         validate_only=message.validate_only,
     )
 
@@ -53,6 +55,8 @@ def _write_request(request: AlterReassignments) -> pb.AlterReassignmentsRequest:
         ],
         throttle_bytes_per_second=request.throttle_bytes_per_second,
         throttle_only=request.throttle_only,
+        uses_throttle_settings=request.uses_throttle_settings,
+        keeps_replication_factor=request.keeps_replication_factor,
         validate_only=request.validate_only,
     )
 

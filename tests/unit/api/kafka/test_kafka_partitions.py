@@ -12,7 +12,6 @@ from kafka_messages import ask
 from logcluster.api.kafka.admin.partitions import (
     DESCRIBE_TOPIC_PARTITIONS,
     ELECT_LEADERS,
-    LIST_PARTITION_REASSIGNMENTS,
     PREFERRED,
     UNCLEAN,
     PartitionRequests,
@@ -78,11 +77,6 @@ async def test_every_partition_is_on_one_page(cluster: Cluster, limit: int) -> N
 async def test_a_cursor_whose_topic_is_gone_goes_on_with_the_next(cluster: Cluster) -> None:
     answer = await describe(cluster, cursor=DescribeTopicPartitionsRequest.Cursor("bb", 7))
     assert [(topic.name, len(topic.partitions)) for topic in answer.topics] == [("c", 2)]
-
-
-async def test_no_partition_is_on_its_way(cluster: Cluster) -> None:
-    answer = await ask(LIST_PARTITION_REASSIGNMENTS, served(cluster), 0, topics=None)
-    assert (answer.error_code, answer.error_message, answer.topics) == (0, None, [])
 
 
 @pytest.mark.parametrize("version", range(3))

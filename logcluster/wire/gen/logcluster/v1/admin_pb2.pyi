@@ -717,6 +717,8 @@ class AlterReassignmentsRequest(_message.Message):
     THROTTLE_BYTES_PER_SECOND_FIELD_NUMBER: _builtins.int
     THROTTLE_ONLY_FIELD_NUMBER: _builtins.int
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    USES_THROTTLE_SETTINGS_FIELD_NUMBER: _builtins.int
+    KEEPS_REPLICATION_FACTOR_FIELD_NUMBER: _builtins.int
     throttle_bytes_per_second: _builtins.int
     """Limits what each broker sends and receives for all moves with this throttle together. 0 is
     unlimited. If absent, a move in progress keeps its throttle, and a new move has none.
@@ -724,6 +726,10 @@ class AlterReassignmentsRequest(_message.Message):
     throttle_only: _builtins.bool
     """Changes only the throttle of moves in progress. `target` and `cancel` are ignored."""
     validate_only: _builtins.bool
+    uses_throttle_settings: _builtins.bool
+    """Takes the throttle from Kafka's throttle settings, for the moves whose replicas they list."""
+    keeps_replication_factor: _builtins.bool
+    """Refuses a target with a different number of replicas."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Reassignment]: ...
     def __init__(
@@ -733,10 +739,12 @@ class AlterReassignmentsRequest(_message.Message):
         throttle_bytes_per_second: _builtins.int | None = ...,
         throttle_only: _builtins.bool = ...,
         validate_only: _builtins.bool = ...,
+        uses_throttle_settings: _builtins.bool = ...,
+        keeps_replication_factor: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_throttle_bytes_per_second", b"_throttle_bytes_per_second", "throttle_bytes_per_second", b"throttle_bytes_per_second"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_throttle_bytes_per_second", b"_throttle_bytes_per_second", "partitions", b"partitions", "throttle_bytes_per_second", b"throttle_bytes_per_second", "throttle_only", b"throttle_only", "validate_only", b"validate_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_throttle_bytes_per_second", b"_throttle_bytes_per_second", "keeps_replication_factor", b"keeps_replication_factor", "partitions", b"partitions", "throttle_bytes_per_second", b"throttle_bytes_per_second", "throttle_only", b"throttle_only", "uses_throttle_settings", b"uses_throttle_settings", "validate_only", b"validate_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__throttle_bytes_per_second: _TypeAlias = _typing.Literal["throttle_bytes_per_second"]  # noqa: Y015
     _WhichOneofArgType__throttle_bytes_per_second: _TypeAlias = _typing.Literal["_throttle_bytes_per_second", b"_throttle_bytes_per_second"]  # noqa: Y015
