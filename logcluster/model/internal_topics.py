@@ -6,6 +6,7 @@ them. Future internal topics will start with `__logcluster`, to avoid collisions
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
 INTERNAL_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state", "__queue_state", "__timers"})
@@ -16,6 +17,12 @@ KAFKA_TOPICS: Final = frozenset({"__cluster_metadata", "__share_group_state"})
 INTERNAL_PREFIX: Final = "__logcluster"
 ONCE_INTERNAL_PREFIX: Final = "__"
 """Below `feature_levels.UNDERSCORES_LEVEL` some nodes may take every such name for the cluster's."""
+INTERNAL_TOPIC_CONFIG: Final[Mapping[str, str]] = {
+    "segment.bytes": str(4 << 20),
+    "retention.ms": "-1",
+    "retention.bytes": "-1",
+}
+"""Nothing grows old by itself. The controller adds that what is superseded goes (`settings_of_internal_topics`)."""
 
 
 def is_internal(name: str) -> bool:

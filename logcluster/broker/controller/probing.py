@@ -39,6 +39,8 @@ class LaneProber:
 
     async def probe(self, broker: BrokerRegistration) -> Outcome:
         """Ask the broker's lane endpoint. Cancellation: atomic."""
+        if not broker.host:
+            return Outcome(is_refused=True)  # a quorum rebuild registered it, and no process has started since
         channel = self._channels.channel(Endpoint(broker.host, broker.lane_port))
         stub: controller_pb2_grpc.NodeServiceAsyncStub = controller_pb2_grpc.NodeServiceStub(channel)
         for _ in range(PROBE_ATTEMPTS):

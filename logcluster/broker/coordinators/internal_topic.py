@@ -13,17 +13,12 @@ from typing import Final, Protocol, TypeVar
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.errors import CoordinatorNotAvailable, InvalidReplicationFactor, LogClusterError
 from logcluster.model.hashing import partition_of
+from logcluster.model.internal_topics import INTERNAL_TOPIC_CONFIG
 from logcluster.model.probes import probe
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2 as pb
 
 Named = TypeVar("Named")
 CREATE_TIMEOUT_MS: Final = 5_000
-INTERNAL_TOPIC_CONFIG: Final[Mapping[str, str]] = {
-    "segment.bytes": str(4 << 20),
-    "retention.ms": "-1",
-    "retention.bytes": "-1",
-}
-"""Nothing grows old by itself. The controller adds that what is superseded goes (`settings_of_internal_topics`)."""
 
 
 class InternalTopicController(Protocol):

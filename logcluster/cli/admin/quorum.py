@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from logcluster.cli.admin import quorum_rebuild
 from logcluster.cli.command import Settings, command, new_group
 from logcluster.cli.connection import client_within, open_client
 from logcluster.cli.output import done, print_json, print_table
@@ -99,6 +100,10 @@ async def quorum_remove(settings: Settings, node_id: NodeArgument) -> None:
     async with open_client(settings) as client:
         await client.admin.remove_voter(node_id)
     _report(settings, "remove", node_id, is_done=True, text=f"node {node_id} is no longer a voter")
+
+
+command(app, "inspect", example=quorum_rebuild.INSPECT_EXAMPLE)(quorum_rebuild.quorum_inspect)
+command(app, "rebuild", example=quorum_rebuild.REBUILD_EXAMPLE)(quorum_rebuild.quorum_rebuild)
 
 
 async def missing_voters(client: Client) -> dict[int, str]:

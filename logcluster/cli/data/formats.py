@@ -117,18 +117,19 @@ def record_json(record: RecordView) -> dict[str, object]:
         "offset": record.offset,
         "timestamp_ms": record.timestamp_ms,
     }
-    _put_bytes(document, "key", record.key)
-    _put_bytes(document, "value", record.value)
+    put_bytes(document, "key", record.key)
+    put_bytes(document, "value", record.value)
     headers = []
     for name, value in record.headers:
         header: dict[str, object] = {"key": name}
-        _put_bytes(header, "value", value)
+        put_bytes(header, "value", value)
         headers.append(header)
     document["headers"] = headers
     return document
 
 
-def _put_bytes(document: dict[str, object], name: str, data: bytes | None) -> None:
+def put_bytes(document: dict[str, object], name: str, data: bytes | None) -> None:
+    """Store text under `name`, and bytes that are not UTF-8 under `name_base64`."""
     if data is None:
         document[name] = None
         return

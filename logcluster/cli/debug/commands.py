@@ -1,4 +1,4 @@
-"""`logcluster debug`: creates bundles for bug reports."""
+"""`logcluster debug`: creates bundles for bug reports, and inspects the files of a node."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import typer
 
 from logcluster.cli.command import CommandFailed, Settings, command, new_group
 from logcluster.cli.connection import open_client
+from logcluster.cli.debug import file_commands
 from logcluster.cli.debug.bundle import Part, archive, cluster_parts, log_part, machine_part, unreachable_parts
 from logcluster.cli.output import note, print_json, print_table
 from logcluster.cli.terminal import echo
@@ -20,7 +21,7 @@ from logcluster.runtime.clock import SystemClock
 
 ANSWER_TIMEOUT_MS: Final = 5_000
 """The limit for each request unless --timeout is given, so that a cluster without a quorum causes no long wait."""
-app = new_group("Collect diagnostics for bug reports.")
+app = new_group("Collect diagnostics, and inspect the files of a node.")
 
 
 @command(
@@ -76,6 +77,9 @@ async def bundle(
     parts += [log_part(log, number, lines) for number, log in enumerate(logs or (), start=1)]
     write(path, archive(parts, directory=name, now_ms=now_ms))
     report(settings, path, parts)
+
+
+file_commands.register(app)
 
 
 def write(path: Path, content: bytes) -> None:

@@ -39,6 +39,7 @@ from logcluster.core.raft.quorum import VoterHistory, decode_voters
 from logcluster.core.raft.roles import TRANSITIONS, Candidate, Follower, Leader, PreCandidate, Resigned, Role
 from logcluster.model.invariants import InvariantViolation, invariant
 from logcluster.model.probes import probe
+from logcluster.model.rebuilds import generation_of
 
 
 class ReplicaState:
@@ -99,9 +100,9 @@ class ReplicaState:
 
         The latter may be the only one that holds that entry, and the voters' logs are then too old for its vote
         (Raft dissertation §4.2.2, figure 4.6). Its own vote counts for nothing. Before the first voters are known to
-        agree, nobody may.
+        agree, nobody may. Nor may a node that has seen the term of a rebuilt quorum, until it has that quorum's log.
         """
-        if self.census is not None:
+        if self.census is not None or generation_of(self.term) > generation_of(self.log.last_term):
             return False
         if self.is_voter:
             return True

@@ -3,13 +3,12 @@
 import pytest
 from support.core.controller_bench import Bench
 
-from logcluster.broker.coordinators.internal_topic import INTERNAL_TOPIC_CONFIG
 from logcluster.core.controller.requests import AlterTopicConfig, CreateTopics, NewTopic, UpgradeCluster
 from logcluster.core.controller.state import ControllerState
 from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.records import ConfigRecord, FeatureLevelRecord
 from logcluster.model.errors import InvalidConfig
-from logcluster.model.internal_topics import INTERNAL_TOPICS
+from logcluster.model.internal_topics import INTERNAL_TOPIC_CONFIG, INTERNAL_TOPICS
 
 OFFSETS = "__consumer_offsets"
 UNSAFE = {

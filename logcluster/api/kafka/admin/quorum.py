@@ -54,7 +54,7 @@ class KafkaQuorumRequests:
         return _Partition(
             partition_index=0,
             leader_id=quorum.leader_id,
-            leader_epoch=quorum.term,
+            leader_epoch=quorum.term % 2**31,  # the term of a rebuilt quorum exceeds the field
             high_watermark=quorum.commit_index + 1,
             current_voters=[self._voter(voter, log_end_offset) for voter in quorum.voters],
             observers=[self._voter(quorum.joining, log_end_offset)] if quorum.HasField("joining") else [],

@@ -1,0 +1,139 @@
+"""The lines of `debug dump-segment`: batches, markers, records and index entries."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import closing
+from pathlib import Path
+from typing import Any, Final
+
+from logcluster.cli.command import CommandFailed
+from logcluster.cli.data.formats import put_bytes
+from logcluster.cli.debug.lines import Line, described, plain
+from logcluster.core.coordinators.machine import RecordCodec
+from logcluster.model.errors import LogClusterError
+from logcluster.record.batch import DecodedRecord, TimestampType, decode_records
+from logcluster.record.control import read_marker
+from logcluster.storage.checkpoints import PartitionMetadata
+from logcluster.storage.indexes import SparseIndex
+from logcluster.storage.inspection.files import ReadOnlyFiles, read_file
+from logcluster.storage.inspection.segment_walk import InvalidRange, ValidBatch, base_offset_of, walk_segment
+from logcluster.storage.segment import INDEX_SUFFIX
+from logcluster.wire.group_records import GroupRecordCodec
+from logcluster.wire.queue_records import QueueRecordCodec
+from logcluster.wire.schedule_records import ScheduleRecordCodec
+from logcluster.wire.transaction_records import TransactionRecordCodec
+
+_CODECS: Final[Mapping[str, RecordCodec[Any]]] = {
+    "__consumer_offsets": GroupRecordCodec(),
+    "__transaction_state": TransactionRecordCodec(),
+    "__queue_state": QueueRecordCodec(),
+    "__timers": ScheduleRecordCodec(),
+}
+
+
+def dump_lines(path: Path, *, with_records: bool, from_offset: int) -> Iterator[Line]:
+    """Yield the lines for a segment, an index or a partition directory.
+
+    Raises:
+        CommandFailed: the path is a directory without segments.
+    """
+    if not path.is_dir():
+        yield from (
+            _index_lines(path) if path.suffix == INDEX_SUFFIX else _segment_lines(path, with_records, from_offset)
+        )
+        return
+    segments = sorted((base, one) for one in path.iterdir() if (base := base_offset_of(one.name)) is not None)
+    if not segments:
+        raise CommandFailed(
+            f"{path} contains no segments", hint="pass a partition directory, named TOPIC-PARTITION.TOPIC_ID"
+        )
+    skipped = sum(base_offset <= from_offset for base_offset, _ in segments[1:])
+    for _, segment in segments[skipped:]:
+        try:
+            yield from _segment_lines(segment, with_records, from_offset)
+        except FileNotFoundError:
+            yield {"type": "removed", "path": str(segment)}  # by retention or compaction, since it was listed
+
+
+def _segment_lines(path: Path, with_records: bool, from_offset: int) -> Iterator[Line]:
+    partition = PartitionMetadata.from_directory_name(path.parent.name)
+    codec = None if partition is None else _CODECS.get(partition.topic_partition.topic)
+    with closing(ReadOnlyFiles().open(str(path))) as file:
+        yield {"type": "segment", "path": str(path), "size_bytes": file.size()}
+        for item in walk_segment(file, base_offset=base_offset_of(path.name) or 0):
+            if isinstance(item, InvalidRange):
+                yield {"type": "invalid", **item._asdict()}
+            elif item.header.next_offset > from_offset:
+                try:
+                    yield _batch_line(item)
+                    if with_records and not item.header.is_control:
+                        yield from (_record_line(record, codec) for record in decode_records(item.data))
+                except LogClusterError as error:
+                    end_position, header = item.position + item.header.size_bytes, item.header
+                    invalid = InvalidRange(
+                        item.position, end_position, header.base_offset, header.next_offset, error.message
+                    )
+                    yield {"type": "invalid", **invalid._asdict()}
+
+
+def _batch_line(batch: ValidBatch) -> Line:
+    header = batch.header
+    marker = read_marker(bytes(batch.data), header) if header.is_control else None
+    return {
+        "type": "batch",
+        "position": batch.position,
+        "size_bytes": header.size_bytes,
+        "base_offset": header.base_offset,
+        "last_offset": header.last_offset,
+        "record_count": header.record_count,
+        "leader_epoch": header.leader_epoch,
+        "compression": plain(header.codec),
+        "max_timestamp_ms": header.max_timestamp_ms,
+        "timestamp_type": "append" if header.timestamp_type == TimestampType.LOG_APPEND_TIME else "create",
+        "producer_id": header.producer_id if header.has_producer else None,
+        "producer_epoch": header.producer_epoch if header.has_producer else None,
+        "base_sequence": header.base_sequence if header.base_sequence >= 0 else None,
+        "transactional": header.is_transactional,
+        "marker": None if marker is None else plain(marker.control_type),
+        "coordinator_epoch": None if marker is None else marker.coordinator_epoch,
+        "transaction_first_offset": None if marker is None or marker.first_offset < 0 else marker.first_offset,
+    }
+
+
+def _record_line(record: DecodedRecord, codec: RecordCodec[Any] | None) -> Line:
+    line: Line = {"type": "record", "offset": record.offset, "timestamp_ms": record.timestamp}
+    if codec is not None and record.key is not None:
+        try:
+            decoded = codec.decode(record.key, record.value)
+        except LogClusterError:
+            decoded = None  # such as the barrier that a new coordinator writes
+        if decoded is not None:
+            return line | described(decoded)
+    put_bytes(line, "key", record.key)
+    put_bytes(line, "value", record.value)
+    headers: list[Line] = []
+    for name, value in record.headers:
+        headers.append({"key": name})
+        put_bytes(headers[-1], "value", value)
+    return line | {"headers": headers}
+
+
+def _index_lines(path: Path) -> Iterator[Line]:
+    data = read_file(ReadOnlyFiles(), str(path)) or b""
+    decoded = SparseIndex.decode(data)
+    if decoded is None:
+        problem = "the index is truncated or has an invalid checksum"
+        yield {"type": "invalid", "position": 0, "end_position": len(data), "problem": problem}
+        return
+    index, summary = decoded
+    yield {"type": "index", "path": str(path), **summary._asdict()}
+    for offset, position, timestamp_ms in index.entries():
+        yield {"type": "entry", "offset": offset, "position": position, "max_timestamp_before_ms": timestamp_ms}
+    for producer_id, first_offset, marker_offset in zip(*index.aborted.columns, strict=True):
+        yield {
+            "type": "aborted",
+            "producer_id": producer_id,
+            "first_offset": first_offset,
+            "marker_offset": marker_offset,
+        }
