@@ -77,7 +77,7 @@ nav:
       - certificates.md
       - tokens.md
       - operations.md
-      - Moving partitions and resizing: scaling.md
+      - scaling.md
       - recovery.md
       - monitoring.md
   - Reference:

@@ -39,6 +39,13 @@ groups:
         annotations:
           summary: "{{ $value }} partitions are under-replicated"
           runbook: docs/reference/runbooks.md#logclusterpartitionsunderreplicated
+      - alert: LogClusterMoveStalled
+        expr: sum by (cluster, namespace) (logcluster_moves_stalled) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partition moves make no progress"
+          runbook: docs/reference/runbooks.md#logclustermovestalled
       - alert: LogClusterBrokerFenced
         expr: max by (cluster, namespace) (logcluster_controller_brokers{state="fenced"}) > 0
         for: 2m

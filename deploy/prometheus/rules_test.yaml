@@ -60,6 +60,20 @@ tests:
               summary: "3 partitions have too few in-sync replicas and reject writes with acks=all"
               runbook: docs/reference/runbooks.md#logclusterpartitionsundermininsync
 
+  # A move may pause while a broker restarts.
+  - interval: 1m
+    input_series:
+      - {series: 'logcluster_moves_stalled{instance="a"}', values: "0 2x5 0x3 2x20"}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: LogClusterMoveStalled, exp_alerts: []}
+      - eval_time: 24m
+        alertname: LogClusterMoveStalled
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "2 partition moves make no progress"
+              runbook: docs/reference/runbooks.md#logclustermovestalled
+
   # A rolling restart takes a few minutes.
   - interval: 1m
     input_series:

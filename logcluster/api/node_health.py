@@ -140,6 +140,7 @@ def partitions_behind(image: MetadataImage, broker_id: int) -> tuple[str, ...]:
     """Partitions with a leader elsewhere that does not count this broker's replica as in sync.
 
     Those without a leader are left out: this broker can do nothing about them, and they show in `cluster health`.
+    So are replicas that a move is adding, because no other node's restart depends on them.
     """
     return tuple(
         f"{topic.name}-{partition.partition}"
@@ -148,6 +149,7 @@ def partitions_behind(image: MetadataImage, broker_id: int) -> tuple[str, ...]:
         if broker_id in partition.replicas
         and broker_id not in partition.in_sync_replicas
         and partition.leader_id is not None
+        and (partition.move is None or broker_id in partition.move.original)
     )
 
 

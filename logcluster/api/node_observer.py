@@ -99,7 +99,7 @@ class NodeObserver:
         """For `GetNodeStatus`, `/readyz` and the metrics."""
         node = self._node
         seen = self.observe()
-        partitions = list(node.replicas.partitions)
+        partitions, space = list(node.replicas.partitions), node.logs.space
         return NodeFacts(
             state=state_of(seen),
             reasons=tuple(not_ready(seen)),
@@ -107,6 +107,7 @@ class NodeObserver:
             leader_count=sum(partition.leader is not None for partition in partitions),
             controller_id=node.controller_view().controller_id,
             metadata_offset=node.loader.image.offset,
+            disk_available_bytes=max(0, space.free_bytes - space.reserve_bytes) if space.disk_bytes else None,
         )
 
     def pages(self, readiness: Callable[[], dict[str, object]]) -> dict[str, Page]:

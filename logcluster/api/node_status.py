@@ -25,6 +25,7 @@ class NodeFacts(NamedTuple):
     leader_count: int
     controller_id: int | None
     metadata_offset: int
+    disk_available_bytes: int | None = None
 
 
 class NodeStatus:
@@ -58,6 +59,7 @@ class NodeStatus:
             leader_count=facts.leader_count,
             controller_id=facts.controller_id,
             metadata_offset=facts.metadata_offset,
+            disk_available_bytes=facts.disk_available_bytes,
             pid=stats.pid,
             cpu_time_ms=stats.cpu_time_ms,
             interpreter=str(running_interpreter()),

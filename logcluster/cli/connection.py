@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Final
 
@@ -91,7 +91,13 @@ def partition_row(topic: str, facts: PartitionFacts) -> dict[str, object]:
         "eligible_leader_replicas": list(facts.eligible_leader_replicas),
         "offline_replicas": list(facts.offline_replicas),
         "state": partition_state(facts),
+        "moving_to": None if facts.move is None else list(facts.move.target),
     }
+
+
+def move_columns(rows: Iterable[Mapping[str, object]]) -> list[str]:
+    """The column that a table of partitions has only while one of them is moving."""
+    return ["moving_to"] if any(row["moving_to"] for row in rows) else []
 
 
 def config_rows(config: Mapping[str, ConfigValue]) -> list[dict[str, object]]:
@@ -114,7 +120,7 @@ def topic_row(facts: TopicFacts) -> dict[str, object]:
     return {
         "name": facts.name,
         "partitions": len(facts.partitions),
-        "replication_factor": max((len(partition.replicas) for partition in facts.partitions), default=0),
+        "replication_factor": facts.replication_factor,
         "under_replicated": states.count("under-replicated"),
         "offline": states.count("offline"),
         "internal": facts.is_internal,

@@ -178,7 +178,12 @@ LOGS: Final = (
 REPLICATION: Final = (
     _gauge("logcluster_partitions", "Partition replicas on the broker."),
     _gauge("logcluster_partitions_led", "Partitions for which the broker is the leader."),
-    _gauge("logcluster_partitions_under_replicated", "Partitions with fewer in-sync replicas than replicas."),
+    _gauge(
+        "logcluster_partitions_under_replicated",
+        "Partitions with fewer in-sync replicas than replicas. Replicas that a move is adding are not required.",
+    ),
+    _gauge("logcluster_moves_remaining_bytes", "Bytes left to copy for the moves of partitions that the broker leads."),
+    _gauge("logcluster_moves_stalled", "Moves of partitions led by the broker that have been stalled for 30 seconds."),
     _gauge(
         "logcluster_partitions_under_min_in_sync",
         "Partitions with fewer in-sync replicas than the minimum. They cannot commit records.",
@@ -238,6 +243,12 @@ CONTROLLER: Final = (
     _gauge("logcluster_controller_brokers", "Registered brokers, by state. Active controller only.", "state"),
     _gauge("logcluster_controller_topics", "Topics in the cluster. Active controller only."),
     _gauge("logcluster_controller_partitions", "Partitions in the cluster. Active controller only."),
+    _gauge("logcluster_controller_partitions_moving", "Partitions with a move in progress. Active controller only."),
+    _counter(
+        "logcluster_controller_moves_total",
+        "Partition moves that were started, completed or canceled while the node was the active controller.",
+        "kind",
+    ),
     _gauge("logcluster_controller_partitions_offline", "Partitions without a leader. Active controller only."),
     _gauge(
         "logcluster_controller_partitions_misplaced",

@@ -59,7 +59,7 @@ class _Sums:
                 self._add_leader(role.state)
 
     def _add_leader(self, leader: LeaderState) -> None:
-        in_sync, replicas = len(leader.in_sync_replicas), len(leader.replicas)
+        in_sync, replicas = len(leader.in_sync_replicas), leader.replication_factor
         self.under_replicated += in_sync < replicas
         self.under_min += leader.is_under_min
         self.at_min += in_sync == leader.effective_min_in_sync_replicas and replicas > in_sync

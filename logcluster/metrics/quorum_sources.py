@@ -5,6 +5,7 @@ from __future__ import annotations
 from logcluster.broker.controller.driver import ControllerDriver
 from logcluster.broker.raft.driver import RaftDriver
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
+from logcluster.core.metadata.move_transitions import move_transition
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.metrics.exposition import Sink
 
@@ -18,6 +19,7 @@ class MetadataChanges:
     def __init__(self) -> None:
         self.elections = {"clean": 0, "unclean": 0}
         self.in_sync_changes = {"expand": 0, "shrink": 0}
+        self.moves = {"started": 0, "completed": 0, "canceled": 0}
 
     def on_change(self, before: MetadataImage, delta: MetadataDelta) -> None:
         """Take in one committed entry; a new partition is no election.
@@ -27,11 +29,15 @@ class MetadataChanges:
         for earlier, partition in delta.steps(before):
             if earlier is None:
                 continue
-            if partition.leader_id is not None and partition.leader_epoch > earlier.leader_epoch:
+            transition = move_transition(earlier, partition)
+            if transition is not None:
+                self.moves[transition] += 1
+            is_same_leader = transition is not None and partition.leader_id == earlier.leader_id
+            if partition.leader_id is not None and partition.leader_epoch > earlier.leader_epoch and not is_same_leader:
                 is_unclean = partition.is_recovering and not earlier.is_recovering
                 self.elections["unclean" if is_unclean else "clean"] += 1
             difference = len(partition.in_sync_replicas) - len(earlier.in_sync_replicas)
-            if difference:
+            if difference > 0 or (difference and transition is None):  # dropping a replica on purpose is no shrink
                 self.in_sync_changes["expand" if difference > 0 else "shrink"] += 1
 
 
@@ -50,6 +56,8 @@ class ControllerSource:
             sink.put("logcluster_controller_elections_total", count, kind)
         for kind, count in self.changes.in_sync_changes.items():
             sink.put("logcluster_controller_in_sync_changes_total", count, kind)
+        for kind, count in self.changes.moves.items():
+            sink.put("logcluster_controller_moves_total", count, kind)
         if controller is None:
             return
         state = controller.state
@@ -63,6 +71,7 @@ class ControllerSource:
         sink.put("logcluster_controller_partitions", state.partition_count)
         sink.put("logcluster_controller_partitions_offline", state.leaderless_count)
         sink.put("logcluster_controller_partitions_misplaced", state.misplaced_count)
+        sink.put("logcluster_controller_partitions_moving", state.moving_count)
 
 
 def _state_of(broker: BrokerRegistration) -> str:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from logcluster.client.admin.descriptions import QuorumFacts
+    from logcluster.client.admin.moves import MoveFacts
     from logcluster.client.admin.transactions import TransactionFacts
     from logcluster.client.metadata_cache import BrokerFacts, TopicFacts
 
@@ -197,10 +198,11 @@ def partitions(topics: Iterable[TopicFacts], min_in_sync: Mapping[str, int]) -> 
             in_sync = len(partition.in_sync_replicas)
             if partition.leader_id is None:
                 offline.append(f"{name} (replicas {', '.join(map(str, partition.replicas))})")
-            if in_sync < min(min_in_sync.get(topic.name, 1), len(partition.replicas)):
+            if in_sync < min(min_in_sync.get(topic.name, 1), partition.replication_factor):
                 short.append(name)
-            elif in_sync < len(partition.replicas) and partition.leader_id is not None:
-                missing = sorted(set(partition.replicas) - set(partition.in_sync_replicas))
+            elif in_sync < partition.replication_factor and partition.leader_id is not None:
+                expected = partition.replicas if partition.move is None else partition.move.original
+                missing = sorted(set(expected) - set(partition.in_sync_replicas))
                 behind.append(f"{name} (without {', '.join(map(str, missing))})")
     return [
         _partition_check(
@@ -225,6 +227,16 @@ def _partition_check(
     return Check(name, "", status, f"{len(bad)} of {total} {what}: {names(bad)}", step)
 
 
+def moves(found: Sequence[MoveFacts]) -> Check:
+    """Whether the partition moves in progress are advancing."""
+    name = "partition-moves"
+    stalled = [f"{move.topic}-{move.partition} ({move.stall_reason})" for move in found if move.stall_reason]
+    if not stalled:
+        return passed(name, "", f"{count(len(found), 'move')} in progress, none stalled")
+    step = "remove the cause, or raise the throttle or cancel the moves with `logcluster partition moves`"
+    return warned(name, "", f"{len(stalled)} of {len(found)} stalled: {names(stalled)}", step)
+
+
 def machines(brokers: Iterable[BrokerFacts], topics: Iterable[TopicFacts]) -> Check:
     """Whether a partition with several replicas has all of them on one machine, though there are others."""
     name = "partitions-on-one-machine"
@@ -240,8 +252,9 @@ def machines(brokers: Iterable[BrokerFacts], topics: Iterable[TopicFacts]) -> Ch
             if len(partition.replicas) > 1 and len(there) == 1:
                 bad.append(f"{topic.name}-{partition.partition} ({next(iter(there))})")
     step = (
-        "one machine failure would take these partitions offline; copy each topic into a new one, whose replicas are "
-        "spread over machines. If the brokers are on different machines, give each a distinct node.machine"
+        "one machine failure would take these partitions offline; spread their replicas with "
+        "`logcluster partition move TOPIC PARTITION --to IDS`. If the brokers are on different machines, give each "
+        "a distinct node.machine"
     )
     return _partition_check(name, bad, total, "have all replicas on one machine", step, status=Status.WARNING)
 
@@ -293,7 +306,7 @@ def needs_min_in_sync(topics: Iterable[TopicFacts]) -> list[str]:
     return [
         topic.name
         for topic in topics
-        if any(len(partition.in_sync_replicas) < len(partition.replicas) for partition in topic.partitions)
+        if any(len(partition.in_sync_replicas) < partition.replication_factor for partition in topic.partitions)
     ]
 
 

@@ -28,10 +28,10 @@ def span_text(span_ms: float | None) -> str:
 
 
 def partition_state(facts: PartitionFacts) -> str:
-    """`ok`, `under-replicated` (a replica is not in sync) or `offline` (no leader)."""
+    """`ok`, `under-replicated` (fewer replicas are in sync than the replication factor) or `offline` (no leader)."""
     if facts.leader_id is None:
         return "offline"
-    return "ok" if len(facts.in_sync_replicas) >= len(facts.replicas) else "under-replicated"
+    return "ok" if len(facts.in_sync_replicas) >= facts.replication_factor else "under-replicated"
 
 
 def stall_name(stall: QueueStall) -> str:

@@ -104,6 +104,7 @@ class PartitionCounts:
     offline: int
     under_min_in_sync: int | None
     under_replicated: int
+    moving: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -221,6 +222,7 @@ def _partition_counts(snapshot: Snapshot) -> PartitionCounts:
         offline=states.count("offline"),
         under_min_in_sync=round(sum(known)) if known else None,
         under_replicated=states.count("under-replicated"),
+        moving=sum(one.move is not None for topic in snapshot.topics.values() for one in topic.partitions),
     )
 
 

@@ -406,6 +406,34 @@ class BlockingAdmin(Blocking, of=_Admin):
             )
         )
 
+    def set_replication_factor(
+        self,
+        topic: str,
+        replication_factor: int,
+        *,
+        throttle_bytes_per_second: int | None = None,
+        validate_only: bool = False,
+    ) -> list[MoveFacts]:
+        """Choose the replicas to add or remove by rack, machine and load, and call `move_partitions`.
+
+        Args:
+            topic: The topic name.
+            replication_factor: The new number of replicas per partition.
+            throttle_bytes_per_second: As for `move_partitions`.
+            validate_only: Check the request without changing anything.
+
+        Raises:
+            InvalidReplicationFactor: It is out of range or exceeds the number of available brokers.
+        """
+        return self._wait(
+            self._target.set_replication_factor(
+                topic,
+                replication_factor,
+                throttle_bytes_per_second=throttle_bytes_per_second,
+                validate_only=validate_only,
+            )
+        )
+
     def list_moves(self, topics: Sequence[str] = ()) -> list[MoveFacts]:
         """Return the moves in progress with their progress, sorted by topic and partition.
 

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from logcluster.core.controller.requests import FenceBroker, Heartbeat, Request
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
+from logcluster.core.metadata.move_transitions import move_transition
 from logcluster.core.metadata.records import MetadataRecord, PartitionChangeRecord
 from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration
 from logcluster.runtime.event_log import get_logger
@@ -61,6 +62,23 @@ def log_commit(before: MetadataImage, after: MetadataImage, delta: MetadataDelta
     ]
     if elections:
         _log_elections(after, elections, commit)
+    if any(isinstance(record, PartitionChangeRecord) and record.assignment for record in commit.records):
+        _log_moves(before, delta)
+
+
+def _log_moves(before: MetadataImage, delta: MetadataDelta) -> None:
+    moves: dict[str | None, list[str]] = {}
+    for earlier, partition in delta.steps(before):
+        if earlier is not None:
+            name = f"{before.topics[partition.topic_id].name}-{partition.partition}"
+            replicas = ",".join(map(str, partition.target_replicas))
+            moves.setdefault(move_transition(earlier, partition), []).append(f"{name}:{replicas}")
+    if names := moves.get("started"):
+        log.info("moves_started", partitions=len(names), first=names[:NAMES_SHOWN_MAX])
+    if names := moves.get("completed"):
+        log.info("moves_completed", partitions=len(names), first=names[:NAMES_SHOWN_MAX])
+    if names := moves.get("canceled"):
+        log.info("moves_canceled", partitions=len(names), first=names[:NAMES_SHOWN_MAX])
 
 
 def _log_broker(before: BrokerRegistration | None, after: BrokerRegistration | None, reason: str) -> None:

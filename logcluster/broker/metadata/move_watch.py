@@ -22,7 +22,7 @@ from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.loop_budget import in_turns
 from logcluster.storage.log import PartitionLog
 
-log = get_logger("replication")
+log = get_logger("replicas")
 
 SAMPLE_INTERVAL_MS: Final = 1_000
 STALL_REPORT_MS: Final = 30_000

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.admin import drain, quorum, upgrade
+from logcluster.cli.admin import drain, moves, quorum, upgrade
 from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
-from logcluster.cli.connection import client_within, partition_row
+from logcluster.cli.connection import client_within, move_columns, partition_row
 from logcluster.cli.output import done, note, print_facts, print_json, print_rows
 from logcluster.cli.terminal import echo
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 brokers = new_group("Inspect, drain and unregister brokers.")
 drain.register(brokers)
-partitions = new_group("List partitions and elect their leaders.")
+partitions = new_group("List and move partitions, and elect their leaders.")
 clusters = new_group("Check cluster health, upgrade, and manage the quorum.")
 upgrade.register(clusters)
 clusters.add_typer(quorum.app, name="quorum")
@@ -140,11 +140,8 @@ async def partition_ls(
     rows = [partition_row(facts.name, partition) for facts in found for partition in facts.partitions]
     if unhealthy:
         rows = [row for row in rows if row["state"] != "ok"]
-    print_rows(
-        settings,
-        rows,
-        ["topic", "partition", "leader", "leader_epoch", "replicas", "in_sync_replicas", "offline_replicas", "state"],
-    )
+    columns = ["topic", "partition", "leader", "leader_epoch", "replicas", "in_sync_replicas", "offline_replicas"]
+    print_rows(settings, rows, [*columns, "state", *move_columns(rows)])
 
 
 @command(partitions, "elect", example="logcluster partition elect\nlogcluster partition elect orders 3")
@@ -200,6 +197,9 @@ async def partition_elect(
             f"{failures} of {len(rows)} elections failed",
             hint="check the in-sync replicas with `logcluster partition ls`",
         )
+
+
+moves.register(partitions)
 
 
 @command(clusters, "info", example="logcluster cluster info -o json")

@@ -74,7 +74,9 @@ def drain_blockers(topics: Iterable[TopicFacts], min_in_sync: Mapping[str, int],
     Args:
         min_in_sync: `min.insync.replicas` by topic name. A missing topic counts as 1.
     """
-    movable, short, dependent = [], [], []
+    movable: list[str] = []
+    short: list[str] = []
+    dependent: list[str] = []
     for topic in topics:
         for partition in topic.partitions:
             others = [member for member in partition.replicas if member not in broker_ids]
@@ -82,11 +84,12 @@ def drain_blockers(topics: Iterable[TopicFacts], min_in_sync: Mapping[str, int],
                 continue
             name = f"{topic.name}-{partition.partition}"
             others_in_sync = [member for member in partition.in_sync_replicas if member not in broker_ids]
-            needed = min(min_in_sync.get(topic.name, 1), len(partition.replicas))
-            if len(others) < needed:
-                dependent.append(name)
-            elif len(others_in_sync) < needed:
-                short.append(name)
+            needed = min(min_in_sync.get(topic.name, 1), partition.replication_factor)
+            if len(others_in_sync) < needed:
+                # An adding replica may take hours to catch up, so a restart does not wait for one.
+                adding = () if partition.move is None else partition.move.adding
+                expected = [member for member in others if member in others_in_sync or member not in adding]
+                (dependent if len(expected) < needed else short).append(name)
             if partition.leader_id in broker_ids and others_in_sync:
                 movable.append(name)
     return DrainBlockers(movable=tuple(movable), short=tuple(short), dependent=tuple(dependent))

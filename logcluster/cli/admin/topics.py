@@ -7,9 +7,10 @@ from typing import Annotated, Final
 import typer
 
 from logcluster.cli.admin.absence import note_hidden
+from logcluster.cli.admin.moves import ThrottleOption, WaitOption, change_replication_factor, throttle_rate
 from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
 from logcluster.cli.completion import complete_setting_names, complete_settings, complete_topics
-from logcluster.cli.connection import client_within, config_rows, partition_row, topic_row
+from logcluster.cli.connection import client_within, config_rows, move_columns, partition_row, topic_row
 from logcluster.cli.output import ask, done, note, print_json, print_rows, print_table
 from logcluster.cli.terminal import echo
 from logcluster.cli.values import settings_map
@@ -120,7 +121,7 @@ async def describe(settings: Settings, name: NameArgument) -> None:
         "",
     )
     columns = ["partition", "leader", "leader_epoch", "replicas", "in_sync_replicas", "log_start_offset"]
-    print_table([*columns, "high_watermark", "state"], rows)
+    print_table([*columns, "high_watermark", "state", *move_columns(rows)], rows)
     echo()
     print_table(["key", "value", "is_default"], entries)
 
@@ -129,7 +130,8 @@ async def describe(settings: Settings, name: NameArgument) -> None:
     topics,
     "alter",
     example="logcluster topic alter orders -c retention.ms=3600000 -p 12\n"
-    "logcluster topic alter orders --unset retention.ms",
+    "logcluster topic alter orders --unset retention.ms\n"
+    "logcluster topic alter orders -r 3 --wait",
 )
 async def alter(
     settings: Settings,
@@ -148,32 +150,41 @@ async def alter(
         int | None, typer.Option("-p", "--partitions", help="New total number of partitions. It can only be increased.")
     ] = None,
     dry_run: DryRunOption = False,
+    replicas: Annotated[int | None, typer.Option("-r", "--replicas", help="New replication factor.")] = None,
+    throttle: ThrottleOption = None,
+    wait: WaitOption = False,
 ) -> None:
-    """Change a topic's settings or add partitions.
+    """Change a topic's settings or replication factor, or add partitions.
 
     Adding partitions changes which partition a key maps to.
+
+    A new replication factor starts a move for each partition; see `logcluster partition moves`. New replicas are
+    spread over racks, machines and brokers. Leaders and in-sync replicas are the last to be removed.
     """
-    changes = settings_map(config)
-    if not changes and not unset and partitions is None:
-        raise typer.BadParameter("nothing to change; specify -c KEY=VALUE, --unset KEY or -p N")
+    changes, rate = settings_map(config), throttle_rate(throttle)
+    if not changes and not unset and partitions is None and replicas is None:
+        raise typer.BadParameter("nothing to change; specify -c KEY=VALUE, --unset KEY, -p N or -r N")
+    if replicas is None and rate is not None:
+        raise typer.BadParameter("--throttle requires -r")
     async with client_within(settings) as client:
+        if replicas is not None and (changes or unset or partitions is not None):
+            # An impossible replication factor must not leave the other changes applied.
+            await client.admin.set_replication_factor(name, replicas, validate_only=True)
         if changes or unset:
             await client.admin.alter_topic(name, changes, unset=unset or (), validate_only=dry_run)
         if partitions is not None:
             await client.admin.create_partitions(name, partitions, validate_only=dry_run)
         facts = await client.admin.describe_topic(name)
-    _note_capped_minimum(changes, topic_row(facts))
-    verb = "would change" if dry_run else "changed"
-    parts = [f"{key}={value}" for key, value in changes.items()] + [
-        f"{key} reset to its default" for key in unset or ()
-    ]
+    row = {**topic_row(facts), "set": changes, "unset": unset or [], "dry_run": dry_run}
+    _note_capped_minimum(changes, row if replicas is None else {"replication_factor": replicas})
+    parts = [f"{key}={value}" for key, value in changes.items()]
+    parts += [f"{key} reset to its default" for key in unset or ()]
     if partitions is not None:
         parts.append(f"{partitions} partitions")
-    done(
-        settings,
-        {**topic_row(facts), "set": changes, "unset": unset or [], "dry_run": dry_run},
-        f"{verb} {name}: {', '.join(parts)}",
-    )
+    if replicas is None or (parts and not settings.is_json):
+        done(settings, row, f"{'would change' if dry_run else 'changed'} {name}: {', '.join(parts)}")
+    if replicas is not None:
+        await change_replication_factor(settings, name, replicas, row, rate=rate, wait=wait, dry_run=dry_run)
 
 
 @command(topics, "delete", example="logcluster topic delete orders --yes")

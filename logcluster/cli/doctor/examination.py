@@ -40,6 +40,7 @@ from logcluster.overview.cluster_checks import (
     count,
     failed,
     machines,
+    moves,
     needs_min_in_sync,
     not_checked,
     partitions,
@@ -117,6 +118,8 @@ class Examination:
         results += broker_states(brokers)
         visible = await self._partitions(asked, newest.topics)
         visible.append(machines(brokers, newest.topics))
+        if any(partition.move for topic in newest.topics for partition in topic.partitions):
+            visible.append(await self._moves(asked[0]))
         visible.append(await self._transactions(brokers))
         visible += await self._all([self._work(asked[0], question) for question in QUESTIONS])
         return results + [self._qualified(check) for check in visible]
@@ -250,6 +253,10 @@ class Examination:
             else:
                 min_in_sync[topic] = found
         return [*partitions(topics, min_in_sync), *unknown]
+
+    async def _moves(self, endpoint: Endpoint) -> Check:
+        found, problem = await self._try(self._network.ask(endpoint, lambda client: client.admin.list_moves()))
+        return not_checked("partition-moves", problem) if found is None else moves(found)
 
     async def _transactions(self, brokers: Sequence[BrokerFacts]) -> Check:
         """Check the open transactions. Every broker is queried, because each knows only those that it coordinates."""

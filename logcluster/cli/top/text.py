@@ -95,7 +95,8 @@ def print_view(view: View, *, rows_max: int) -> None:
     echo(
         "",
         f"{count_text(partitions.count, 'partition')}: {partitions.offline} offline, {under_min} under "
-        f"min.insync.replicas, {partitions.under_replicated} under-replicated",
+        f"min.insync.replicas, {partitions.under_replicated} under-replicated"
+        + (f", {partitions.moving} moving" if partitions.moving else ""),
     )
     _print_block(TOPIC_COLUMNS, [topic_row(topic) for topic in view.topics], rows_max, "topic")
     _print_block(GROUP_COLUMNS, [group_row(group) for group in view.groups], rows_max, "group")

@@ -27,6 +27,7 @@ from logcluster.client.admin.group_descriptions import detail_error
 from logcluster.client.admin.groups import GroupAdmin
 from logcluster.client.admin.moves import MoveFacts
 from logcluster.client.admin.queues import QueueAdmin
+from logcluster.client.admin.replica_choice import choose_replicas
 from logcluster.client.admin.rights import AclDecision, CallerFacts, UserFacts
 from logcluster.client.admin.schedules import ScheduleAdmin
 from logcluster.client.admin.transactions import TransactionAdmin
@@ -517,6 +518,29 @@ class Admin:
         Raises:
             UnsupportedVersion: The cluster is below feature level 3.
         """
+        return await move_calls.move(self._calls, targets, throttle_bytes_per_second, validate_only=validate_only)
+
+    async def set_replication_factor(
+        self,
+        topic: str,
+        replication_factor: int,
+        *,
+        throttle_bytes_per_second: int | None = None,
+        validate_only: bool = False,
+    ) -> list[MoveFacts]:
+        """Choose the replicas to add or remove by rack, machine and load, and call `move_partitions`.
+
+        Args:
+            topic: The topic name.
+            replication_factor: The new number of replicas per partition.
+            throttle_bytes_per_second: As for `move_partitions`.
+            validate_only: Check the request without changing anything.
+
+        Raises:
+            InvalidReplicationFactor: It is out of range or exceeds the number of available brokers.
+        """
+        facts, topics = await self.describe_topic(topic), await self.list_topics(include_internal=True)
+        targets = choose_replicas(facts, replication_factor, brokers=await self.list_brokers(), topics=topics.values())
         return await move_calls.move(self._calls, targets, throttle_bytes_per_second, validate_only=validate_only)
 
     async def list_moves(self, topics: Sequence[str] = ()) -> list[MoveFacts]:

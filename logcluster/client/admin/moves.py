@@ -93,7 +93,7 @@ async def move(
 async def cancel(calls: AdminCalls, partitions: Iterable[tuple[str, int]] | None) -> list[MoveFacts]:
     """See `Admin.cancel_moves`."""
     if partitions is None:
-        return _without_ended(await cancel(calls, await _moving_partitions(calls)))
+        return without_ended(await cancel(calls, await _moving_partitions(calls)))
     items = [_item(key, cancel=True) for key in dict.fromkeys(partitions)]
     return [_result(result, "canceled") for result in await _alter(calls, items, None)]
 
@@ -101,13 +101,13 @@ async def cancel(calls: AdminCalls, partitions: Iterable[tuple[str, int]] | None
 async def throttle(calls: AdminCalls, rate: int, partitions: Iterable[tuple[str, int]] | None) -> list[MoveFacts]:
     """See `Admin.throttle_moves`."""
     if partitions is None:
-        return _without_ended(await throttle(calls, rate, await _moving_partitions(calls)))
+        return without_ended(await throttle(calls, rate, await _moving_partitions(calls)))
     results = await _alter(calls, [_item(key) for key in dict.fromkeys(partitions)], rate, throttle_only=True)
     return [_result(result, "moving" if result.is_moving else "completed") for result in results]
 
 
-def _without_ended(results: list[MoveFacts]) -> list[MoveFacts]:
-    """A listed move that ends before the request arrives is no failure."""
+def without_ended(results: list[MoveFacts]) -> list[MoveFacts]:
+    """Omit the results for listed moves that had ended when the request arrived."""
     return [one for one in results if not isinstance(one.error, NoReassignmentInProgress | UnknownTopicOrPartition)]
 
 

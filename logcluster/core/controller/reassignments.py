@@ -4,7 +4,7 @@ A move first adds the target replicas to the partition. `partitions.change_parti
 makes this safe. Everything about a move is in the partition's metadata, so any controller can continue it.
 
 A cancellation or a new target drops adding replicas. It is refused if the partition depends on them: they are in sync
-and too few others are, or they may hold the only copy of committed records.
+and too few others are, or they hold one of the last copies of committed records.
 """
 
 from __future__ import annotations
@@ -176,12 +176,14 @@ def _check_may_drop(
             f"{len(staying)} in-sync replica{'' if len(staying) == 1 else 's'}, but it needs {needed}",
             hint=hint,
         )
-    electable = {*partition.eligible_leader_replicas, *partition.last_known_leaders}.difference(kept)
-    if electable and not staying:
+    eligible = partition.eligible_leader_replicas
+    electable = {*eligible, *partition.last_known_leaders}.difference(kept)
+    copies = len(staying) + sum(member in kept for member in eligible)
+    if electable and (not staying or copies < needed):
         probe("controller.move.drop_refused")
         raise InvalidReplicaAssignment(
-            f"the move cannot be {action}: {name_brokers(sorted(electable))} may have the only copy of committed "
-            "records",
+            f"the move cannot be {action}: without {name_brokers(sorted(electable))}, the partition may have too few "
+            "copies of its committed records",
             hint=hint,
         )
 

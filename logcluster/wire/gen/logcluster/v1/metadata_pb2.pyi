@@ -474,6 +474,7 @@ class GetNodeStatusResponse(_message.Message):
     PID_FIELD_NUMBER: _builtins.int
     CPU_TIME_MS_FIELD_NUMBER: _builtins.int
     INTERPRETER_FIELD_NUMBER: _builtins.int
+    DISK_AVAILABLE_BYTES_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     cluster_id: _builtins.str
     state: _builtins.str
@@ -491,6 +492,8 @@ class GetNodeStatusResponse(_message.Message):
     """The CPU time used by this process."""
     interpreter: _builtins.str
     """The Python interpreter, for example "CPython 3.13.2, optimised"."""
+    disk_available_bytes: _builtins.int
+    """The free space on the disk of the log directory, less the reserve, as last measured."""
     @_builtins.property
     def reasons(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -511,13 +514,19 @@ class GetNodeStatusResponse(_message.Message):
         pid: _builtins.int = ...,
         cpu_time_ms: _builtins.int = ...,
         interpreter: _builtins.str = ...,
+        disk_available_bytes: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "controller_id", b"controller_id"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "_disk_available_bytes", b"_disk_available_bytes", "controller_id", b"controller_id", "disk_available_bytes", b"disk_available_bytes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "cpu_time_ms", b"cpu_time_ms", "interpreter", b"interpreter", "leader_count", b"leader_count", "metadata_offset", b"metadata_offset", "node_id", b"node_id", "partition_count", b"partition_count", "pid", b"pid", "ready", b"ready", "reasons", b"reasons", "resident_size_bytes", b"resident_size_bytes", "state", b"state", "uptime_ms", b"uptime_ms", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "_disk_available_bytes", b"_disk_available_bytes", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "cpu_time_ms", b"cpu_time_ms", "disk_available_bytes", b"disk_available_bytes", "interpreter", b"interpreter", "leader_count", b"leader_count", "metadata_offset", b"metadata_offset", "node_id", b"node_id", "partition_count", b"partition_count", "pid", b"pid", "ready", b"ready", "reasons", b"reasons", "resident_size_bytes", b"resident_size_bytes", "state", b"state", "uptime_ms", b"uptime_ms", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__controller_id: _TypeAlias = _typing.Literal["controller_id"]  # noqa: Y015
     _WhichOneofArgType__controller_id: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id"]  # noqa: Y015
+    _WhichOneofReturnType__disk_available_bytes: _TypeAlias = _typing.Literal["disk_available_bytes"]  # noqa: Y015
+    _WhichOneofArgType__disk_available_bytes: _TypeAlias = _typing.Literal["_disk_available_bytes", b"_disk_available_bytes"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__controller_id) -> _WhichOneofReturnType__controller_id | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__disk_available_bytes) -> _WhichOneofReturnType__disk_available_bytes | None: ...
 
 Global___GetNodeStatusResponse: _TypeAlias = GetNodeStatusResponse  # noqa: Y015
