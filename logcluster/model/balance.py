@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import StrEnum
+from typing import Final
+
+DECOMMISSIONED_FILE: Final = "decommissioned"
+"""The file that a decommissioned node leaves in its data directory."""
 
 
 class BlockCause(StrEnum):
@@ -69,6 +73,8 @@ class BalancePlan:
     """The partitions that cannot move; at most 1,000."""
     blocked_count: int = 0
     """The number of partitions that cannot move, including those that `blocked` omits."""
+    lowered_topics: tuple[str, ...] = ()
+    """The internal topics that lose a replica, because fewer brokers remain than they have replicas."""
     voters_before: tuple[int, ...] = ()
     """The voters of the metadata quorum."""
     voters_after: tuple[int, ...] = ()

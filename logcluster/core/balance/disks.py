@@ -108,7 +108,9 @@ def _exchange(layout: Layout, shares: Shares, source: int, destination: int) -> 
     sizes, hosted = layout.sizes, layout.by_size[source]
     middle = bisect_left(hosted, gap // 2, key=sizes.__getitem__)
     smaller = hosted[max(0, middle - _CANDIDATES_MAX) : middle][::-1]
-    smallest = [one for one in layout.by_size[destination][:_CANDIDATES_MAX] if _may_move(layout, one, destination, source)]
+    smallest = [
+        one for one in layout.by_size[destination][:_CANDIDATES_MAX] if _may_move(layout, one, destination, source)
+    ]
     smallest = [one for one in smallest if _keeps_topic_even(layout, one, destination, source)][:1]
     yield 2 * LOOK_COST * _CANDIDATES_MAX
     for large in (*smaller, *hosted[middle : middle + _CANDIDATES_MAX]):
@@ -127,7 +129,9 @@ def _exchange(layout: Layout, shares: Shares, source: int, destination: int) -> 
     return False
 
 
-def _counterparts(layout: Layout, large: int, source: int, destination: int, smallest: list[int]) -> Iterator[int | None]:
+def _counterparts(
+    layout: Layout, large: int, source: int, destination: int, smallest: list[int]
+) -> Iterator[int | None]:
     """Yield the replicas that could go the other way to keep the counts even; None if none has to."""
     if _keeps_topic_even(layout, large, source, destination):
         if len(layout.hosted[source]) > len(layout.hosted[destination]):

@@ -47,6 +47,7 @@ class Layout:
         self.same_rack = _domains([broker.rack for broker in self.brokers])
         self.same_machine = _domains([broker.machine for broker in self.brokers])
         self.topic_ids: list[TopicId] = []
+        self.elastic_factors: list[int] = []
         self.topic_starts = [0]
         self.topic_tallies: list[Tally] = []
         self.topic_of: list[int] = []
@@ -80,6 +81,7 @@ class Layout:
                 if count % _PARTITIONS_PER_YIELD == 0:
                     yield _PARTITIONS_PER_YIELD * _LOAD_COST
             self.topic_ids.append(topic.topic_id)
+            self.elastic_factors.append(topic.elastic_factor)
             self.topic_starts.append(len(self.replicas))
             self.topic_tallies.append(Tally(chain.from_iterable(self.replicas[start:])))
             yield _LOAD_COST * (2 + len(topic.partitions) % _PARTITIONS_PER_YIELD)
@@ -155,29 +157,47 @@ class Layout:
 
     def move(self, partition: int, source: int, destination: int, goal: Goal) -> None:
         """Replace one replica; the new one takes its position in the assignment."""
-        size_bytes, original = self.sizes[partition], self.originals[partition]
-        self.assign(
-            partition, tuple(destination if broker == source else broker for broker in self.replicas[partition]), goal
-        )
-        del self.hosted[source][bisect_left(self.hosted[source], partition)]
-        insort(self.hosted[destination], partition)
-        del self.by_size[source][bisect_left(self.by_size[source], self.size_key(partition), key=self.size_key)]
-        insort(self.by_size[destination], partition, key=self.size_key)
-        self.tally_of(partition).transfer(source, destination)
-        self.totals.transfer(source, destination)
-        for amounts in (self.size_bytes, self.used_bytes):
-            amounts[source] -= size_bytes
-            amounts[destination] += size_bytes
-        if source not in original:
-            self.room[source] += size_bytes
-        if destination not in original:
-            self.room[destination] -= size_bytes
+        self.assign(partition, tuple(destination if one == source else one for one in self.replicas[partition]), goal)
+        self._leave(partition, source)
+        self._enter(partition, destination)
+
+    def add_replica(self, partition: int, broker: int, goal: Goal) -> None:
+        """Raise the replication factor of a partition."""
+        self.assign(partition, (*self.replicas[partition], broker), goal)
+        self._enter(partition, broker)
+
+    def remove_replica(self, partition: int, broker: int, goal: Goal) -> None:
+        """Lower the replication factor of a partition."""
+        self.assign(partition, tuple(one for one in self.replicas[partition] if one != broker), goal)
+        self._leave(partition, broker)
+
+    def _enter(self, partition: int, broker: int) -> None:
+        insort(self.hosted[broker], partition)
+        insort(self.by_size[broker], partition, key=self.size_key)
+        self.tally_of(partition).increment(broker)
+        self.totals.increment(broker)
+        self._count_bytes(partition, broker, self.sizes[partition])
+
+    def _leave(self, partition: int, broker: int) -> None:
+        del self.hosted[broker][bisect_left(self.hosted[broker], partition)]
+        del self.by_size[broker][bisect_left(self.by_size[broker], self.size_key(partition), key=self.size_key)]
+        self.tally_of(partition).decrement(broker)
+        self.totals.decrement(broker)
+        self._count_bytes(partition, broker, -self.sizes[partition])
+
+    def _count_bytes(self, partition: int, broker: int, size_bytes: int) -> None:
+        self.size_bytes[broker] += size_bytes
+        self.used_bytes[broker] += size_bytes
+        if broker not in self.originals[partition]:
+            self.room[broker] -= size_bytes
 
     def assign(self, partition: int, replicas: tuple[int, ...], goal: Goal) -> None:
         """Record an assignment. Call it directly only to change the order of the replicas."""
         self.leader_counts[self.replicas[partition][0]] -= 1
         self.leader_counts[replicas[0]] += 1
         self.replicas[partition] = replicas
+        if not self.is_settled[partition]:
+            self.is_settled[partition] = all(self.online >> broker & 1 for broker in replicas)
         self.goals[partition] = min(goal, self.goals.get(partition, goal))
         self.changes += 1
 

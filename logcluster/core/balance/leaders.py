@@ -113,5 +113,7 @@ class LeaderSpreader:
         replicas = layout.replicas[partition]
         del self._led[replicas[0]][partition]
         self._led[successor][partition] = None
-        self._tallies[layout.topic_of[partition]].transfer(replicas[0], successor)
+        tally = self._tallies[layout.topic_of[partition]]
+        tally.decrement(replicas[0])
+        tally.increment(successor)
         layout.assign(partition, (successor, *(broker for broker in replicas if broker != successor)), Goal.BALANCE)

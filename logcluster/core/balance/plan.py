@@ -64,10 +64,15 @@ class PlanPartition(NamedTuple):
 
 
 class PlanTopic(NamedTuple):
-    """A topic with all its partitions."""
+    """A topic with all its partitions.
+
+    `elastic_factor` is the configured replication factor of an internal topic, and 0 for other topics. As when such a
+    topic is created, its factor is limited by the number of brokers: a decommission lowers it, a rebalance raises it.
+    """
 
     topic_id: TopicId
     partitions: Sequence[PlanPartition]
+    elastic_factor: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -117,3 +122,6 @@ class Plan:
     before: Sequence[BrokerLoad]
     after: Sequence[BrokerLoad]
     bytes_to_move: int
+    reorder_count: int
+    """The number of moves that only change the order of the replicas."""
+    lowered_topic_ids: Sequence[TopicId]

@@ -3,7 +3,7 @@
 1. Moves in progress are left alone.
 2. Replicas leave decommissioning brokers.
 3. Replicas leave dead brokers.
-4. Replicas that share a rack or a machine are separated.
+4. Internal topics regain their configured factor, and replicas that share a rack or a machine are separated.
 5. Replicas leave nearly full disks.
 6. Replicas are evened out per topic, then in total, then by bytes; then preferred leaders are evened out.
 
@@ -18,7 +18,18 @@ from collections.abc import Iterable
 from logcluster.core.balance import disks, replica_counts, safety
 from logcluster.core.balance.layout import LOOK_COST, Layout
 from logcluster.core.balance.leaders import LeaderSpreader
-from logcluster.core.balance.plan import BrokerState, Goal, Plan, PlanBroker, PlannedMove, PlanOptions, PlanTopic
+from logcluster.core.balance.plan import (
+    Blocked,
+    BrokerState,
+    Goal,
+    Plan,
+    PlanBroker,
+    PlannedMove,
+    PlanOptions,
+    PlanTopic,
+)
+from logcluster.model.balance import BrokerLoad
+from logcluster.model.ids import TopicId
 from logcluster.model.steps import STEP_COST_MAX, Steps, group_steps
 
 
@@ -34,6 +45,8 @@ def _plan(layout: Layout, topics: Iterable[PlanTopic], options: PlanOptions) -> 
     blocked += yield from safety.evacuate(layout, BrokerState.DEAD, Goal.REPLACE_DEAD)
     if options.full_disk_percent:
         disks.reserve_margin(layout, options.full_disk_percent)
+    if options.rebalance:
+        yield from safety.restore_factors(layout)
     shares = disks.Shares(layout)
     changes = -1
     while changes != layout.changes:
@@ -48,18 +61,39 @@ def _plan(layout: Layout, topics: Iterable[PlanTopic], options: PlanOptions) -> 
             yield from disks.spread_bytes(layout, shares)
     if options.rebalance:
         yield from LeaderSpreader(layout).run()
+    return (yield from _collect(layout, before, blocked))
+
+
+def _collect(layout: Layout, before: list[BrokerLoad], blocked: list[Blocked]) -> Steps[Plan]:
+    lowered: dict[TopicId, None] = {}
     by_goal: dict[Goal, list[PlannedMove]] = {goal: [] for goal in Goal}
-    bytes_to_move = 0
+    bytes_to_move = reorder_count = 0
     for partition, goal in layout.goals.items():
         original, target = layout.originals[partition], layout.replicas[partition]
         if target != original:
             topic_id, size_bytes = layout.topic_ids[layout.topic_of[partition]], layout.sizes[partition]
             by_goal[goal].append(
                 PlannedMove(
-                    topic_id, layout.indexes[partition], layout.ids_of(original), layout.ids_of(target), goal, size_bytes
+                    topic_id,
+                    layout.indexes[partition],
+                    layout.ids_of(original),
+                    layout.ids_of(target),
+                    goal,
+                    size_bytes,
                 )
             )
             bytes_to_move += size_bytes * len(set(target).difference(original))
+            reorder_count += set(target) == set(original)
+            if len(target) < len(original):
+                lowered[topic_id] = None
         yield 3 * LOOK_COST
     moves = [move for moves in by_goal.values() for move in moves]
-    return Plan(moves=moves, blocked=blocked, before=before, after=layout.loads(), bytes_to_move=bytes_to_move)
+    return Plan(
+        moves=moves,
+        blocked=blocked,
+        before=before,
+        after=layout.loads(),
+        bytes_to_move=bytes_to_move,
+        reorder_count=reorder_count,
+        lowered_topic_ids=list(lowered),
+    )

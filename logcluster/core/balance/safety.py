@@ -13,16 +13,47 @@ from logcluster.model.steps import Steps
 def evacuate(layout: Layout, state: BrokerState, goal: Goal) -> Steps[list[Blocked]]:
     """Move all replicas off the brokers in `state`, largest first, and return those that cannot move."""
     blocked: list[Blocked] = []
+    surplus: list[tuple[int, int]] = []
+    lacks_brokers = False
     for source, broker in enumerate(layout.brokers):
         if broker.state is not state:
             continue
         for partition in layout.by_size[source][::-1]:
             cause = None if layout.is_moving[partition] else _replace(layout, partition, source, goal)
-            if cause is not None:
-                topic_id = layout.topic_ids[layout.topic_of[partition]]
-                blocked.append(Blocked(topic_id, layout.indexes[partition], broker.broker_id, cause))
+            is_elastic = goal is Goal.DECOMMISSION and layout.elastic_factors[layout.topic_of[partition]]
+            if cause is BlockCause.TOO_FEW_BROKERS and is_elastic and layout.staying:
+                surplus.append((partition, source))
+            elif cause is not None:
+                lacks_brokers = lacks_brokers or cause is BlockCause.TOO_FEW_BROKERS
+                blocked.append(_blocked(layout, partition, source, cause))
             yield MOVE_COST
+    # Internal topics keep their replicas as long as the broker cannot leave anyway.
+    for partition, source in () if lacks_brokers else surplus:
+        if layout.has_leader[partition]:
+            layout.remove_replica(partition, source, goal)
+        else:
+            blocked.append(_blocked(layout, partition, source, BlockCause.ONLY_REPLICA_OFFLINE))
+        yield MOVE_COST
     return blocked
+
+
+def _blocked(layout: Layout, partition: int, source: int, cause: BlockCause) -> Blocked:
+    topic_id = layout.topic_ids[layout.topic_of[partition]]
+    return Blocked(topic_id, layout.indexes[partition], layout.brokers[source].broker_id, cause)
+
+
+def restore_factors(layout: Layout) -> Steps[None]:
+    """Raise the replication factor of internal topics to the configured one, as far as there are brokers."""
+    for topic, factor in enumerate(layout.elastic_factors):
+        for partition in range(layout.topic_starts[topic], layout.topic_starts[topic + 1]) if factor else ():
+            while layout.is_settled[partition] and len(replicas := layout.replicas[partition]) < factor:
+                free = layout.online & ~sum(1 << broker for broker in replicas)
+                destination = layout.choose(partition, _most_diverse(layout, free, list(replicas)))
+                if destination is None:
+                    break
+                layout.add_replica(partition, destination, Goal.DIVERSITY)
+                yield MOVE_COST
+        yield 1
 
 
 def _replace(layout: Layout, partition: int, source: int, goal: Goal) -> BlockCause | None:
@@ -37,7 +68,6 @@ def _replace(layout: Layout, partition: int, source: int, goal: Goal) -> BlockCa
     destination = layout.choose(partition, best & layout.online)
     if destination is not None:
         layout.move(partition, source, destination, goal)
-        layout.is_settled[partition] = all(layout.online >> broker & 1 for broker in layout.replicas[partition])
         return None
     if not free & layout.online:
         return BlockCause.BROKERS_OFFLINE

@@ -71,13 +71,15 @@ class Tally:
         """Return the brokers of a set that have its highest count."""
         return brokers & ~self.below(self.highest_of(brokers))
 
-    def transfer(self, source: int, destination: int) -> None:
-        """Move one unit from one broker to another."""
-        above = self._above
-        above[self.count(source) - 1] ^= 1 << source
-        level = self.count(destination)
-        if level == len(above):
-            above.append(0)
-        above[level] |= 1 << destination
-        if not above[-1]:
-            above.pop()
+    def increment(self, broker: int) -> None:
+        """Add one to the count of a broker."""
+        level = self.count(broker)
+        if level == len(self._above):
+            self._above.append(0)
+        self._above[level] |= 1 << broker
+
+    def decrement(self, broker: int) -> None:
+        """Subtract one from the count of a broker."""
+        self._above[self.count(broker) - 1] ^= 1 << broker
+        if not self._above[-1]:
+            self._above.pop()
