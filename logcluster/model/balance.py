@@ -8,6 +8,7 @@ from typing import Final
 
 DECOMMISSIONED_FILE: Final = "decommissioned"
 """The file that a decommissioned node leaves in its data directory."""
+REUSE_HINT: Final = "to add a broker with this ID again, start it with an empty data directory"
 
 
 class BlockCause(StrEnum):

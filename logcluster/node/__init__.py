@@ -31,6 +31,7 @@ from logcluster.node.component import Components
 from logcluster.node.component_list import COMPONENTS, ComponentFactory
 from logcluster.node.context import NodeContext
 from logcluster.node.context_builder import ContextBuilder
+from logcluster.node.decommission import check_not_decommissioned, mark_decommissioned
 from logcluster.node.environment import Environment
 from logcluster.node.listeners import NodeListeners
 from logcluster.node.metrics import NodeMetrics
@@ -112,7 +113,7 @@ class Node:
         self._stack = AsyncExitStack()
         self._fatal: BaseException | None = None
         self._ended = asyncio.Event()
-        self._is_stopping_cleanly = False
+        self._is_stopping_cleanly = self._is_decommissioned = False
         self.components = Components()
         self.metrics = NodeMetrics(config.metrics)
         self.observer = NodeObserver(self)
@@ -161,7 +162,7 @@ class Node:
         Cancellation: completed transfers remain in effect; leaving the block stops the node.
         """
         self.is_shutting_down = True
-        if self.config.is_broker:
+        if self.config.is_broker and not self._is_decommissioned:
             await self.lifecycle.shut_down(timeout_ms=SHUTDOWN_TIMEOUT_MS)
         await self.context.quorum.resign()
         self._is_stopping_cleanly = self._fatal is None
@@ -170,6 +171,7 @@ class Node:
         """Build and start everything. The exit stack stops it in reverse order."""
         environment, stack = self._environment, self._stack
         stack.callback(environment.disk.close)
+        check_not_decommissioned(environment)
         security = NodeSecurity(
             self.config, clock=environment.clock, disk=environment.disk, network=environment.network
         )
@@ -228,6 +230,11 @@ class Node:
                 component.add_services(server)
 
     def _fault(self, name: str, error: BaseException) -> None:
+        if isinstance(error, LogClusterError) and "decommissioned" in error.facts:
+            mark_decommissioned(self._environment)
+            self._is_decommissioned = True
+            self.end()
+            return
         # An expected error is explained by its message. Only a bug needs a traceback.
         traceback = None if isinstance(error, LogClusterError) else error
         log.error("component_failed", component=name, error=repr(error), exc_info=traceback)

@@ -22,6 +22,7 @@ from logcluster.core.metadata.feature_levels import (
 from logcluster.core.metadata.image import EMPTY, MetadataDraft, MetadataImage
 from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import (
+    BalanceRecord,
     BrokerChangeRecord,
     ClusterRecord,
     ConfigRecord,
@@ -43,6 +44,7 @@ from logcluster.model.errors import CorruptLog, UnsupportedVersion
 from logcluster.model.ids import TopicId
 from logcluster.model.invariants import InvariantViolation
 from logcluster.model.steps import Steps
+from logcluster.wire.balance_records import balance_record_from_pb, balance_record_to_pb
 from logcluster.wire.gen.logcluster.internal.v1 import records_pb2 as pb
 from logcluster.wire.message_steps import cut
 from logcluster.wire.move_records import assignment_from_pb, assignment_to_pb, move_from_pb, move_to_pb
@@ -296,6 +298,8 @@ def record_to_pb(record: MetadataRecord) -> pb.MetadataRecord:
             )
         case NodeSettingRecord(node_id=node_id, key=key, value=value):
             return pb.MetadataRecord(node_setting=pb.NodeSettingRecord(node_id=node_id, key=key, value=value))
+        case BalanceRecord():
+            return balance_record_to_pb(record)
         case RightsRecord():
             return rights_record_to_pb(record)
         case _:
@@ -451,6 +455,7 @@ _FROM_PB: Final[dict[str, Callable[[Any], MetadataRecord]]] = {
     "cluster": lambda message: ClusterRecord(cluster_id=message.cluster_id),
     "feature_level": lambda message: FeatureLevelRecord(feature_level=message.feature_level),
     "no_op": lambda message: NoOpRecord(),
+    "balance": balance_record_from_pb,
     **RIGHTS_FROM_PB,
 }
 

@@ -74,6 +74,7 @@ class ControllerClient:
         self._configured = dict(voters)
         self._voters = dict(voters)
         self._voters_term = -1
+        self._reported: Mapping[int, Endpoint] = {}
         self._channels = channels
         self._clock = clock
         self._random = random
@@ -120,6 +121,15 @@ class ControllerClient:
             return None
         return self._channels.channel(self._voters[self._controller_id])
 
+    def add_voters(self, voters: Mapping[int, Endpoint]) -> None:
+        """Also look for the active controller at these addresses. `quorum.voters` takes precedence."""
+        self._voters = {**self._voters, **voters, **self._configured}
+
+    async def current_voters(self) -> Mapping[int, Endpoint]:
+        """Probe the known voters, and return the latest voter set that any has reported; empty if none ever has."""
+        await self._discover()
+        return self._reported
+
     async def _discover(self) -> None:
         if self._discovery is None or self._discovery.done():
             self._discovery = self._scope.spawn(self._probe_voters(), name="discover")
@@ -149,7 +159,8 @@ class ControllerClient:
             return
         self._voters_term = response.term
         learned = {voter.node_id: Endpoint(voter.host, voter.port) for voter in response.voters.voters if voter.host}
-        self._voters = {**self._voters, **learned, **self._configured}
+        self._reported = learned
+        self.add_voters(learned)
 
     async def _probe_one(self, node_id: int) -> controller_pb2.ProbeResponse:
         stub: controller_pb2_grpc.NodeServiceAsyncStub = controller_pb2_grpc.NodeServiceStub(

@@ -312,10 +312,7 @@ class Brokers:
         if hosted:
             raise InvalidRequest(
                 f"broker {request.broker_id} hosts {hosted} replica{'' if hosted == 1 else 's'} and cannot be removed",
-                hint=(
-                    "replicas cannot be reassigned; keep the broker running (it can restart with an empty disk), or "
-                    "first delete the topics that `logcluster partition ls` shows on it"
-                ),
+                hint=f"to move its replicas and remove it, run `logcluster broker decommission {request.broker_id}`",
                 replicas=hosted,
             )
         session = self._sessions.get(request.broker_id)

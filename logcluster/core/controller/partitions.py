@@ -84,7 +84,9 @@ class LiveBrokers:
     ) -> LiveBrokers:
         """Read the registrations, as they will be once the named broker is in its new state."""
         active = {broker_id for broker_id, broker in brokers.items() if broker.is_active}
-        draining = {broker_id for broker_id, broker in brokers.items() if broker.is_draining}
+        draining = {
+            broker_id for broker_id, broker in brokers.items() if broker.is_draining or broker.is_decommissioning
+        }
         if activated is not None:
             active.add(activated)
         if deactivated is not None:

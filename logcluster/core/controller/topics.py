@@ -36,6 +36,7 @@ from logcluster.core.metadata.records import (
     RemoveTopicRecord,
     TopicRecord,
 )
+from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.core.metadata.topic_config import (
     CONFIG_KEYS,
     TopicConfig,
@@ -107,7 +108,9 @@ class Topics:
                     raise InvalidRequest(f"duplicate topic name {topic.name!r} in the request")
                 if not request.by_cluster:
                     refuse_internal(topic.name)
-                topic_records, assignments = yield from self._create_one(topic, pending_partitions=created)
+                topic_records, assignments = yield from self._create_one(
+                    self._fit_to_cluster(topic) if request.by_cluster else topic, pending_partitions=created
+                )
                 if records and len(records) + len(topic_records) > METADATA_BATCH_RECORDS_MAX:
                     raise InvalidPartitions(
                         "too many partitions for one request", hint="create fewer topics or partitions at a time"
@@ -183,15 +186,24 @@ class Topics:
 
     def _replication_factor(self, wanted: int) -> int:
         if wanted == 0:
-            return max(1, min(REPLICATION_FACTOR_DEFAULT, len(self._state.image.brokers)))
+            return max(1, min(REPLICATION_FACTOR_DEFAULT, len(self._staying())))
         if not 1 <= wanted <= REPLICATION_FACTOR_MAX:
             raise InvalidReplicationFactor(
                 f"the replication factor must be from 1 to {REPLICATION_FACTOR_MAX}, not {wanted}"
             )
         return wanted
 
+    def _fit_to_cluster(self, topic: NewTopic) -> NewTopic:
+        """A broker expects as many brokers as it has configured voters, but decommissions may have left fewer."""
+        if not self._state.image.balance.decommissions:
+            return topic
+        return replace(topic, replication_factor=min(topic.replication_factor, len(self._staying())))
+
+    def _staying(self) -> list[BrokerRegistration]:
+        return [broker for broker in self._state.image.brokers.values() if not broker.is_decommissioning]
+
     def _place(self, count: int, replication_factor: int, topic: TopicImage | None = None) -> Iterator[tuple[int, ...]]:
-        everybody = self._state.image.brokers.values()
+        everybody = self._staying()
         usable = active = [broker for broker in everybody if broker.is_active]
         settled = [broker for broker in usable if not broker.is_draining]
         if len(settled) >= replication_factor:
@@ -238,6 +250,8 @@ class Topics:
             unknown = [broker_id for broker_id in replicas if broker_id not in brokers]
             if unknown:
                 raise InvalidReplicaAssignment(f"assignment {index} contains unknown brokers {unknown}")
+            if leaving := [broker_id for broker_id in replicas if brokers[broker_id].is_decommissioning]:
+                raise InvalidReplicaAssignment(f"assignment {index} contains decommissioning brokers {leaving}")
             if not any(brokers[broker_id].is_active for broker_id in replicas):
                 raise InvalidReplicaAssignment(f"assignment {index} must contain at least one active broker")
 

@@ -14,6 +14,7 @@ from typing import Final
 
 from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS, GROUP_CONFIG_LEVEL
 from logcluster.core.metadata.records import (
+    BalanceRecord,
     BrokerChangeRecord,
     ConfigRecord,
     FeatureLevelRecord,
@@ -73,6 +74,8 @@ def level_needed(record: MetadataRecord) -> int:
             return FEATURE_LEVEL_MIN if record.assignment is None else MOVES_LEVEL
         case PartitionRecord():
             return FEATURE_LEVEL_MIN if record.move is None else MOVES_LEVEL
+        case BalanceRecord():
+            return MOVES_LEVEL
         case FeatureLevelRecord(feature_level=feature_level):
             return feature_level
         case ConfigRecord(key=key, value=value) if key in CONFIG_KEYS:

@@ -15,9 +15,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from logcluster.core.metadata.balance_intents import BalanceIntents
 from logcluster.core.metadata.chunked_map import ChunkedMap, ChunkedMapDraft
 from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import (
+    BalanceRecord,
     BrokerChangeRecord,
     ClusterRecord,
     ConfigRecord,
@@ -101,6 +103,7 @@ class MetadataImage:
     feature_level: int = 1
     group_configs: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     rights: RightsImage = field(default_factory=RightsImage)
+    balance: BalanceIntents = field(default_factory=BalanceIntents)
     node_settings: Mapping[int | None, Mapping[str, str]] = field(default_factory=dict)
 
     def settings_of(self, node_id: int | None) -> Mapping[str, str]:
@@ -321,6 +324,7 @@ class MetadataDraft:
         self._deleted: dict[TopicId, None] | None = None
         self._group_configs: dict[str, Mapping[str, str]] | None = None
         self._node_settings = base.node_settings
+        self._balance = base.balance
         self._rights: RightsDraft | None = None
         self._drafts: dict[TopicId, _TopicDraft] = {}
         self._changes = _Changes()
@@ -373,6 +377,7 @@ class MetadataDraft:
             group_configs=base.group_configs if self._group_configs is None else self._group_configs,
             rights=base.rights if self._rights is None else self._rights.build(),
             node_settings=self._node_settings,
+            balance=self._balance,
         )
         topics_now = image.topics
         delta = MetadataDelta(
@@ -407,11 +412,14 @@ class MetadataDraft:
         return self._brokers
 
     def _change_cluster(
-        self, record: ProducerIdsRecord | ClusterRecord | FeatureLevelRecord | NodeSettingRecord | NoOpRecord
+        self,
+        record: BalanceRecord | ProducerIdsRecord | ClusterRecord | FeatureLevelRecord | NodeSettingRecord | NoOpRecord,
     ) -> None:
         match record:
             case NodeSettingRecord(node_id=node_id, key=key, value=value):
                 self._put_settings(node_id, {**self._node_settings.get(node_id, _NO_CONFIG), key: value})
+            case BalanceRecord():
+                self._change_balance(record.intents)
             case ProducerIdsRecord():
                 self._next_producer_id = record.next_producer_id
             case ClusterRecord():
@@ -547,6 +555,7 @@ class MetadataDraft:
             is_draining=before is not None and before.is_draining and not before.is_drain_until_restart,
             # Until its first heartbeat says where it runs now.
             machine="" if before is None else before.machine,
+            is_decommissioning=record.broker_id in self._balance.leaving,
         )
         self._changes.brokers[record.broker_id] = None
 
@@ -569,6 +578,13 @@ class MetadataDraft:
             machine=before.machine if record.machine is None else record.machine,
         )
         self._changes.brokers[record.broker_id] = None
+
+    def _change_balance(self, intents: BalanceIntents) -> None:
+        brokers, changed = self._writable_brokers(), self._balance.leaving.keys() ^ intents.leaving.keys()
+        self._balance = intents
+        for broker_id in changed & brokers.keys():
+            brokers[broker_id] = replace(brokers[broker_id], is_decommissioning=broker_id in intents.leaving)
+            self._changes.brokers[broker_id] = None
 
     def _unregister(self, broker_id: int) -> None:
         invariant(

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from logcluster.core.metadata.balance_intents import BalanceIntents
 from logcluster.core.metadata.records import (
+    BalanceRecord,
     BrokerChangeRecord,
     ClusterRecord,
     ConfigRecord,
@@ -32,6 +34,7 @@ def image_records(image: MetadataImage) -> Iterator[MetadataRecord]:
         yield FeatureLevelRecord(feature_level=image.feature_level)
     for broker_id in sorted(image.brokers):
         yield from _broker_records(image.brokers[broker_id])
+    yield from _balance_records(image.balance)
     for topic in image.topics.values():
         yield TopicRecord(name=topic.name, topic_id=topic.topic_id)
         for partition in topic.partitions.values():
@@ -80,6 +83,10 @@ def _broker_records(broker: BrokerRegistration) -> list[MetadataRecord]:
             )
         )
     return records
+
+
+def _balance_records(intents: BalanceIntents) -> list[MetadataRecord]:
+    return [] if intents == BalanceIntents() else [BalanceRecord(intents=intents)]
 
 
 def _partition_record(partition: PartitionRegistration) -> PartitionRecord:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from logcluster.core.metadata.balance_intents import BalanceIntents
 from logcluster.model.ids import TopicId
 from logcluster.model.moves import PartitionMove
 from logcluster.model.rights import Acl, QuotaKey, User
@@ -170,6 +171,13 @@ class FeatureLevelRecord:
     feature_level: int
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BalanceRecord:
+    """Replaces the decommissions and the rebalance that operators have requested."""
+
+    intents: BalanceIntents
+
+
 class RightsRecord:
     """The base class of the records about users, ACLs, quotas and certificates."""
 
@@ -229,6 +237,7 @@ MetadataRecord = (
     | ConfigRecord
     | GroupConfigRecord
     | NodeSettingRecord
+    | BalanceRecord
     | ProducerIdsRecord
     | FeatureLevelRecord
     | RightsRecord

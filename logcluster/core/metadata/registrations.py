@@ -32,6 +32,8 @@ class BrokerRegistration:
     """The drain is over when the broker registers again; false while it does not drain."""
     machine: str = ""
     """As its configuration calls the machine; empty: it does not say."""
+    is_decommissioning: bool = False
+    """It is being removed from the cluster: it gets no new replicas, and leads only as a last resort."""
 
     @property
     def is_active(self) -> bool:

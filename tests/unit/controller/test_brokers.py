@@ -304,7 +304,7 @@ def test_a_broker_is_forgotten_only_when_dead_and_empty():
         bench.do(UnregisterBroker(broker_id=2))
     with pytest.raises(InvalidRequest, match="hosts 1 replica and cannot be removed") as caught:
         bench.do(UnregisterBroker(broker_id=1))
-    assert "keep the broker running" in caught.value.hint
+    assert "logcluster broker decommission 1" in caught.value.hint
     bench.crash(1)
     with pytest.raises(InvalidRequest, match="hosts 1"):
         bench.do(UnregisterBroker(broker_id=1))

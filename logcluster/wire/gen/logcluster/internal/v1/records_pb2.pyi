@@ -69,6 +69,7 @@ class MetadataRecord(_message.Message):
     QUOTA_FIELD_NUMBER: _builtins.int
     BLOCKED_CERTIFICATE_FIELD_NUMBER: _builtins.int
     PARTITION_CHANGES_FIELD_NUMBER: _builtins.int
+    BALANCE_FIELD_NUMBER: _builtins.int
     NODE_SETTING_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def register_broker(self) -> Global___RegisterBrokerRecord: ...
@@ -109,6 +110,8 @@ class MetadataRecord(_message.Message):
     @_builtins.property
     def partition_changes(self) -> Global___PartitionChangesRecord: ...
     @_builtins.property
+    def balance(self) -> Global___BalanceRecord: ...
+    @_builtins.property
     def node_setting(self) -> Global___NodeSettingRecord: ...
     def __init__(
         self,
@@ -132,13 +135,14 @@ class MetadataRecord(_message.Message):
         quota: Global___QuotaRecord | None = ...,
         blocked_certificate: Global___BlockedCertificateRecord | None = ...,
         partition_changes: Global___PartitionChangesRecord | None = ...,
+        balance: Global___BalanceRecord | None = ...,
         node_setting: Global___NodeSettingRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "blocked_certificate", b"blocked_certificate", "broker_change", b"broker_change", "cluster", b"cluster", "config", b"config", "feature_level", b"feature_level", "group_config", b"group_config", "no_op", b"no_op", "node_setting", b"node_setting", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "producer_ids", b"producer_ids", "quota", b"quota", "record", b"record", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "remove_user", b"remove_user", "topic", b"topic", "unregister_broker", b"unregister_broker", "user", b"user"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "balance", b"balance", "blocked_certificate", b"blocked_certificate", "broker_change", b"broker_change", "cluster", b"cluster", "config", b"config", "feature_level", b"feature_level", "group_config", b"group_config", "no_op", b"no_op", "node_setting", b"node_setting", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "producer_ids", b"producer_ids", "quota", b"quota", "record", b"record", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "remove_user", b"remove_user", "topic", b"topic", "unregister_broker", b"unregister_broker", "user", b"user"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "blocked_certificate", b"blocked_certificate", "broker_change", b"broker_change", "cluster", b"cluster", "config", b"config", "feature_level", b"feature_level", "group_config", b"group_config", "no_op", b"no_op", "node_setting", b"node_setting", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "producer_ids", b"producer_ids", "quota", b"quota", "record", b"record", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "remove_user", b"remove_user", "topic", b"topic", "unregister_broker", b"unregister_broker", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "balance", b"balance", "blocked_certificate", b"blocked_certificate", "broker_change", b"broker_change", "cluster", b"cluster", "config", b"config", "feature_level", b"feature_level", "group_config", b"group_config", "no_op", b"no_op", "node_setting", b"node_setting", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "producer_ids", b"producer_ids", "quota", b"quota", "record", b"record", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "remove_user", b"remove_user", "topic", b"topic", "unregister_broker", b"unregister_broker", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["register_broker", "unregister_broker", "broker_change", "topic", "remove_topic", "partition", "partition_change", "config", "producer_ids", "cluster", "no_op", "feature_level", "group_config", "user", "remove_user", "acl", "quota", "blocked_certificate", "partition_changes", "node_setting"]  # noqa: Y015
+    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["register_broker", "unregister_broker", "broker_change", "topic", "remove_topic", "partition", "partition_change", "config", "producer_ids", "cluster", "no_op", "feature_level", "group_config", "user", "remove_user", "acl", "quota", "blocked_certificate", "partition_changes", "balance", "node_setting"]  # noqa: Y015
     _WhichOneofArgType_record: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_record) -> _WhichOneofReturnType_record | None: ...
 
@@ -213,6 +217,82 @@ class NoOpRecord(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___NoOpRecord: _TypeAlias = NoOpRecord  # noqa: Y015
+
+@_typing.final
+class BalanceRecord(_message.Message):
+    """Replaces all requests to the balancer. Requires feature level 3."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DECOMMISSIONS_FIELD_NUMBER: _builtins.int
+    IS_REBALANCING_FIELD_NUMBER: _builtins.int
+    REBALANCE_THROTTLE_BYTES_PER_SECOND_FIELD_NUMBER: _builtins.int
+    KNOWN_BROKERS_FIELD_NUMBER: _builtins.int
+    PAUSED_FIELD_NUMBER: _builtins.int
+    is_rebalancing: _builtins.bool
+    rebalance_throttle_bytes_per_second: _builtins.int
+    @_builtins.property
+    def decommissions(self) -> _containers.RepeatedCompositeFieldContainer[Global___DecommissionRecord]: ...
+    @_builtins.property
+    def known_brokers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The brokers that were active when a rebalance started."""
+
+    @_builtins.property
+    def paused(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The origins of moves, as in PartitionMoveRecord, for which no moves start."""
+
+    def __init__(
+        self,
+        *,
+        decommissions: _abc.Iterable[Global___DecommissionRecord] | None = ...,
+        is_rebalancing: _builtins.bool = ...,
+        rebalance_throttle_bytes_per_second: _builtins.int = ...,
+        known_brokers: _abc.Iterable[_builtins.int] | None = ...,
+        paused: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["decommissions", b"decommissions", "is_rebalancing", b"is_rebalancing", "known_brokers", b"known_brokers", "paused", b"paused", "rebalance_throttle_bytes_per_second", b"rebalance_throttle_bytes_per_second"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BalanceRecord: _TypeAlias = BalanceRecord  # noqa: Y015
+
+@_typing.final
+class DecommissionRecord(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BROKER_ID_FIELD_NUMBER: _builtins.int
+    DIRECTORY_ID_FIELD_NUMBER: _builtins.int
+    THROTTLE_BYTES_PER_SECOND_FIELD_NUMBER: _builtins.int
+    ALLOW_DATA_LOSS_FIELD_NUMBER: _builtins.int
+    VOTER_COUNT_FIELD_NUMBER: _builtins.int
+    IS_COMPLETE_FIELD_NUMBER: _builtins.int
+    broker_id: _builtins.int
+    directory_id: _builtins.bytes
+    """Once the decommission is complete, this disk may not register again."""
+    throttle_bytes_per_second: _builtins.int
+    allow_data_loss: _builtins.bool
+    voter_count: _builtins.int
+    """The size of the quorum to maintain."""
+    is_complete: _builtins.bool
+    def __init__(
+        self,
+        *,
+        broker_id: _builtins.int = ...,
+        directory_id: _builtins.bytes = ...,
+        throttle_bytes_per_second: _builtins.int = ...,
+        allow_data_loss: _builtins.bool = ...,
+        voter_count: _builtins.int = ...,
+        is_complete: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["allow_data_loss", b"allow_data_loss", "broker_id", b"broker_id", "directory_id", b"directory_id", "is_complete", b"is_complete", "throttle_bytes_per_second", b"throttle_bytes_per_second", "voter_count", b"voter_count"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DecommissionRecord: _TypeAlias = DecommissionRecord  # noqa: Y015
 
 @_typing.final
 class FeatureLevelRecord(_message.Message):
