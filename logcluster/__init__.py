@@ -51,6 +51,11 @@ if TYPE_CHECKING:
     from logcluster.client.admin.groups import GroupAdmin as GroupAdmin
     from logcluster.client.admin.lag import PartitionLag as PartitionLag
     from logcluster.client.admin.moves import MoveFacts as MoveFacts
+    from logcluster.client.admin.node_settings import (
+        ClusterSettings as ClusterSettings,
+        SettingFacts as SettingFacts,
+        SettingValue as SettingValue,
+    )
     from logcluster.client.admin.queue_descriptions import (
         QueuedRecord as QueuedRecord,
         QueueFacts as QueueFacts,
@@ -133,6 +138,7 @@ _NAMES = {
     "CheckBack": "logcluster.client.transactions.check_back",
     "Client": "logcluster.client.client",
     "ClusterFacts": "logcluster.client.admin.descriptions",
+    "ClusterSettings": "logcluster.client.admin.node_settings",
     "CommittedOffset": "logcluster.client.admin.group_descriptions",
     "ConfigValue": "logcluster.client.admin.descriptions",
     "Consumer": "logcluster.client.consumer",
@@ -187,6 +193,8 @@ _NAMES = {
     "ScheduleAdmin": "logcluster.client.admin.schedules",
     "ScheduleListing": "logcluster.client.admin.schedules",
     "SentRecords": "logcluster.client.futures",
+    "SettingFacts": "logcluster.client.admin.node_settings",
+    "SettingValue": "logcluster.client.admin.node_settings",
     "Shift": "logcluster.client.admin.group_descriptions",
     "Timestamp": "logcluster.client.records",
     "Tls": "logcluster.model.tls",

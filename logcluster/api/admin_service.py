@@ -51,6 +51,11 @@ class AdminServicer(change_servicer(ADMIN_SERVICE)):  # type: ignore[misc]
             entries=_entries(self._requests.group_config(caller_of(context), request.group))
         )
 
+    async def DescribeSettings(  # noqa: N802
+        self, request: pb.DescribeSettingsRequest, context: Context
+    ) -> pb.DescribeSettingsResponse:
+        return await self._requests.describe_settings(caller_of(context), request)
+
     async def DescribeReplicas(  # noqa: N802
         self, request: pb.DescribeReplicasRequest, context: Context
     ) -> pb.DescribeReplicasResponse:

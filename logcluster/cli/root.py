@@ -48,6 +48,7 @@ PARTS: Final = (
     Part(("partition",), "admin.brokers", "partitions"),
     Part(("broker",), "admin.brokers", "brokers"),
     Part(("cluster",), "admin.brokers", "clusters"),
+    Part(("config",), "admin.config", "configs"),
     Part(("user",), "admin.users", "users"),
     Part(("acl",), "admin.acl", "acls"),
     Part(("quota",), "admin.quota", "quotas"),

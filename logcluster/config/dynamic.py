@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from difflib import get_close_matches
@@ -19,15 +19,17 @@ from typing import Any, Final, get_type_hints
 import msgspec
 
 from logcluster.config import NodeConfig
-from logcluster.config.checks import find_conflicts
+from logcluster.config.checks import Conflict, find_conflicts
 from logcluster.config.sections import Scope
 from logcluster.config.values import expected, section_types, shown
 from logcluster.core.metadata.config_keys import unit_hint
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
-from logcluster.model.errors import InvalidConfig
+from logcluster.model.errors import InvalidConfig, InvalidRequest
 
 BROKER_SOURCE: Final = "broker"
 CLUSTER_SOURCE: Final = "cluster"
+HIDDEN: Final = "[hidden]"
+_URL_SECRETS: Final = re.compile(r"(://)[^/\s]*(?=@)|(\?)\S+")
 _INTEGER: Final = re.compile(r"[+-]?[0-9][0-9_]{0,25}")
 _INTEGER_MAX: Final = 2**62
 """Leaves room to add a time or a size to a value within 64 bits."""
@@ -160,26 +162,44 @@ class Resolved:
     ignored: Mapping[str, str] = field(default_factory=dict)
 
 
-def resolve(static: NodeConfig, *, cluster: Mapping[str, str], own: Mapping[str, str]) -> Resolved:
-    """Apply the cluster-wide values and a node's own overrides to its configuration."""
+def resolve(
+    static: NodeConfig,
+    *,
+    cluster: Mapping[str, str],
+    own: Mapping[str, str],
+    conflicts: Callable[[NodeConfig], Iterable[Conflict]] = find_conflicts,
+) -> Resolved:
+    """Apply the cluster-wide values and a node's own overrides to its configuration.
+
+    Args:
+        conflicts: finds the values that the node cannot use.
+    """
+    values, sources, ignored = _parse_all(cluster, own, node_id=static.node.id)
+    while True:
+        config = with_values(static, values)
+        conflict = next(((keys, error) for keys, error in conflicts(config) if keys & values.keys()), None)
+        if conflict is None:
+            return Resolved(config, sources, ignored)
+        for name in sorted(conflict[0] & values.keys()):
+            del values[name], sources[name]
+            ignored[name] = conflict[1].message
+
+
+def _parse_all(
+    cluster: Mapping[str, str], own: Mapping[str, str], *, node_id: int
+) -> tuple[dict[str, object], dict[str, str], dict[str, str]]:
+    """Return the valid values, their sources, and the errors of the invalid ones."""
     values: dict[str, object] = {}
     sources: dict[str, str] = {}
     ignored: dict[str, str] = {}
-    for source, texts, broker_id in ((CLUSTER_SOURCE, cluster, None), (BROKER_SOURCE, own, static.node.id)):
+    for source, texts, broker_id in ((CLUSTER_SOURCE, cluster, None), (BROKER_SOURCE, own, node_id)):
         for name, text in texts.items():
             try:
                 values[name] = dynamic_setting(name, broker_id=broker_id).parse(text)
                 sources[name] = source
             except InvalidConfig as error:  # written by another version
                 ignored[name] = error.message
-    while True:
-        config = with_values(static, values)
-        conflict = next(((keys, error) for keys, error in find_conflicts(config) if keys & values.keys()), None)
-        if conflict is None:
-            return Resolved(config, sources, ignored)
-        for name in sorted(conflict[0] & values.keys()):
-            del values[name], sources[name]
-            ignored[name] = conflict[1].message
+    return values, sources, ignored
 
 
 def with_values(config: NodeConfig, values: Mapping[str, object]) -> NodeConfig:
@@ -190,3 +210,46 @@ def with_values(config: NodeConfig, values: Mapping[str, object]) -> NodeConfig:
         sections.setdefault(section, {})[key] = value
     replaced = {name: msgspec.structs.replace(getattr(config, name), **keys) for name, keys in sections.items()}
     return msgspec.structs.replace(config, **replaced)
+
+
+def check_change(
+    static: NodeConfig,
+    stored: Mapping[int | None, Mapping[str, str]],
+    *,
+    node_id: int | None,
+    set_values: Mapping[str, str],
+    unset_keys: Collection[str],
+) -> dict[str, str]:
+    """Validate a change as a whole, and return the canonical text of each value to set.
+
+    Args:
+        static: the configuration that stands in for those of the affected nodes. Each node checks its own again.
+        stored: the current dynamic values; see `MetadataImage.node_settings`.
+
+    Raises:
+        InvalidConfig: a name or a value is not allowed, or the result would conflict with another setting.
+        InvalidRequest: a setting is to be both set and unset.
+    """
+    current = stored.get(node_id, {})
+    for name in unset_keys:
+        if name in set_values:
+            raise InvalidRequest(f"{shown(name)} cannot be set and unset in the same request")
+        if name not in current:  # whatever is stored can be removed, even if this version does not know it
+            dynamic_setting(name, broker_id=node_id)
+    texts = {name: as_text(dynamic_setting(name, broker_id=node_id).parse(text)) for name, text in set_values.items()}
+    after = {name: text for name, text in {**current, **texts}.items() if name not in unset_keys}
+    cluster, own = (after, {}) if node_id is None else (stored.get(None, {}), after)
+    values = _parse_all(cluster, own, node_id=static.node.id)[0]
+    for keys, error in find_conflicts(with_values(static, values)):
+        if not keys.isdisjoint([*texts, *unset_keys]):
+            raise InvalidConfig(error.message, hint="set or unset the conflicting settings in one command")
+    return texts
+
+
+def public_text(value: object) -> str:
+    """Like `as_text`, but without the credentials that a URL can contain."""
+    return (
+        _URL_SECRETS.sub(lambda found: (found[1] or found[2]) + HIDDEN, as_text(value))
+        if "://" in str(value)
+        else as_text(value)
+    )

@@ -21,12 +21,14 @@ class LiveSettings:
     Attributes:
         current: `static` with the dynamic values applied. Read it at each use, or use `watch`.
         ignored: the reason, for each setting whose dynamic value is not in effect on this node.
+        metadata_offset: the offset of the metadata whose values are in effect; 0 until the node has caught up.
     """
 
     def __init__(self, static: NodeConfig, sources: Mapping[str, str] | None = None) -> None:
         self.static = static
         self.current = static
         self.ignored: Mapping[str, str] = {}
+        self.metadata_offset = 0
         self._static_sources = sources or {}
         self._dynamic_sources: Mapping[str, str] = {}
         self._watchers: list[Callable[[NodeConfig, NodeConfig], None]] = []

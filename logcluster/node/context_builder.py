@@ -16,8 +16,10 @@ from logcluster.broker.replication.follower_reads import FollowerReads
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.broker.requests.fetch import FetchHandler
+from logcluster.broker.requests.node_settings import NodeSettingRequests
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.core.metadata.image import MetadataImage
 from logcluster.node.authentication import NodeAuthentication
 from logcluster.node.broker import BrokerCore
 from logcluster.node.component import Components
@@ -172,7 +174,18 @@ class ContextBuilder:
             access=access,
             quotas=self._broker.quotas,
             time_ms=self._environment.clock.now_ms,
+            settings=NodeSettingRequests(
+                self._environment.settings,
+                image=self._newest_image,
+                voters=self._quorum.voter_addresses,
+                channels=self._channels,
+                clock=self._environment.clock,
+            ),
         )
+
+    def _newest_image(self) -> MetadataImage:
+        image, controller = self._broker.loader.image, self._quorum.controller
+        return controller.committed if controller is not None and controller.committed.offset > image.offset else image
 
     def _forwarder(self, produce: ProduceHandler) -> Forwarder:
         environment, loader = self._environment, self._broker.loader

@@ -128,6 +128,14 @@ class NodeQuorum:
         """Create the entry point for requests that describe the quorum."""
         return QuorumRequests(partial(find_quorum, lambda: describe_quorum(self.raft), self._client), access=access)
 
+    async def voter_addresses(self) -> dict[int, Endpoint]:
+        """Ask the active controller for the voters and their lane addresses."""
+        quorum = await find_quorum(lambda: describe_quorum(self.raft), self._client, is_forwarded=False)
+        return {
+            voter.node_id: self.addresses.configured(voter.node_id) or Endpoint(voter.host, voter.port)
+            for voter in quorum.voters
+        }
+
     def changes(self) -> QuorumChanges | None:
         """Create the handler that adds and removes voters while this node leads; None without the controller role."""
         raft, controller = self.raft, self.controller

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from logcluster.broker.metadata.known_rights import is_registered
+from logcluster.config import NodeConfig
+from logcluster.config.checks import Conflict, find_conflicts
 from logcluster.config.dynamic import all_settings, as_text, resolve
 from logcluster.config.live import LiveSettings
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
+from logcluster.model.errors import InvalidConfig
 from logcluster.node.context import NodeContext
 from logcluster.observability import logs
+from logcluster.runtime.open_files import open_files
 
 log = logs.get_logger("node")
 
@@ -25,32 +29,31 @@ class SettingsFollower:
         self._settings: LiveSettings = context.settings
         self._node_id, self._incarnation_id = context.node_id, context.incarnation_id
         self._raft, self._controller = context.quorum.raft, context.quorum.controller
-        self._offset = 0
         self._applied: tuple[Mapping[str, str], Mapping[str, str]] = ({}, {})
         if self._controller is not None:
             self._controller.on_committed_image = self._on_committed_image
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         """Take an image of the broker."""
-        if self._offset or is_registered(image, self._node_id, self._incarnation_id):
+        if self._settings.metadata_offset or is_registered(image, self._node_id, self._incarnation_id):
             self._take(image)
 
     def _on_committed_image(self, image: MetadataImage) -> None:
         assert self._raft is not None and self._controller is not None
-        if self._offset or self._controller.is_active or self._raft.is_up_to_date:
+        if self._settings.metadata_offset or self._controller.is_active or self._raft.is_up_to_date:
             self._take(image)
 
     def _take(self, image: MetadataImage) -> None:
-        if image.offset <= self._offset:
+        if image.offset <= self._settings.metadata_offset:
             return
-        self._offset = image.offset
+        self._settings.metadata_offset = image.offset
         cluster, own = image.settings_of(None), image.settings_of(self._node_id)
         if (cluster, own) == self._applied:
             return
         self._applied = cluster, own
         settings = self._settings
         before, ignored_before = settings.current, settings.ignored
-        settings.update(resolve(settings.static, cluster=cluster, own=own))
+        settings.update(resolve(settings.static, cluster=cluster, own=own, conflicts=_conflicts))
         for name, setting in all_settings().items():
             value = setting.value_in(settings.current)
             if value != setting.value_in(before):
@@ -58,3 +61,11 @@ class SettingsFollower:
         for name, reason in settings.ignored.items():
             if ignored_before.get(name) != reason:
                 log.warning("setting_ignored", setting=name, reason=reason)
+
+
+def _conflicts(config: NodeConfig) -> Iterator[Conflict]:
+    yield from find_conflicts(config)
+    files = open_files(config)
+    if files.shortage:
+        message = f"the open file limit of {files.limit:,} allows only {files.connections_left:,} connections per port"
+        yield {"listeners.connections_max"}, InvalidConfig(message)

@@ -14,6 +14,7 @@ from logcluster.client.admin.descriptions import (
     UpgradeFacts,
 )
 from logcluster.client.admin.moves import MoveFacts
+from logcluster.client.admin.node_settings import ClusterSettings
 from logcluster.client.admin.rights import AclDecision, CallerFacts, UserFacts
 from logcluster.client.metadata_cache import BrokerFacts, TopicFacts
 from logcluster.client.option_names import explains_options
@@ -221,6 +222,47 @@ class BlockingAdmin(Blocking, of=_Admin):
             group: The group name.
         """
         return self._wait(self._target.describe_group_config(group))
+
+    def describe_settings(self, names: Iterable[str] = (), *, broker_id: int | None = None) -> ClusterSettings:
+        """Return the node settings in effect on every broker and controller, and the stored dynamic values.
+
+        Args:
+            names: The settings to describe, as `section.key`. Defaults to all.
+            broker_id: Describe only this broker or controller.
+
+        Raises:
+            InvalidConfig: A name is unknown.
+            NotFound: There is no such node.
+        """
+        return self._wait(self._target.describe_settings(names, broker_id=broker_id))
+
+    def alter_settings(
+        self,
+        set: Mapping[str, object] | None = None,
+        *,
+        unset: Iterable[str] = (),
+        broker_id: int | None = None,
+        validate_only: bool = False,
+    ) -> ClusterSettings:
+        """Change dynamic node settings atomically, wait until they are in effect, and describe them.
+
+        Nodes that do not respond within four seconds are in the result's `unreachable`, and values that a node cannot
+        use are in `ignored`.
+
+        Args:
+            set: The values by `section.key`. `None` removes a value.
+            unset: The settings whose dynamic value to remove.
+            broker_id: Change only the overrides of this broker or controller.
+            validate_only: Check the request without changing anything.
+
+        Raises:
+            InvalidConfig: A setting is unknown, invalid or not dynamic. Nothing was changed.
+            NotFound: There is no such node.
+            UnsupportedVersion: The cluster is below feature level 3.
+        """
+        return self._wait(
+            self._target.alter_settings(set, unset=unset, broker_id=broker_id, validate_only=validate_only)
+        )
 
     def delete_records(self, before: Mapping[tuple[str, int], int | None]) -> dict[TopicPartition, int]:
         """Delete the records before an offset, and return the new start offset of each partition.

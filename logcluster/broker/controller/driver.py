@@ -156,6 +156,13 @@ class ControllerDriver:
     def reconfigure(self, config: ControllerConfig) -> None:
         """Use new values of dynamic settings, now and in later terms."""
         self._config = config
+        if self._active is not None:
+            self._active.controller.reconfigure(config, now_ms=self._clock.monotonic_ms())
+
+    @property
+    def voter_ids(self) -> tuple[int, ...]:
+        """The IDs of the voters."""
+        return tuple(voter.node_id for voter in self._quorum.voters)
 
     @property
     def _quorum(self) -> MetadataQuorum:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 
-from logcluster.client.admin import moves as move_calls, rights, topics as topic_calls
+from logcluster.client.admin import moves as move_calls, node_settings, rights, topics as topic_calls
 from logcluster.client.admin.calls import ATTEMPT_MS, AdminCalls
 from logcluster.client.admin.config_values import config_changes, config_values, of_groups
 from logcluster.client.admin.descriptions import (
@@ -26,6 +26,7 @@ from logcluster.client.admin.descriptions import (
 from logcluster.client.admin.group_descriptions import detail_error
 from logcluster.client.admin.groups import GroupAdmin
 from logcluster.client.admin.moves import MoveFacts
+from logcluster.client.admin.node_settings import ClusterSettings
 from logcluster.client.admin.queues import QueueAdmin
 from logcluster.client.admin.replica_choice import choose_replicas
 from logcluster.client.admin.rights import AclDecision, CallerFacts, UserFacts
@@ -264,6 +265,47 @@ class Admin:
         request = admin_pb2.DescribeGroupConfigRequest(group=group)
         response = await of_groups(self._calls.ask(lambda stubs: stubs.admin.DescribeGroupConfig, request))
         return config_values(response.entries)
+
+    # Node settings.
+
+    async def describe_settings(self, names: Iterable[str] = (), *, broker_id: int | None = None) -> ClusterSettings:
+        """Return the node settings in effect on every broker and controller, and the stored dynamic values.
+
+        Args:
+            names: The settings to describe, as `section.key`. Defaults to all.
+            broker_id: Describe only this broker or controller.
+
+        Raises:
+            InvalidConfig: A name is unknown.
+            NotFound: There is no such node.
+        """
+        return await node_settings.describe(self._calls, names, broker_id)
+
+    async def alter_settings(
+        self,
+        set: Mapping[str, object] | None = None,  # noqa: A002 - as in the request, and beside `unset`
+        *,
+        unset: Iterable[str] = (),
+        broker_id: int | None = None,
+        validate_only: bool = False,
+    ) -> ClusterSettings:
+        """Change dynamic node settings atomically, wait until they are in effect, and describe them.
+
+        Nodes that do not respond within four seconds are in the result's `unreachable`, and values that a node cannot
+        use are in `ignored`.
+
+        Args:
+            set: The values by `section.key`. `None` removes a value.
+            unset: The settings whose dynamic value to remove.
+            broker_id: Change only the overrides of this broker or controller.
+            validate_only: Check the request without changing anything.
+
+        Raises:
+            InvalidConfig: A setting is unknown, invalid or not dynamic. Nothing was changed.
+            NotFound: There is no such node.
+            UnsupportedVersion: The cluster is below feature level 3.
+        """
+        return await node_settings.alter(self._calls, set, unset, broker_id=broker_id, validate_only=validate_only)
 
     # Records.
 

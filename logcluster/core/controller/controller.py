@@ -30,6 +30,7 @@ from logcluster.core.controller.requests import (
     AllocateProducerIdsResult,
     AlterGroupConfig,
     AlterPartitions,
+    AlterSettings,
     AlterTopicConfig,
     ContinueSweep,
     CreatePartitions,
@@ -48,6 +49,7 @@ from logcluster.core.controller.requests import (
 )
 from logcluster.core.controller.rights import Rights
 from logcluster.core.controller.sessions import BrokerSessions
+from logcluster.core.controller.settings import alter_settings
 from logcluster.core.controller.state import ControllerState
 from logcluster.core.controller.topics import Topics
 from logcluster.core.controller.upgrades import Upgrades, VoterLevels
@@ -159,6 +161,11 @@ class Controller:
         """The state, uncommitted changes included."""
         return self.state.image
 
+    def reconfigure(self, config: ControllerConfig, *, now_ms: int) -> None:
+        """Use new values of the settings that are dynamic."""
+        self._config = config
+        self._leaders.set_interval(config.leader_rebalance_interval_ms, now_ms=now_ms)
+
     def handle(self, request: Request, *, now_ms: int, index: int) -> Result:
         """Decide what a request changes and what is answered; changes nothing but sessions.
 
@@ -201,8 +208,8 @@ class Controller:
                 return self._topics.create_partitions(request)
             case AlterTopicConfig():
                 return self._topics.alter_config(request)
-            case AlterGroupConfig():
-                return alter_group_config(request, self.state.image)
+            case AlterGroupConfig() | AlterSettings():
+                return self._alter_stored(request, index=index)
             case ElectLeaders():
                 return self._leaders.elect(request)
             case RebalanceLeaders():
@@ -217,6 +224,12 @@ class Controller:
                 return self._upgrades.upgrade(request)
             case _:
                 return self._rights.handle(request, now_ms=now_ms, index=index)
+
+    def _alter_stored(self, request: AlterGroupConfig | AlterSettings, *, index: int) -> Result:
+        """Change settings that the controller only stores."""
+        if isinstance(request, AlterSettings):
+            return alter_settings(request, self.state.image, index=index)
+        return alter_group_config(request, self.state.image)
 
     def preparing(self, request: CreateTopics) -> Steps[PreparedTopics]:
         """Decide a request as `handle` does, in pieces; `add_topics` makes it happen."""

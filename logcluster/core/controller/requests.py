@@ -256,6 +256,25 @@ class AlterGroupConfig:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class AlterSettings:
+    """Set and unset dynamic values of node settings atomically, for one node or, if `node_id` is None, for all."""
+
+    node_id: int | None = None
+    set_values: Mapping[str, str] = field(default_factory=dict)
+    unset_keys: tuple[str, ...] = ()
+    validate_only: bool = False
+    voter_ids: tuple[int, ...] = ()
+    """Filled in by the active controller, because a dedicated controller is not in the metadata."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AlterSettingsResult:
+    """A node has the change once its metadata have reached this offset."""
+
+    metadata_offset: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ElectLeaders:
     """Elect preferred leaders or, with `unclean`, any active replica of a leaderless partition.
 
@@ -356,6 +375,7 @@ AdminRequest = (
     | CreatePartitions
     | AlterTopicConfig
     | AlterGroupConfig
+    | AlterSettings
     | ElectLeaders
     | RebalanceLeaders
     | AlterReassignments
@@ -374,6 +394,7 @@ Response = (
     RegisterBrokerResult
     | HeartbeatResult
     | AllocateProducerIdsResult
+    | AlterSettingsResult
     | DrainBrokerResult
     | UpgradeClusterResult
     | TopicResult

@@ -13,6 +13,8 @@ from logcluster.broker.requests.admin import forwarding
 from logcluster.broker.requests.admin.cluster import CHANGE_VOTER
 from logcluster.core.controller.requests import (
     AlterGroupConfig,
+    AlterSettings,
+    AlterSettingsResult,
     AlterTopicConfig,
     CreatePartitions,
     CreateTopics,
@@ -64,6 +66,8 @@ PAIRS: list[tuple[Any, Any]] = [
         ),
     ),
     (ElectLeaders(partitions=None), ()),
+    (AlterSettings(set_values={"a": "1"}, validate_only=True), AlterSettingsResult(metadata_offset=7)),
+    (AlterSettings(node_id=0, unset_keys=("b",)), AlterSettingsResult(metadata_offset=7)),
     (DrainBroker(broker_id=3, drain=True, until_restart=True), DrainBrokerResult(leaders_remaining=7)),
     (UnregisterBroker(broker_id=3), None),
     (

@@ -35,6 +35,7 @@ EXPECTED = {
     *(f"txn {name}" for name in ("ls", "describe", "commit", "abort")),
     *(f"user {name}" for name in ("create", "ls", "describe", "alter", "passwd", "delete", "whoami")),
     *(f"acl {name}" for name in ("add", "ls", "rm", "check")),
+    *(f"config {name}" for name in ("show", "set", "unset")),
     *(f"quota {name}" for name in ("set", "ls", "rm")),
     *(f"certificate {name}" for name in ("block", "ls", "unblock")),
     *(f"topic {name}" for name in ("create", "ls", "describe", "alter", "delete")),

@@ -18,6 +18,7 @@ from logcluster.broker.controller.quorum_changes import ChangeVoter, QuorumChang
 from logcluster.broker.requests.access import Operation
 from logcluster.broker.requests.admin.retries import Retry
 from logcluster.broker.requests.audit import AuditRecord
+from logcluster.config import NodeConfig
 from logcluster.core.controller import requests
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.errors import LogClusterError
@@ -109,6 +110,8 @@ class ActiveController(NamedTuple):
     quorum: QuorumChanges | None
     time_ms: Callable[[], int]
     """The wall clock."""
+    config: NodeConfig | None = None
+    """The configuration that the node started with."""
 
 
 @dataclass(frozen=True, kw_only=True)

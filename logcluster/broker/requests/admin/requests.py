@@ -24,6 +24,7 @@ from logcluster.broker.requests.admin.forwarding import send
 from logcluster.broker.requests.admin.operation import ActiveController, AdminRequest, AdminResult
 from logcluster.broker.requests.admin.retries import Evidence, change_with_retries
 from logcluster.broker.requests.audit import DONE, REFUSED, audited, log_change, log_failed_change
+from logcluster.broker.requests.node_settings import NodeSettingRequests
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.group_config import keys_of
@@ -33,6 +34,7 @@ from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidConfig, NotController, UnknownTopicOrPartition
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.names import check_group_id
+from logcluster.wire.gen.logcluster.v1 import admin_pb2
 
 FORWARD_TIMEOUT_MS: Final = 20_000
 LOCAL_METADATA_TIMEOUT_MS: Final = 3_000
@@ -61,6 +63,7 @@ class AdminRequests:
         driver: this node's controller driver; None if the node is not a voter.
         quorum: changes the voters while this node is the active controller; None if the node is not a voter.
         time_ms: the wall clock.
+        settings: describes the settings of nodes.
     """
 
     def __init__(
@@ -75,6 +78,7 @@ class AdminRequests:
         access: Access,
         quotas: Quotas | None = None,
         time_ms: Callable[[], int] = lambda: 0,
+        settings: NodeSettingRequests | None = None,
     ) -> None:
         self._broker_id = broker_id
         self._driver = driver
@@ -85,6 +89,7 @@ class AdminRequests:
         self._access = access
         self._quotas = quotas
         self._time_ms = time_ms
+        self._settings = settings
         self._repeats = False
 
     def repeating(self) -> AdminRequests:
@@ -172,6 +177,14 @@ class AdminRequests:
         check_group_id(group)
         return _config_values(keys_of(group), self._loader.image.group_config(group))
 
+    async def describe_settings(
+        self, caller: Caller, request: admin_pb2.DescribeSettingsRequest
+    ) -> admin_pb2.DescribeSettingsResponse:
+        """See `NodeSettingRequests.describe`."""
+        self._access.check(caller, Operation.DESCRIBE_CLUSTER_CONFIG)
+        assert self._settings is not None
+        return await self._settings.describe(request)
+
     async def delete_records(
         self,
         caller: Caller,
@@ -203,7 +216,10 @@ class AdminRequests:
         driver = self._driver
         if driver is not None and driver.is_active:
             try:
-                return await self._execute(ActiveController(driver, self._quorum, self._time_ms), caller, request)
+                config = None if self._settings is None else self._settings.static
+                return await self._execute(
+                    ActiveController(driver, self._quorum, self._time_ms, config), caller, request
+                )
             except NotController as error:
                 # This node lost the leadership a moment ago, and applied nothing.
                 self._client.note_failure(error)

@@ -53,6 +53,16 @@ class AdminServiceStub:
                 request_serializer=logcluster_dot_v1_dot_admin__pb2.DescribeGroupConfigRequest.SerializeToString,
                 response_deserializer=logcluster_dot_v1_dot_admin__pb2.DescribeGroupConfigResponse.FromString,
                 _registered_method=True)
+        self.AlterSettings = channel.unary_unary(
+                '/logcluster.v1.AdminService/AlterSettings',
+                request_serializer=logcluster_dot_v1_dot_admin__pb2.AlterSettingsRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_admin__pb2.AlterSettingsResponse.FromString,
+                _registered_method=True)
+        self.DescribeSettings = channel.unary_unary(
+                '/logcluster.v1.AdminService/DescribeSettings',
+                request_serializer=logcluster_dot_v1_dot_admin__pb2.DescribeSettingsRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_admin__pb2.DescribeSettingsResponse.FromString,
+                _registered_method=True)
         self.ElectLeaders = channel.unary_unary(
                 '/logcluster.v1.AdminService/ElectLeaders',
                 request_serializer=logcluster_dot_v1_dot_admin__pb2.ElectLeadersRequest.SerializeToString,
@@ -145,6 +155,20 @@ class AdminServiceServicer:
 
     def DescribeGroupConfig(self, request, context):
         """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AlterSettings(self, request, context):
+        """Changes dynamic node settings atomically, for the cluster or for one node.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DescribeSettings(self, request, context):
+        """Returns the settings in effect on each node. The receiving broker asks the other nodes.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -254,6 +278,16 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.DescribeGroupConfig,
                     request_deserializer=logcluster_dot_v1_dot_admin__pb2.DescribeGroupConfigRequest.FromString,
                     response_serializer=logcluster_dot_v1_dot_admin__pb2.DescribeGroupConfigResponse.SerializeToString,
+            ),
+            'AlterSettings': grpc.unary_unary_rpc_method_handler(
+                    servicer.AlterSettings,
+                    request_deserializer=logcluster_dot_v1_dot_admin__pb2.AlterSettingsRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_admin__pb2.AlterSettingsResponse.SerializeToString,
+            ),
+            'DescribeSettings': grpc.unary_unary_rpc_method_handler(
+                    servicer.DescribeSettings,
+                    request_deserializer=logcluster_dot_v1_dot_admin__pb2.DescribeSettingsRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_admin__pb2.DescribeSettingsResponse.SerializeToString,
             ),
             'ElectLeaders': grpc.unary_unary_rpc_method_handler(
                     servicer.ElectLeaders,
@@ -492,6 +526,60 @@ class AdminService:
             '/logcluster.v1.AdminService/DescribeGroupConfig',
             logcluster_dot_v1_dot_admin__pb2.DescribeGroupConfigRequest.SerializeToString,
             logcluster_dot_v1_dot_admin__pb2.DescribeGroupConfigResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AlterSettings(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.AdminService/AlterSettings',
+            logcluster_dot_v1_dot_admin__pb2.AlterSettingsRequest.SerializeToString,
+            logcluster_dot_v1_dot_admin__pb2.AlterSettingsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DescribeSettings(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.AdminService/DescribeSettings',
+            logcluster_dot_v1_dot_admin__pb2.DescribeSettingsRequest.SerializeToString,
+            logcluster_dot_v1_dot_admin__pb2.DescribeSettingsResponse.FromString,
             options,
             channel_credentials,
             insecure,

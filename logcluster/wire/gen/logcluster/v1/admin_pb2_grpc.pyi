@@ -42,6 +42,10 @@ class AdminServiceStub:
     AlterGroupConfig: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AlterGroupConfigRequest, _admin_pb2.AlterGroupConfigResponse]
     """Changes a group's settings, such as how its queues deliver records and handle failures."""
     DescribeGroupConfig: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeGroupConfigRequest, _admin_pb2.DescribeGroupConfigResponse]
+    AlterSettings: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AlterSettingsRequest, _admin_pb2.AlterSettingsResponse]
+    """Changes dynamic node settings atomically, for the cluster or for one node."""
+    DescribeSettings: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeSettingsRequest, _admin_pb2.DescribeSettingsResponse]
+    """Returns the settings in effect on each node. The receiving broker asks the other nodes."""
     ElectLeaders: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ElectLeadersRequest, _admin_pb2.ElectLeadersResponse]
     """Moves leadership to the preferred (first) replica. An unclean election may choose any live
     replica.
@@ -86,6 +90,10 @@ class AdminServiceAsyncStub(AdminServiceStub):
     AlterGroupConfig: _aio.UnaryUnaryMultiCallable[_admin_pb2.AlterGroupConfigRequest, _admin_pb2.AlterGroupConfigResponse]  # type: ignore[assignment]
     """Changes a group's settings, such as how its queues deliver records and handle failures."""
     DescribeGroupConfig: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeGroupConfigRequest, _admin_pb2.DescribeGroupConfigResponse]  # type: ignore[assignment]
+    AlterSettings: _aio.UnaryUnaryMultiCallable[_admin_pb2.AlterSettingsRequest, _admin_pb2.AlterSettingsResponse]  # type: ignore[assignment]
+    """Changes dynamic node settings atomically, for the cluster or for one node."""
+    DescribeSettings: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeSettingsRequest, _admin_pb2.DescribeSettingsResponse]  # type: ignore[assignment]
+    """Returns the settings in effect on each node. The receiving broker asks the other nodes."""
     ElectLeaders: _aio.UnaryUnaryMultiCallable[_admin_pb2.ElectLeadersRequest, _admin_pb2.ElectLeadersResponse]  # type: ignore[assignment]
     """Moves leadership to the preferred (first) replica. An unclean election may choose any live
     replica.
@@ -169,6 +177,22 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.DescribeGroupConfigRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.DescribeGroupConfigResponse, _abc.Awaitable[_admin_pb2.DescribeGroupConfigResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def AlterSettings(
+        self,
+        request: _admin_pb2.AlterSettingsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.AlterSettingsResponse, _abc.Awaitable[_admin_pb2.AlterSettingsResponse]]:
+        """Changes dynamic node settings atomically, for the cluster or for one node."""
+
+    @_abc_1.abstractmethod
+    def DescribeSettings(
+        self,
+        request: _admin_pb2.DescribeSettingsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.DescribeSettingsResponse, _abc.Awaitable[_admin_pb2.DescribeSettingsResponse]]:
+        """Returns the settings in effect on each node. The receiving broker asks the other nodes."""
 
     @_abc_1.abstractmethod
     def ElectLeaders(
