@@ -58,6 +58,7 @@ from logcluster.model.group_errors import (
     UnreleasedInstanceId as UnreleasedInstanceId,
     UnsupportedAssignor as UnsupportedAssignor,
 )
+from logcluster.model.move_errors import NoReassignmentInProgress as NoReassignmentInProgress
 from logcluster.model.queue_errors import (
     FencedQueueState as FencedQueueState,
     InconsistentQueueOrder as InconsistentQueueOrder,
