@@ -364,7 +364,7 @@ class LogManager:
         while self._filesystem.exists(join(self.directory, f"{name}{mark}{number}")):
             number += 1
         target = join(self.directory, f"{name}{mark}{number}")
-        is_deleted = mark == DELETED_MARK  # then nobody gets the name again, and the checkpoint may speak of it
+        is_deleted = mark == DELETED_MARK  # the checkpoint may then still describe it: see `is_checkpointed`
         try:
             if not is_deleted:
                 failpoint("storage.log_manager.set_aside.before_checkpoint")
@@ -377,7 +377,6 @@ class LogManager:
         except OSError as error:
             raise self.fail(storage_failure(error, self.directory)) from error
         if is_deleted:
-            self._stored.pop(name, None)
             self._trash.append(target)
         return True
 
@@ -388,9 +387,14 @@ class LogManager:
                 return name
         return None
 
-    def collect_trash(self) -> list[str]:
-        """Paths of deleted logs and segments that nobody has removed yet; they are the caller's to remove."""
+    def take_deleted(self) -> list[str]:
+        """Paths of deleted logs that nobody has removed yet; they are the caller's to remove."""
         trash, self._trash = self._trash, []
+        return trash
+
+    def collect_trash(self) -> list[str]:
+        """As `take_deleted`, with the deleted segments of all logs."""
+        trash = self.take_deleted()
         for log in self.logs():
             trash.extend(log.take_trash())
         return trash
@@ -467,6 +471,10 @@ class LogManager:
     def stored_recovery_point(self, log: PartitionLog) -> int:
         """The recovery point of a log that a restart would find."""
         return self._stored.get(log.directory_name, PartitionCheckpoint()).recovery_point
+
+    def is_checkpointed(self, topic: str, key: TopicIdPartition) -> bool:
+        """Whether the stored checkpoint describes a log of the partition. A new log must not inherit that entry."""
+        return PartitionMetadata(TopicPartition(topic, key.partition), key.topic_id).directory_name in self._stored
 
     def _quarantined_checkpoints(self) -> dict[str, PartitionCheckpoint]:
         return {

@@ -116,6 +116,7 @@ class LogReader:
                     probe("storage.read.overtaken_by_cut")
                     continue
                 if isinstance(error, OSError):
+                    self._health.check_usable()  # the files of a deleted log are gone, not damaged
                     raise self._read_failed(error) from error
                 probe("storage.damage.found_by_reader")
                 self._health.fail(error)

@@ -70,7 +70,7 @@ class Shard:
         """
         self.partition.attach(self._begin)
         try:
-            await self.standby.open()
+            await self.standby.open(end_offset=self.partition.replica.initial_end_offset)
             while is_hosted():
                 await self._step()
         finally:

@@ -38,8 +38,11 @@ class Standby:
         """Is there something committed that the store does not have?"""
         return self.position.next_offset < self.partition.high_watermark
 
-    async def open(self) -> None:
+    async def open(self, *, end_offset: int | None = None) -> None:
         """Find out how far the store is.
+
+        Args:
+            end_offset: a position beyond this offset belongs to an earlier log, which was deleted or replaced.
 
         Raises:
             StorageFailure: the store cannot be used.
@@ -47,7 +50,8 @@ class Standby:
         shard = self.partition.topic_id_partition
         # Alone, so that nobody forgets the shard after its position was read.
         position = await self._store.write(shard, lambda shards: shards.position(shard))
-        if position is None or not self._agrees(position):
+        is_stale = position is not None and end_offset is not None and position.next_offset > end_offset
+        if position is None or is_stale or not self._agrees(position):
             if position is not None:
                 probe("coordinator.store.position_not_believed")
             await self._begin_anew()

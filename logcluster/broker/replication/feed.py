@@ -24,10 +24,12 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 from typing import Final
 
+from logcluster.broker.replication.copier import Copier
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.ports import DirectStream
 from logcluster.broker.replication.replica import Replica
+from logcluster.core.replication.copies import CopyThrottles
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import (
     CorruptLog,
@@ -46,6 +48,7 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, in_turns
+from logcluster.runtime.scope import TaskScope
 from logcluster.storage.batch_scan import has_batch
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
 from logcluster.wire.replica_messages import (
@@ -83,6 +86,7 @@ class FeedSubscription:
         "feed",
         "follower_id",
         "handle",
+        "is_copying",
         "is_reading",
         "leadership",
         "next_offset",
@@ -102,8 +106,9 @@ class FeedSubscription:
         self.sent_high_watermark = -1
         self.sent_log_start = -1
         self.readers_until_ms = 0
+        self.is_copying = False
         self.is_reading = False
-        """A cold read is under way: nothing else may be sent for it."""
+        """A cold read or a copy is under way: nothing else may be sent for it."""
 
     def on_append(self) -> None:
         """There is more to send."""
@@ -146,6 +151,11 @@ class FeedSubscription:
         if self.has_news_without_data():
             self.on_append()
 
+    def on_move(self) -> None:
+        """The partition's move has changed."""
+        if self.is_copying:
+            self.feed.copier.update(self)
+
     def end(self, error: LogClusterError) -> None:
         """The subscription is over; the follower is told why."""
         self.feed.end(self, error)
@@ -156,6 +166,7 @@ class ReplicaFeed:
 
     Args:
         reads_fixed_fields: see `wire.replica_messages`.
+        throttles, scope: for the copies of moves; see `Copier`.
     """
 
     def __init__(
@@ -168,8 +179,11 @@ class ReplicaFeed:
         find_partition: PartitionLookup,
         clock: Clock,
         disk: DiskExecutor,
+        throttles: CopyThrottles,
+        scope: TaskScope,
         reads_fixed_fields: bool = False,
     ) -> None:
+        self.copier = Copier(self, throttles=throttles, clock=clock, disk=disk, scope=scope)
         self.stream = stream
         self.follower_id = follower_id
         self.follower_broker_epoch = follower_broker_epoch
@@ -265,6 +279,8 @@ class ReplicaFeed:
                     raise InvalidRequest(
                         "the follower reported an offset beyond the records that were sent to it", handle=handle
                     )
+                if subscription.is_copying:
+                    self.copier.on_report(subscription, reported_offset)
                 subscription.leadership.on_replica_report(
                     self.follower_id,
                     broker_epoch=epoch,
@@ -273,9 +289,15 @@ class ReplicaFeed:
                     log_start_offset=log_start_offset,
                 )
 
+    @property
+    def has_room(self) -> bool:
+        """Whether the follower's disk accepts records of user topics."""
+        return self._room is not _NO_ROOM
+
     def _on_room(self, disk_room: int) -> None:
         """The follower's disk takes more, or less, than before."""
         self._room = DiskSpaceLevel(min(max(disk_room, DiskSpaceLevel.PLENTY), DiskSpaceLevel.NONE))
+        self.copier.on_room()
         for subscription in self._subscriptions.values():
             subscription.leadership.on_replica_room(self.follower_id, self._room)
             self.ready[subscription] = None
@@ -326,6 +348,7 @@ class ReplicaFeed:
         leadership.subscriptions[self.follower_id] = subscription
         leadership.state.reset_replica(self.follower_id, broker_epoch=self.follower_broker_epoch)
         leadership.on_replica_room(self.follower_id, self._room)
+        self.copier.update(subscription)
         leadership.on_replica_report(
             self.follower_id,
             broker_epoch=self.follower_broker_epoch,
@@ -385,6 +408,7 @@ class ReplicaFeed:
         self.ready.pop(subscription, None)
         self._starved.pop(subscription, None)
         self._cold.pop(subscription, None)
+        self.copier.remove(subscription)
         self._unsent_high_watermarks.pop(subscription, None)
         leadership = subscription.leadership
         if leadership.subscriptions.get(self.follower_id) is subscription:
@@ -401,7 +425,7 @@ class ReplicaFeed:
     def _fill(self) -> None:
         """Send one message of what is ready; what is left goes in the next turn."""
         news = self.collect()
-        responses = self._responses
+        responses = self._take_responses() if self._responses else self._responses
         if news or responses or self._hello:
             failpoint("replication.feed.before_message")
             if self._reads_fixed_fields and not responses and not self._hello:
@@ -413,10 +437,19 @@ class ReplicaFeed:
                     broker_epoch=self._hello,
                     reads_fixed_fields=bool(self._hello),
                 )
-                self._responses, self._hello = [], 0
+                self._hello = 0
                 self.stream.send_now((message.SerializeToString(),))
-        if self.ready:
+        if self.ready or self._responses:
             self.stream.write_soon()
+
+    def _take_responses(self) -> list[pb.PartitionData]:
+        """As many as fit into a message; those with producer state can be large."""
+        count = size_bytes = 0
+        while count < len(self._responses) and size_bytes < MESSAGE_SIZE_BYTES_MAX:
+            size_bytes += self._responses[count].ByteSize()
+            count += 1
+        taken, self._responses = self._responses[:count], self._responses[count:]
+        return taken
 
     def collect(self) -> list[PartitionNews]:
         """What is ready, within credit, size and number."""
@@ -518,9 +551,14 @@ class ReplicaFeed:
             return
         if read.data and self._subscriptions.get(subscription.handle) is subscription:
             subscription.next_offset = read.next_offset
-            self._credit_bytes -= len(read.data)
-            self._read_news.append(_news(subscription, read.data))
-            self.stream.write_soon()
+            self.send_read(subscription, read.data, log_end_offset=log.log_end_offset)
+
+    def send_read(self, subscription: FeedSubscription, data: bytes, *, log_end_offset: int) -> None:
+        """Send batches that were read from disk. A copy ends with the batches that reach `log_end_offset`."""
+        self._credit_bytes -= len(data)
+        handle, _, high_watermark, log_start_offset, _ = _news(subscription, data)
+        self._read_news.append((handle, data, high_watermark, log_start_offset, log_end_offset))
+        self.stream.write_soon()
 
 
 def _news(subscription: FeedSubscription, data: bytes) -> PartitionNews:
@@ -534,9 +572,12 @@ def _news(subscription: FeedSubscription, data: bytes) -> PartitionNews:
 
 def _refusal(handle: int, replica: Replica, error: LogClusterError) -> pb.PartitionData:
     """The end of a subscription; the log's range goes along, because a follower out of range cuts its log by it."""
+    start_offset = replica.log.log_start_offset
+    earlier = replica.producers.below(start_offset) if isinstance(error, OffsetOutOfRange) else None
     return pb.PartitionData(
         handle=handle,
+        producers=earlier.encode_snapshot(start_offset) if earlier else b"",
         error=error_detail(error),
-        log_start_offset=replica.log.log_start_offset,
+        log_start_offset=start_offset,
         log_end_offset=replica.log.log_end_offset,
     )

@@ -6,8 +6,8 @@ together. Followers then report, and leaders respond, for all of them at once. E
 thousands of dirty logs complete gradually instead of all at the end.
 
 New logs need several syncs. They leave one worker free for other logs and do not take part in rounds. Neither do logs
-that no request waits for, because they may have a lot to write. `flush_lazily` flushes partitions with
-`flush.mode=async`, only to keep the recovery scan after a restart short.
+that no request waits for, such as the copies of a move, because they may have a lot to write. `flush_lazily` flushes
+partitions with `flush.mode=async`, only to keep the recovery scan after a restart short.
 
 A failed sync is never retried. The data counts as lost, and `on_failure` stops the directory (P8).
 """
@@ -83,11 +83,12 @@ class Flusher:
 
     def mark_dirty(self, partition: Partition) -> None:
         """There is something to sync in `partition`; its `is_dirty` stays set until nothing is left to sync."""
-        if not partition.replica.is_synced_before_report:
+        replica = partition.replica
+        if not replica.is_synced_before_report and not replica.is_copying:
             self._lazy[partition] = None
             return
         self._lazy.pop(partition, None)
-        queue = self._slow if partition.log.has_new_names else self._dirty
+        queue = self._slow if partition.log.has_new_names or replica.is_copying else self._dirty
         queue[partition] = None
         self._wake_one()
 

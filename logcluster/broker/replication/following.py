@@ -6,6 +6,7 @@ Its stream (`stream`) delivers the leader's messages, and the role leaves that s
 
 from __future__ import annotations
 
+import asyncio
 from typing import Final
 
 from logcluster.broker.replication.ports import LeaderStream
@@ -13,6 +14,7 @@ from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.replicated_batches import check_replicated
 from logcluster.broker.replication.role import Role
 from logcluster.core.metadata.registrations import PartitionRegistration
+from logcluster.core.replication.copies import CopyThrottles
 from logcluster.core.replication.follower import FollowerState
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import DiskFull, LogClusterError
@@ -30,13 +32,16 @@ class Following(Role[int]):
     Starting it truncates nothing: only the leader's history decides that, never the high watermark.
     """
 
-    __slots__ = ("_stream", "replica", "state")
+    __slots__ = ("_copy_throttle", "_stream", "replica", "report_timer", "state")
 
     def __init__(self, replica: Replica, registration: PartitionRegistration, stream: LeaderStream) -> None:
         assert registration.leader_id is not None
         super().__init__(registration.leader_id, registration.leader_epoch)
         self.replica = replica
         self._stream = stream
+        self._copy_throttle: int | None = None
+        self.report_timer: asyncio.TimerHandle | None = None
+        """Set while the throttle of a move delays this replica's reports."""
         self.state = FollowerState(
             leader_id=registration.leader_id,
             leader_epoch=registration.leader_epoch,
@@ -60,11 +65,43 @@ class Following(Role[int]):
     def end(self, successor: Role[int | None], error: LogClusterError | None = None) -> None:
         """Ask no more."""
         self._stream.unfollow(self)
+        self.set_copy_throttle(None)
 
     def on_flushed(self) -> None:
         """Report it, if that is what the leader waits for."""
-        if self.replica.is_synced_before_report:
+        if self.replica.is_synced_before_report and self.report_timer is None:
             self._stream.on_flushed(self)
+
+    def set_copy_throttle(self, bytes_per_second: int | None) -> None:
+        """A move copies the log here at this rate (0: unlimited), or no move does (None)."""
+        if bytes_per_second == self._copy_throttle:
+            return
+        self._copy_throttle = bytes_per_second
+        if bytes_per_second is None:
+            self.replica.is_copying = False
+        if self.report_timer is not None:
+            self.report_timer.cancel()
+            self._send_delayed_report()
+
+    def on_subscribe(self) -> None:
+        """A new subscription starts. The leader sends it as a copy if a move is adding this replica."""
+        self.replica.is_copying = self._copy_throttle is not None
+
+    def on_copied(self, size_bytes: int, leader_end_offset: int, throttles: CopyThrottles) -> None:
+        """A chunk of the copy was appended. Delaying its report keeps the leader's window closed."""
+        replica = self.replica
+        replica.is_copying = replica.log.log_end_offset < leader_end_offset
+        now_ms = replica.clock.monotonic_ms()
+        wait_ms = throttles.take(size_bytes, bytes_per_second=self._copy_throttle or 0, now_ms=now_ms)
+        if wait_ms and size_bytes:
+            probe("replication.move.receiver_throttled")
+            if self.report_timer is not None:
+                self.report_timer.cancel()
+            self.report_timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._send_delayed_report)
+
+    def _send_delayed_report(self) -> None:
+        self.report_timer = None
+        self._stream.on_flushed(self)
 
     def append(self, data: bytes) -> None:
         """Append whole batches as the leader stamped them, after checking every checksum (P8).
@@ -95,6 +132,9 @@ class Following(Role[int]):
         if headers[0].base_offset < log.log_end_offset:
             log.append_across_start(data, headers, now_ms=wall_ms)
             log.high_watermark = replica.high_watermark
+            if len(replica.producers):  # the snapshot from the leader was removed with the empty segment
+                base_offset = headers[0].base_offset
+                log.write_producer_snapshot(base_offset, replica.producers.encode_snapshot(base_offset))
         else:
             log.append(data, headers, allow_gap=True, now_ms=wall_ms)
         replica.replicated_record_count += sum([header.record_count for header in headers])
@@ -116,13 +156,13 @@ class Following(Role[int]):
         """
         self.state.on_truncated(self.replica.truncate_to(offset))
 
-    def restart_at(self, offset: int) -> None:
+    def restart_at(self, offset: int, producers: bytes = b"") -> None:
         """Drop everything and begin where the leader's log begins. Blocks on the disk; rare.
 
         Raises:
             StorageFailure: the disk failed.
         """
-        self.replica.restart_at(offset)
+        self.replica.restart_at(offset, producers)
         self.state.on_truncated(offset)
 
     def check(self) -> None:

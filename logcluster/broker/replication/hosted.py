@@ -1,7 +1,7 @@
 """The partitions that have a replica on this broker: lookup, and the opening and deletion of their logs.
 
-Invariants: data is deleted only for a committed deletion, never because it is missing from the metadata. A damaged log
-is replaced only when the cluster no longer relies on it (see `damaged`).
+Invariants: data is deleted only for a committed deletion or move (see `removals`), never because it is missing from the
+metadata. A damaged log is replaced only when the cluster no longer relies on it (see `damaged`).
 
 Related modules: `role_changes` decides what to host and in which role, and `storage.log_manager` owns the logs.
 """
@@ -223,9 +223,9 @@ class HostedPartitions:
             del self._by_topic[topic.name]
 
     def delete_topic(self, topic: TopicImage) -> Iterator[int]:
-        """A committed deletion, a partition in each step; the only thing that deletes data."""
+        """A committed deletion, a partition in each step."""
         for index in topic.partitions:
-            has_deleted = self._delete(TopicIdPartition(topic.topic_id, index))
+            has_deleted = self.delete(TopicIdPartition(topic.topic_id, index))
             yield DELETION_COST if has_deleted else 1
 
     def delete_removed_topics(self) -> Iterator[int]:
@@ -233,13 +233,14 @@ class HostedPartitions:
         image = self.image
         for stored in list(self._log_manager.logs()):
             if stored.topic_id in image.deleted_topic_ids:
-                self._delete(stored.topic_id_partition)
+                self.delete(stored.topic_id_partition)
                 yield DELETION_COST
         for stray in self._log_manager.strays(lambda key: key.topic_id in self.image.topics):
             probe("storage.stray.kept")
             log.warning("stray_log_kept", partition=str(stray.topic_partition), path=str(stray.directory))
 
-    def _delete(self, key: TopicIdPartition) -> bool:
+    def delete(self, key: TopicIdPartition) -> bool:
+        """Delete a partition's replica and log, as committed metadata requires; returns whether there was a log."""
         partition = self.by_id.get(key)
         if partition is not None:
             partition.fail(UnknownTopicOrPartition(topic=partition.topic, partition=partition.index))

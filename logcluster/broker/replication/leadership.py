@@ -101,8 +101,12 @@ class Leadership(Role[int]):
 
     def on_metadata(self, registration: PartitionRegistration) -> None:
         """Committed metadata of the same leader epoch, perhaps with another in-sync set."""
+        move = self.state.move
         if self.state.on_metadata(registration, self.replica.clock.monotonic_ms()):
             self._committed()
+        if self.state.move != move:
+            for subscription in self.subscriptions.values():
+                subscription.on_move()
         self._refuse_under_min()
 
     def end(self, successor: Role[int | None], error: LogClusterError | None = None) -> None:

@@ -128,15 +128,23 @@ class Partition:
             leadership.machines.append(begin(leadership))
         return leadership
 
-    def follow(self, registration: PartitionRegistration, stream: LeaderStream) -> Following:
-        """Become, or stay, a follower of the registration's leader."""
+    def follow(
+        self, registration: PartitionRegistration, stream: LeaderStream, copy_throttle: int | None = None
+    ) -> Following:
+        """Become, or stay, a follower of the registration's leader.
+
+        Args:
+            copy_throttle: the bytes per second (0: unlimited) at which a move copies the log here; None if none does.
+        """
         role = self.role
         if isinstance(role, Following) and role.leader_epoch == registration.leader_epoch:
             role.state.on_metadata(partition_epoch=registration.partition_epoch)
+            role.set_copy_throttle(copy_throttle)
             return role
         failpoint("replication.follow.before")
         following = Following(self.replica, registration, stream)
         self._change_role(following)
+        following.set_copy_throttle(copy_throttle)
         return following
 
     def stand_by(self, leader_id: int | None = None, leader_epoch: int | None = None) -> None:

@@ -47,6 +47,9 @@ class FollowerSubscription(Protocol):
     def expect_readers(self, *, until_ms: int) -> None:
         """Consumers read from this follower, so it needs every high watermark without delay."""
 
+    def on_move(self) -> None:
+        """The partition's move has changed."""
+
     def end(self, error: LogClusterError) -> None:
         """The subscription is over; the follower is told why."""
 

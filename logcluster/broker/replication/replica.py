@@ -41,6 +41,8 @@ class Replica:
         "config",
         "high_watermark",
         "index",
+        "initial_end_offset",
+        "is_copying",
         "is_dirty",
         "is_synced_before_report",
         "log",
@@ -75,6 +77,10 @@ class Replica:
         self.stable_readers: dict[asyncio.Future[None], None] = {}
         """Who waits for more below the last stable offset."""
         self.is_dirty = False
+        self.initial_end_offset = log.log_end_offset
+        """Where the log ended when this broker began to host it."""
+        self.is_copying = False
+        """Whether a move is adding this replica, and it has not reached the leader's log end yet."""
         self.appended_record_count = self.appended_size_bytes = 0
         self.replicated_record_count = self.replicated_size_bytes = 0
         self.space = None if is_internal(self.topic) else log.space
@@ -186,14 +192,21 @@ class Replica:
         self._after_truncation(log_end_offset)
         return log_end_offset
 
-    def restart_at(self, offset: int) -> None:
+    def restart_at(self, offset: int, producers: bytes = b"") -> None:
         """Drop everything and begin at `offset`. Blocks on the disk; rare.
+
+        Args:
+            producers: the leader's snapshot of the producer state below `offset`, if there is any.
 
         Raises:
             StorageFailure: the disk failed.
         """
         self.log.truncate_fully_and_start_at(offset)
         self._after_truncation(offset)
+        if producers:
+            probe("producer.state.taken_from_leader")
+            self.producers.load_snapshot(producers, now_ms=self.clock.monotonic_ms())
+            self.log.write_producer_snapshot(offset, producers)
 
     def _after_truncation(self, log_end_offset: int) -> None:
         self.high_watermark = min(max(self.high_watermark, self.log.log_start_offset), log_end_offset)

@@ -23,12 +23,14 @@ from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.ports import DirectStream
+from logcluster.broker.replication.removals import ReplicaRemovals
 from logcluster.broker.replication.role_changes import RoleChanges
 from logcluster.broker.replication.role_events import log_directory_failed, log_disk_room
 from logcluster.broker.replication.streams import LeaderStreams
 from logcluster.broker.replication.upkeep import ReplicaUpkeep, UpkeepSettings
 from logcluster.config import NodeConfig
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
+from logcluster.core.replication.copies import CopyThrottles
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import CorruptLog, LogClusterError, StorageFailure
 from logcluster.model.ids import TopicId, TopicIdPartition
@@ -113,6 +115,8 @@ class ReplicaManager:
         self._scope = TaskScope("replicas", on_fault=on_fault)
         self._damaged = DamagedReplicas(broker_id=settings.broker_id, on_change=on_failed_replicas)
         self.flusher = Flusher(disk, on_failure=self._stop_directory, workers_max=settings.flush_workers_max)
+        self.sent_copies = CopyThrottles()
+        self.received_copies = CopyThrottles()
         self.new_logs = NewLogs(disk, self._scope)
         self._isr_updates = IsrUpdates(controller, broker_id=settings.broker_id, broker_epoch=broker_epoch, clock=clock)
         self.hosted = HostedPartitions(
@@ -126,17 +130,6 @@ class ReplicaManager:
         self._streams = LeaderStreams(
             self, image=lambda: self.hosted.image, channels=channels, clock=clock, scope=self._scope
         )
-        self._roles = RoleChanges(
-            self.hosted,
-            self._damaged,
-            streams=self._streams,
-            isr_updates=self._isr_updates,
-            broker_id=settings.broker_id,
-            broker_epoch=broker_epoch,
-            replica_lag_time_ms_max=settings.replica_lag_time_ms_max,
-            clock=clock,
-            on_taken=on_failed_replicas,
-        )
         self._upkeep = ReplicaUpkeep(
             self.hosted,
             settings.upkeep,
@@ -146,6 +139,7 @@ class ReplicaManager:
             clock=clock,
             disk=disk,
         )
+        self._roles = self._new_role_changes(on_taken=on_failed_replicas)
         self._rechecks = Rechecks(
             self._damaged,
             log_manager=log_manager,
@@ -156,6 +150,28 @@ class ReplicaManager:
         )
         self.compactor = Compactor(self.hosted, settings.compactor, log_manager=log_manager, clock=clock, disk=disk)
         log_manager.space.on_change = self._on_disk_room
+
+    def _new_role_changes(self, *, on_taken: Callable[[], None]) -> RoleChanges:
+        removals = ReplicaRemovals(
+            self.hosted,
+            log_manager=self.log_manager,
+            write_checkpoint=self._upkeep.write_checkpoint,
+            clock=self.clock,
+            disk=self.disk,
+            scope=self._scope,
+        )
+        return RoleChanges(
+            self.hosted,
+            self._damaged,
+            removals,
+            streams=self._streams,
+            isr_updates=self._isr_updates,
+            broker_id=self.settings.broker_id,
+            broker_epoch=self._broker_epoch,
+            replica_lag_time_ms_max=self.settings.replica_lag_time_ms_max,
+            clock=self.clock,
+            on_taken=on_taken,
+        )
 
     # -- what streams, feeds and services ask --------------------------------------------------------------------
 
@@ -245,6 +261,8 @@ class ReplicaManager:
             clock=self.clock,
             disk=self.disk,
             reads_fixed_fields=reads_fixed_fields,
+            throttles=self.sent_copies,
+            scope=self._scope,
         )
 
     # -- what partitions ask (PartitionHost) ---------------------------------------------------------------------

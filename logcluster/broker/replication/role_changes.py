@@ -4,9 +4,9 @@ A change of a few dozen partitions is applied at once. A larger one is spread ov
 that heartbeats, votes and acknowledgements are not delayed. A partition keeps its old role until its change is applied.
 
 Invariants: no role is applied before this process's own registration is in the metadata, because an older image may
-name an earlier process of this broker as leader, and this one must not write under that epoch. A role changes only for
-a newer leader epoch or partition epoch. A replica with a damaged log rejects all requests until it may start a new log
-(P8).
+name an earlier process of this broker as leader, and this one must not write under that epoch. Nor is a replica deleted
+before then, because the partition may have moved here later. A role changes only for a newer leader epoch or partition
+epoch. A replica with a damaged log rejects all requests until it may start a new log (P8).
 
 Related modules: `metadata.loader` delivers the images, `due_roles` orders the changes, `partition` changes its role,
 and `hosted` has the table.
@@ -20,13 +20,16 @@ from typing import Final
 
 from logcluster.broker.replication.damaged import DamagedReplicas
 from logcluster.broker.replication.due_roles import DueRoles
-from logcluster.broker.replication.hosted import HostedPartitions
+from logcluster.broker.replication.following import Following
+from logcluster.broker.replication.hosted import DELETION_COST, HostedPartitions
 from logcluster.broker.replication.isr_updates import IsrUpdates
 from logcluster.broker.replication.partition import Partition
+from logcluster.broker.replication.removals import ReplicaRemovals
 from logcluster.broker.replication.role_events import RoleEvents
 from logcluster.broker.replication.streams import LeaderStreams
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage
 from logcluster.core.metadata.registrations import PartitionRegistration
+from logcluster.core.replication.copies import copy_throttle
 from logcluster.core.replication.in_sync import LeaderSettings
 from logcluster.model.errors import CorruptLog, Disconnected, LogClusterError, StorageFailure
 from logcluster.model.ids import TopicIdPartition
@@ -61,6 +64,7 @@ class RoleChanges:
         self,
         hosted: HostedPartitions,
         damaged: DamagedReplicas,
+        removals: ReplicaRemovals,
         *,
         streams: LeaderStreams,
         isr_updates: IsrUpdates,
@@ -80,6 +84,8 @@ class RoleChanges:
         self._is_behind = False
         self._hosted = hosted
         self._damaged = damaged
+        self._removals = removals
+        removals.on_released = self._on_released
         self._streams = streams
         self._isr_updates = isr_updates
         self._broker_id = broker_id
@@ -130,11 +136,18 @@ class RoleChanges:
 
     def _note_due(self, registration: PartitionRegistration) -> None:
         key = TopicIdPartition(registration.topic_id, registration.partition)
-        if self._broker_id in registration.replicas or key in self._hosted.by_id:
+        if self._broker_id in registration.replicas or self._removals.has_log(key):
             self._due.add(registration)
         else:
             self._due.drop(key)
             self._damaged.forget(key)
+
+    def _on_released(self, key: TopicIdPartition) -> None:
+        """A removed replica is gone: host the partition again if it has moved back meanwhile."""
+        registration = self._hosted.image.partition(key.topic_id, key.partition)
+        if registration is not None and self._broker_id in registration.replicas and not self._has_stopped:
+            self._due.add(registration)
+            self._wake()
 
     # -- a part of it per turn -----------------------------------------------------------------------------------
 
@@ -181,6 +194,8 @@ class RoleChanges:
     def _cost_of(self, registration: PartitionRegistration) -> int:
         if registration.topic_id not in self._hosted.image.topics:
             return 1  # deleted since
+        if self._broker_id not in registration.replicas:
+            return DELETION_COST
         key = TopicIdPartition(registration.topic_id, registration.partition)
         return ROLE_COST if key in self._hosted.by_id else HOSTING_COST
 
@@ -201,10 +216,12 @@ class RoleChanges:
         key = TopicIdPartition(registration.topic_id, registration.partition)
         partition = self._hosted.by_id.get(key)
         if self._broker_id not in registration.replicas:
+            was_replica = partition is not None or key in self._damaged.reports
             self._damaged.forget(key)
-            if partition is not None:
-                partition.stand_by(registration.leader_id, registration.leader_epoch)
-                self._hosted.remove(partition)
+            self._stop_hosting(partition, registration)
+            self._removals.remove(f"{topic.name}-{key.partition}", registration, was_replica=was_replica)
+            return
+        if partition is None and self._removals.must_wait(topic.name, key):
             return
         failure = None if partition is None else partition.log.failure
         if isinstance(failure, CorruptLog):
@@ -212,6 +229,12 @@ class RoleChanges:
             self.on_damage(key, failure)
         if partition is None or failure is not None:
             partition = self._hosted.open(topic, registration)
+        if registration.move is not None and self._may_lack_tombstones(partition, registration):
+            probe("replication.move.compacted_copy_restarted")
+            log.info("replica_copy_restarted", partition=str(partition.topic_partition))
+            self._stop_hosting(partition, registration)
+            self._removals.delete(key)
+            return
         known_epoch = partition.role.leader_epoch
         if known_epoch is not None and registration.leader_epoch < known_epoch:
             probe("broker.metadata.older_leader_epoch_ignored")
@@ -222,9 +245,32 @@ class RoleChanges:
             self._events.without_leader(partition.replica, registration.leader_epoch)
         else:
             before = partition.role
-            following = partition.follow(registration, self._streams.to(registration.leader_id))
+            throttle = copy_throttle(registration, self._broker_id)
+            following = partition.follow(registration, self._streams.to(registration.leader_id), throttle)
             if following is not before:
                 self._events.followed(following)
+
+    def _stop_hosting(self, partition: Partition | None, registration: PartitionRegistration) -> None:
+        if partition is not None:
+            partition.stand_by(registration.leader_id, registration.leader_epoch)
+            self._hosted.remove(partition)
+
+    def _may_lack_tombstones(self, partition: Partition, registration: PartitionRegistration) -> bool:
+        """Whether the incomplete copy of a compacted partition must start again.
+
+        Tombstones are kept only for current replicas. A log from before a removal that this broker missed may hold
+        records whose tombstones no longer exist. Every removal starts a leader epoch, so a copy is known to be
+        complete only within one.
+        """
+        role = partition.role
+        return (
+            partition.replica.config.is_compacted
+            and partition.log.size_bytes > 0
+            and registration.leader_id is not None
+            and copy_throttle(registration, self._broker_id) is not None
+            and self._broker_id not in (*registration.eligible_leader_replicas, *registration.last_known_leaders)
+            and not (isinstance(role, Following) and role.leader_epoch >= registration.leader_epoch)
+        )
 
     def _lead(self, partition: Partition, registration: PartitionRegistration) -> None:
         before = partition.leadership

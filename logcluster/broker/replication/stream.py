@@ -27,6 +27,7 @@ import grpc
 from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.ports import DirectStream
+from logcluster.core.replication.copies import CopyThrottles
 from logcluster.core.replication.follower import AskAgain, FollowerDecision, Restart, Truncate
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.epochs import EpochEnd
@@ -94,6 +95,9 @@ class StreamIdentity(Protocol):
 
     @property
     def disk_room(self) -> DiskSpaceLevel: ...
+
+    @property
+    def received_copies(self) -> CopyThrottles: ...
 
     def known_broker_epoch(self, broker_id: int) -> int | None: ...
 
@@ -356,6 +360,7 @@ class ReplicaStream:
             log.leader_epochs, log_start_offset=log.log_start_offset, log_end_offset=log.log_end_offset
         )
         failpoint("replication.follower.before_subscribe")
+        following.on_subscribe()
         subscription = _Subscription(self._next_handle, following)
         self._next_handle += 1
         self._followed[following] = subscription
@@ -436,8 +441,10 @@ class ReplicaStream:
             if not self._append(following, batches):
                 return
             failpoint("replication.follower.after_append")
-            if not following.replica.is_synced_before_report:
-                self._to_report[subscription] = None
+        if following.replica.is_copying:
+            following.on_copied(len(batches), log_end_offset, self._identity.received_copies)
+        if batches and not following.replica.is_synced_before_report and following.report_timer is None:
+            self._to_report[subscription] = None
         following.state.leader_end_offset = log_end_offset
         following.learn_high_watermark(high_watermark)
         log = following.replica.log
@@ -524,9 +531,9 @@ class ReplicaStream:
                     leader_epoch=following.leader_epoch,
                     error=error.message,
                 )
-        self._perform(following, decision)
+        self._perform(following, decision, data.producers)
 
-    def _perform(self, following: Following, decision: FollowerDecision) -> None:
+    def _perform(self, following: Following, decision: FollowerDecision, producers: bytes = b"") -> None:
         try:
             match decision:
                 case Truncate():
@@ -543,7 +550,7 @@ class ReplicaStream:
                         to_offset=decision.offset,
                     )
                     failpoint("replication.follower.before_restart")
-                    following.restart_at(decision.offset)
+                    following.restart_at(decision.offset, producers)
                 case AskAgain():
                     self._subscribe_later(following)
                     return

@@ -8,6 +8,7 @@ writes no checkpoint. Many partitions are spread over several turns of the event
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
@@ -83,6 +84,7 @@ class ReplicaUpkeep:
         self._unchecked: list[Leadership] = []
         self._held_back: list[Partition] = []
         self._checkpoints_due = 0
+        self._checkpointing = asyncio.Lock()
         self._next_epochs_ms = 0
         self._trash: list[tuple[int, list[str]]] = []
         self._next_space_ms = 0
@@ -205,14 +207,19 @@ class ReplicaUpkeep:
         self._held_back = held_back
         if held_back:
             self._checkpoints_due = max(1, self._checkpoints_due)  # the next one can promise more
-        write = self._log_manager.begin_checkpoint()
-        async for logs in in_turns(list(self._log_manager.logs()), self._clock):
-            write.take(logs)
-        failpoint("replication.upkeep.before_checkpoint")
-        try:
-            await self._disk.run(write.run)
-        except LogClusterError:
-            return  # the directory has stopped, and says so itself
+        await self.write_checkpoint()
+
+    async def write_checkpoint(self) -> None:
+        """Write a checkpoint of the current logs, after the one that is in progress."""
+        async with self._checkpointing:
+            write = self._log_manager.begin_checkpoint()
+            async for logs in in_turns(list(self._log_manager.logs()), self._clock):
+                write.take(logs)
+            failpoint("replication.upkeep.before_checkpoint")
+            try:
+                await self._disk.run(write.run)
+            except LogClusterError:
+                return  # the directory has stopped, and says so itself
 
     async def apply_retention(self, now_ms: int) -> None:
         """Delete old segments, by the wall clock, and forget idle producers, by the monotonic `now_ms`."""

@@ -25,6 +25,7 @@ class ReplicaProgress:
     __slots__ = (
         "broker_epoch",
         "broker_id",
+        "is_copying",
         "is_subscribed",
         "last_caught_up_ms",
         "log_end_offset",
@@ -41,6 +42,8 @@ class ReplicaProgress:
         """Registration of the process that reports; None until its first report to this leader epoch."""
         self.is_subscribed = False
         """Whether it reports now; one that does not is not in sync just because nothing is written."""
+        self.is_copying = False
+        """Whether a move is still copying the log to it. It neither joins the ISR nor is waited for until then."""
         self.room = DiskSpaceLevel.PLENTY
         """On its disk, as it last said."""
         self.reported_offset = 0

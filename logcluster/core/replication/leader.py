@@ -83,6 +83,7 @@ class LeaderState:
         "local_broker_id",
         "log_end_offset",
         "min_in_sync_replicas",
+        "move",
         "partition_epoch",
         "replica_lag_time_ms_max",
         "replicas",
@@ -106,6 +107,7 @@ class LeaderState:
         self.partition_epoch = registration.partition_epoch
         self.is_recovering = registration.is_recovering
         self.replicas = registration.replicas
+        self.move = registration.move
         self.replication_factor = registration.replication_factor
         """The replicas that a move is adding do not count, so that writes continue while they catch up."""
         self.in_sync_replicas = registration.in_sync_replicas
@@ -186,6 +188,13 @@ class LeaderState:
             remote.room < DiskSpaceLevel.FULL and remote.is_subscribed and remote.broker_id in self.in_sync_replicas
             for remote in self._remotes.values()
         )
+
+    def copy_throttle(self, broker_id: int) -> int | None:
+        """The bytes per second (0: unlimited) at which a move copies the log to a replica; None if none does."""
+        move = self.move
+        if move is None or broker_id not in move.adding or broker_id in self.maximal_in_sync_replicas:
+            return None
+        return move.throttle_bytes_per_second
 
     def latest_offset(self) -> int:
         """The high watermark, once this epoch has proved that it is not behind what readers saw before.
@@ -298,6 +307,12 @@ class LeaderState:
             remote.room = room
             self._derive_sets()
 
+    def set_copying(self, broker_id: int, *, is_copying: bool) -> None:
+        """A move has started or finished copying the log to a replica."""
+        remote = self._remotes.get(broker_id)
+        if remote is not None:
+            remote.is_copying = is_copying
+
     def recheck(self, now_ms: int) -> bool:
         """Time passed or a limit changed: advance if a replica is waited for no longer; returns whether it moved."""
         return self._advance(now_ms)
@@ -338,6 +353,8 @@ class LeaderState:
 
     def _is_waited_for(self, remote: ReplicaProgress, now_ms: int) -> bool:
         """A newcomer that is about to join is waited for, so that it is not chased for ever by a moving watermark."""
+        if remote.is_copying:
+            return False
         return remote.is_subscribed and self._is_eligible(remote) and self._is_in_time(remote, now_ms)
 
     def _may_join(self, remote: ReplicaProgress) -> bool:
@@ -345,6 +362,7 @@ class LeaderState:
             remote.reported_offset >= self.high_watermark
             and remote.reported_offset >= self.epoch_start_offset
             and remote.is_subscribed
+            and not remote.is_copying
             and self._is_eligible(remote)
             and (remote.room is not DiskSpaceLevel.NONE or remote.reported_offset >= self.log_end_offset)
         )
@@ -480,6 +498,7 @@ class LeaderState:
         self.in_sync_replicas = registration.in_sync_replicas
         self.is_recovering = registration.is_recovering
         self.replication_factor = registration.replication_factor
+        self.move = registration.move
         self._set_replicas(registration.replicas, now_ms)
         return self._advance(now_ms)
 

@@ -265,6 +265,26 @@ class ProducerStates:
         offsets = [batch.base_offset for entry in self._entries.values() for batch in entry.batches]
         return offsets + [entry.marker_offset for entry in self._entries.values() if entry.marker_offset >= 0]
 
+    def below(self, offset: int) -> ProducerStates:
+        """The state that a log which starts at `offset` cannot rebuild from its own batches.
+
+        No transaction is open in it, because records are deleted only below the last stable offset.
+        """
+        earlier = ProducerStates(producers_max=self._producers_max)
+        for producer_id, entry in self._entries.items():
+            batches = [batch for batch in entry.batches if batch.last_offset < offset]
+            has_marker = 0 <= entry.marker_offset < offset
+            if not batches and (entry.batches or not has_marker):
+                continue
+            kept = earlier._entries[producer_id] = ProducerEntry(entry.producer_epoch, entry.last_seen_ms)
+            kept.batches = batches
+            if has_marker:
+                kept.coordinator_epoch = entry.coordinator_epoch
+                kept.marker_offset, kept.marker_number = entry.marker_offset, entry.marker_number
+                transactions = earlier.transactions
+                transactions.last_marker_offset = max(transactions.last_marker_offset, entry.marker_offset)
+        return earlier
+
     def clear(self) -> None:
         """Forget everyone."""
         self._entries.clear()

@@ -105,7 +105,7 @@ ABLATIONS: Final = (
             Edit(
                 HostedPartitions.delete_removed_topics,
                 "        log.warning(",
-                "        self._delete(stray.topic_id_partition)\n        log.warning(",
+                "        self.delete(stray.topic_id_partition)\n        log.warning(",
             ),
             Edit(sessions.CommittedTail.after, "len(found) >= MESSAGE_ENTRIES_MAX", "len(found) >= 1"),
         ),

@@ -9,8 +9,10 @@ from support.broker.coordinator_bench import TOPIC_ID, GatedDisk, Roles, in_virt
 
 from logcluster.broker.replication.feed import HIGH_WATERMARK_DELAY_MS, PATIENCE_MS, ReplicaFeed
 from logcluster.broker.replication.partition import Partition
+from logcluster.core.replication.copies import CopyThrottles
 from logcluster.record.batch import read_header
 from logcluster.record.builder import build_batch
+from logcluster.runtime.scope import TaskScope
 from logcluster.sim.clock import SimulatedClock
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
 from logcluster.wire.replica_messages import read_response
@@ -33,6 +35,8 @@ class Follower:
             follower_broker_epoch=12,
             broker_epoch=11,
             find_partition=lambda _topic_id, _index: self.partition,
+            throttles=CopyThrottles(),
+            scope=TaskScope("copies"),
             clock=self.clock,
             disk=GatedDisk(),
             reads_fixed_fields=True,

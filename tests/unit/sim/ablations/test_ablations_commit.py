@@ -30,11 +30,13 @@ from logcluster.broker.replication.feed import ReplicaFeed
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.fetch import FetchedPartition, FetchHandler, FetchPartition
+from logcluster.core.replication.copies import CopyThrottles
 from logcluster.core.replication.in_sync import ProposalKind
 from logcluster.model.caller import NOBODY
 from logcluster.model.errors import NotEnoughReplicas, OffsetNotAvailable, StorageFailure
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import InlineDisk
+from logcluster.runtime.scope import TaskScope
 from logcluster.sim.disk import SimulatedDisk
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2
 
@@ -228,6 +230,8 @@ def feed_to(partition: Partition, stream: Stream) -> ReplicaFeed:
         follower_broker_epoch=12,
         broker_epoch=11,
         find_partition=lambda _topic_id, _index: partition,
+        throttles=CopyThrottles(),
+        scope=TaskScope("copies"),
         clock=SystemClock(),
         disk=InlineDisk(),
     )

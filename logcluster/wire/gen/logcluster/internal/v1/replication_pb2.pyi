@@ -228,6 +228,7 @@ class PartitionData(_message.Message):
     DIVERGING_EPOCH_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
     LOG_END_OFFSET_FIELD_NUMBER: _builtins.int
+    PRODUCERS_FIELD_NUMBER: _builtins.int
     handle: _builtins.int
     batches: _builtins.bytes
     """Record batches, with offsets and leader epochs assigned, that continue the follower's log."""
@@ -235,6 +236,10 @@ class PartitionData(_message.Message):
     log_start_offset: _builtins.int
     log_end_offset: _builtins.int
     """The leader's log end offset, used to calculate lag."""
+    producers: _builtins.bytes
+    """Only with OFFSET_OUT_OF_RANGE: a snapshot of the producer state below log_start_offset, for a
+    follower that restarts its log there.
+    """
     @_builtins.property
     def diverging_epoch(self) -> Global___DivergingEpoch:
         """The follower's log diverges at this point. The follower truncates it and subscribes again."""
@@ -253,10 +258,11 @@ class PartitionData(_message.Message):
         diverging_epoch: Global___DivergingEpoch | None = ...,
         error: _errors_pb2.ErrorDetail | None = ...,
         log_end_offset: _builtins.int = ...,
+        producers: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["diverging_epoch", b"diverging_epoch", "error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "diverging_epoch", b"diverging_epoch", "error", b"error", "handle", b"handle", "high_watermark", b"high_watermark", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "diverging_epoch", b"diverging_epoch", "error", b"error", "handle", b"handle", "high_watermark", b"high_watermark", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "producers", b"producers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
