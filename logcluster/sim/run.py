@@ -25,6 +25,7 @@ from logcluster.sim import ablations
 from logcluster.sim.ablations.profiles import PROFILES, draw_profile_plan
 from logcluster.sim.event_loop import SimulationDeadlock, SimulationError, SimulationTimeUp
 from logcluster.sim.faults.allowed_damage import AllowedDamage
+from logcluster.sim.faults.cluster_view import ClusterView
 from logcluster.sim.faults.injector import Injector
 from logcluster.sim.faults.plan import Plan
 from logcluster.sim.faults.swarm import draw_plan
@@ -77,9 +78,10 @@ TOLERATED: Final = frozenset({"stale-list-offsets"})
 """A leader that wakes from a pause may name the end it knew before it hears that another leads; so does Kafka's."""
 
 Mode = Literal["promised", "beyond"]
-Part = Literal["transactions", "schedules", "queues", "kafka"]
+Part = Literal["transactions", "schedules", "queues", "kafka", "moves"]
 PARTS: Final[tuple[Part, ...]] = get_args(Part)
-"""Of the workload, which some seeds have."""
+"""Of the workload, which some seeds have. Moves occur only on request."""
+MOVES_BROKERS_MIN: Final = 4
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,6 +96,7 @@ class RunOptions:
         duration_ms: the length of the safety phase, in virtual time.
         brokers: the number of nodes in the cluster.
         transactions, schedules, queues, kafka: include this part of the workload even if the seed does not draw it.
+        moves: move partitions between brokers. The cluster then has at least four.
     """
 
     seed: int
@@ -106,6 +109,7 @@ class RunOptions:
     schedules: bool = False
     queues: bool = False
     kafka: bool = False
+    moves: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -164,6 +168,8 @@ def run_seed(options: RunOptions) -> RunResult:
         KeyError: there is no such ablation.
     """
     started_ns = perf_counter_ns()
+    if _needs(options, "moves"):
+        options = replace(options, brokers=max(options.brokers, MOVES_BROKERS_MIN))
     world_options = draw_world_options(random.Random(f"{options.seed}/settings"), brokers=options.brokers)
     plan = options.plan
     if plan is None:
@@ -172,7 +178,7 @@ def run_seed(options: RunOptions) -> RunResult:
         world_options = replace(world_options, feature_level_max=FEATURE_LEVEL_MAX)
     kafka = _draw_kafka(options)
     world = World(options.seed, replace(world_options, serves_kafka=kafka is not None))
-    workload_options = replace(_draw_workload(options, world), kafka=kafka)
+    workload_options = replace(_draw_workload(options, world), kafka=kafka, moves=_needs(options, "moves"))
     recorder = Recorder(lambda: int(world.loop.time() * 1e9))
     workload = Workload(world, workload_options, recorder)
     beyond = options.mode == "beyond"
@@ -283,6 +289,7 @@ async def _phases(parts: _Parts, mode: Mode) -> None:
         return
     findings += await workload.outlast_crowd(LIVENESS_TIMEOUT_MS)
     await workload.lift_quotas(LIVENESS_TIMEOUT_MS)
+    findings += await workload.finish_moves(lambda: _unfinished_moves(parts, frozenset(excused)), LIVENESS_TIMEOUT_MS)
     findings += await workload.probe_liveness(LIVENESS_TIMEOUT_MS)
     findings += await workload.catch_up_groups(LIVENESS_TIMEOUT_MS)
     await workload.finish_queue(parts.invariants.queues)
@@ -293,6 +300,16 @@ async def _phases(parts: _Parts, mode: Mode) -> None:
     findings += await workload.check_jobs()
     findings += check_at_rest(world)
     findings += await wait_for_retention(world)
+
+
+def _unfinished_moves(parts: _Parts, excused: frozenset[str]) -> list[str]:
+    """The moves in progress, and the files that their removed replicas have left behind."""
+    moving = [
+        f"{name} is still moving: {partition}"
+        for name, partition in ClusterView(parts.world).partitions()
+        if partition.move is not None and name.rpartition("-")[0] not in excused
+    ]
+    return moving + parts.invariants.moves.leftovers()
 
 
 def _hardships(parts: _Parts) -> dict[str, bool]:

@@ -160,6 +160,9 @@ def run(  # noqa: PLR0913  (one per option)
     ] = None,
     queues: Annotated[bool | None, typer.Option("--queues", help="Include queue workers in every run.")] = None,
     kafka: Annotated[bool | None, typer.Option("--kafka", help="Include Kafka clients in every run.")] = None,
+    moves: Annotated[
+        bool | None, typer.Option("--moves", help="Move partitions between brokers, of which there are at least 4.")
+    ] = None,
     shrink: Annotated[
         bool, typer.Option("--shrink", help="Reduce a failed run to the fewest faults that reproduce it.")
     ] = False,
@@ -181,6 +184,7 @@ def run(  # noqa: PLR0913  (one per option)
         schedules=schedules,
         queues=queues,
         kafka=kafka,
+        moves=moves,
     )
     if sum(given is not None for given in (seed, seeds, replay)) != 1:
         raise typer.BadParameter("specify exactly one of --seed N, --seeds A..B and --replay FILE")

@@ -28,6 +28,7 @@ OPTION_NAMES: Final = {
     "schedules": "--schedules",
     "queues": "--queues",
     "kafka": "--kafka",
+    "moves": "--moves",
 }
 
 

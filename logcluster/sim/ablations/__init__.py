@@ -28,6 +28,7 @@ from logcluster.sim.ablations import (
     history,
     jobs,
     kafka,
+    moves,
     producers,
     queues,
     quorum,
@@ -62,6 +63,7 @@ _AREAS: Final = (
     upgrades,
     turns,
     connection_slots,
+    moves,
 )
 
 _ALL: Final[dict[str, Ablation]] = {ablation.name: ablation for area in _AREAS for ablation in area.ABLATIONS}

@@ -48,7 +48,7 @@ class Profile:
     Args:
         faults_per_s: bounds of the fault rate. Each plan draws its own rate.
         in_order: fault sequences. Most plans contain one of them.
-        transactions, schedules, queues, kafka: always include this part of the workload.
+        transactions, schedules, queues, kafka, moves: always include this part of the workload.
     """
 
     ingredients: Sequence[Ingredient]
@@ -58,6 +58,7 @@ class Profile:
     schedules: bool = False
     queues: bool = False
     kafka: bool = False
+    moves: bool = False
 
     @property
     def faults(self) -> frozenset[str]:
@@ -94,6 +95,14 @@ _ANY = ("leader", "follower", "random")
 
 PROFILES: Final[Mapping[str, Profile]] = MappingProxyType(
     {
+        "moves": Profile(
+            [
+                Ingredient(_K.CRASH, 3, _ANY, (300, 2_500)),
+                Ingredient(_K.QUICK_RESTART, 2, _ANY),
+                Ingredient(_K.PAUSE, 1, _ANY, (100, 1_500)),
+            ],
+            moves=True,
+        ),
         "power-loss": Profile(
             [
                 Ingredient(_K.POWER_LOSS, 3, ("all", "leader", "leader", "follower", "random:2"), (20, 800)),

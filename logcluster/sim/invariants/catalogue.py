@@ -45,6 +45,9 @@ INVARIANTS: Final[Mapping[str, str]] = MappingProxyType(
         # durability
         "durability-gap": "exposed records stay on at least min.insync.replicas disks",
         "restart-lost-records": "a restart recovers every committed batch that was on disk",
+        # moves
+        "move-below-min-isr": "removing replicas never lowers the ISR below min.insync.replicas",
+        "replica-deleted-early": "a broker deletes a replica's log only after its removal is committed",
         # metadata
         "metadata-divergence": "nodes at the same metadata offset have the same state, even after loading a snapshot",
         "metadata-regression": "the metadata offset of a running node never decreases",

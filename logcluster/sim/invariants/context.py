@@ -77,6 +77,8 @@ class Context:
         self.findings: list[Finding] = []
         self.histories: dict[PartitionKey, PartitionHistory] = {}
         self.copies: dict[PartitionKey, dict[int, Copy]] = {}
+        self.removed_in_epoch: dict[tuple[PartitionKey, int], int] = {}
+        """The leader epoch that began with a node's last removal from a partition's replicas."""
         self.watches: dict[int, Watch] = {}
         self.image: MetadataImage = EMPTY
         """The newest committed metadata, replayed from the quorum's log independently of the nodes."""
@@ -130,4 +132,8 @@ class Context:
         if copy.disk is not disk:
             copy.begin(disk, directory)
             return copy, True
+        if copy.is_deleted:
+            copy.begin(disk, directory)
+            if not partition.log.size_bytes:  # otherwise a power loss has brought the old files back
+                copy.was_damaged, copy.excuse = False, None
         return copy, False

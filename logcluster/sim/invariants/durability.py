@@ -92,6 +92,8 @@ class Durability:
         was set aside is about to be replaced by an empty one, whatever is in its files.
         """
         history = copy.history
+        if copy.is_deleted:
+            return 0
         if history.was_async:
             copy.look(limit)
             reach, seen_to = copy.held_to, copy.matched_to
@@ -168,7 +170,7 @@ class Durability:
         for copy in self._context.copies_on(machine.node_id):
             copy.look_again()
             topic = self._context.image.topics.get(copy.history.key.topic_id)
-            if copy.history.is_tainted or topic is None:
+            if copy.history.is_tainted or topic is None or copy.is_deleted:
                 continue
             if RETENTION_KEYS & topic.config.keys():
                 self._note_retention(copy)

@@ -195,6 +195,7 @@ class Copy:
         "has_forgotten_producers",
         "held_at_stop",
         "history",
+        "is_deleted",
         "last_start_offset",
         "log",
         "matched_to",
@@ -227,6 +228,8 @@ class Copy:
         """The copy's files are others: another disk, or a new log in place of a damaged one."""
         self.disk = disk
         self.directory = directory
+        self.is_deleted = False
+        """Whether the node has deleted the log, and has not hosted the partition since."""
         self.log: PartitionLog | None = None
         """The log of the process that runs now; None while there is none."""
         self.last_start_offset = 0

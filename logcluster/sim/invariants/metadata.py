@@ -17,6 +17,7 @@ from logcluster.model.invariants import InvariantViolation
 from logcluster.sim.invariants.context import Context, Watch
 from logcluster.sim.invariants.durability import Durability
 from logcluster.sim.invariants.election import Election
+from logcluster.sim.invariants.moves import Moves
 from logcluster.sim.invariants.view import PartitionKey, hosted_partitions
 from logcluster.wire.records import decode_batch
 
@@ -24,10 +25,11 @@ from logcluster.wire.records import decode_batch
 class Metadata:
     """Checks metadata images and elections against a replay of the committed metadata log."""
 
-    def __init__(self, context: Context, durability: Durability, election: Election) -> None:
+    def __init__(self, context: Context, durability: Durability, election: Election, moves: Moves) -> None:
         self._context = context
         self._durability = durability
         self._election = election
+        self._moves = moves
         self._images: dict[int, MetadataImage] = {0: EMPTY}
 
     # -- the log --------------------------------------------------------------------------------------------------
@@ -50,6 +52,7 @@ class Metadata:
         for registration in delta.changed_partitions:
             known = before.partition(registration.topic_id, registration.partition)
             if known is not None:
+                self._moves.on_change(image, known, registration)
                 self._check_change(image, known, registration)
 
     def _check_feature_level(
@@ -117,8 +120,16 @@ class Metadata:
             and leader_id in before.last_known_leaders
             and TopicConfig.from_overrides(image.topics[after.topic_id].config).flush_mode == "sync"
         )
+        # The record that adds the last replica to the ISR also completes its move; `_check_members` checks its log.
+        has_just_joined = (
+            before.move is not None
+            and after.move is None
+            and leader_id in before.move.adding
+            and before.leader_id is not None
+        )
         if (
-            leader_id not in before.in_sync_replicas
+            not has_just_joined
+            and leader_id not in before.in_sync_replicas
             and leader_id not in before.eligible_leader_replicas
             and not is_last_resort
         ):

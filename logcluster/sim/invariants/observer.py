@@ -19,6 +19,7 @@ from logcluster.sim.invariants.durability import REFETCHED, SET_ASIDE, Durabilit
 from logcluster.sim.invariants.election import Election
 from logcluster.sim.invariants.loop_work import LoopWork
 from logcluster.sim.invariants.metadata import Metadata
+from logcluster.sim.invariants.moves import Moves
 from logcluster.sim.invariants.producers import Producers
 from logcluster.sim.invariants.queues import Queues
 from logcluster.sim.invariants.quorum import Quorum
@@ -49,7 +50,8 @@ class Invariants:
         self._durability = Durability(context)
         self._replication = Replication(context, self._durability)
         self._election = Election(context)
-        self._metadata = Metadata(context, self._durability, self._election)
+        self.moves = Moves(context)
+        self._metadata = Metadata(context, self._durability, self._election, self.moves)
         self._quorum = Quorum(context, self._metadata)
         self._transactions = Transactions(context)
         self._producers = Producers(context, self._transactions)
@@ -60,7 +62,11 @@ class Invariants:
         self.queues = Queues(context)
         self._machines: dict[str, NodeView] = {machine.name: machine for machine in world.nodes.values()}
         self._watches = context.watches
+        self._follow_disks()
+
+    def _follow_disks(self) -> None:
         self._durability.follow_disks()
+        self.moves.follow_disks()
 
     @contextmanager
     def counting(self) -> Iterator[None]:
@@ -94,6 +100,8 @@ class Invariants:
             or raft.hard_state is not watch.hard_state
         ):
             self._quorum.on_change(watch, raft)
+        if self.moves.deleted:
+            self.moves.check_deletions()
         node = watch.node
         if len(node.logs.quarantined) != watch.damaged_count:
             watch.damaged_count = len(node.logs.quarantined)
@@ -126,7 +134,7 @@ class Invariants:
         running = node.node
         if running is None:
             return
-        self._durability.follow_disks()
+        self._follow_disks()
         self._durability.on_node_running(node)
         watch = self._watches[node.node_id] = Watch(node, running, raft_state(running))
         watch.damaged_count = len(damaged_logs(running))
@@ -139,7 +147,7 @@ class Invariants:
 
     def at_checkpoint(self) -> None:
         """Look at everything."""
-        self._durability.follow_disks()
+        self._follow_disks()
         for watch in list(self._watches.values()):
             self._storage.check_node(watch)
             self._coordinators.check_node(watch)

@@ -182,6 +182,8 @@ class Replication:
             history.holders_required = required
         copies = context.copies[history.key]
         for member in members:
+            if context.removed_in_epoch.get((history.key, member), -1) > leader.leader_epoch:
+                continue  # a move has removed it since it reported, and this leader has not learned that yet
             held = copies.get(member)
             if held is None or not self._durability.is_held(held, high_watermark):
                 reach = 0 if held is None else self._durability.reach(held, high_watermark)

@@ -1,8 +1,8 @@
 """The invariants' view of nodes and disks. All access to private state of other modules is in this file.
 
 Nothing here modifies what it inspects or uses the ports into which faults are injected: disks are read from their
-bytes, not with `open` and `read_at`. The one exception is `watch_damage`, which wraps the methods that damage a disk
-with a listener.
+bytes, not with `open` and `read_at`. The exceptions are the `watch_` functions, which wrap methods of a disk with a
+listener.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from logcluster.model.errors import CorruptLog, LogClusterError
 from logcluster.model.ids import TopicIdPartition
 from logcluster.node import Node
 from logcluster.sim.disk import SimulatedDisk, _DirectoryNode, _FileNode
+from logcluster.storage.ballast import DELETED_MARK
 from logcluster.storage.kv_store import KeyValueStore, MemoryKeyValueStore
 from logcluster.storage.raft_store import RaftStore
 
@@ -147,6 +148,18 @@ def watch_damage(disk: SimulatedDisk, on_damage: Callable[[str], None]) -> None:
             original(path, *args)
 
         setattr(disk, name, damage)
+
+
+def watch_deletions(disk: SimulatedDisk, on_deletion: Callable[[str], None]) -> None:
+    """Call `on_deletion` with the directory of every log that is deleted from this disk, once it is renamed."""
+    original = disk.rename
+
+    def rename(old: str, new: str) -> None:
+        original(old, new)
+        if new.startswith(old + DELETED_MARK):
+            on_deletion(old)
+
+    setattr(disk, "rename", rename)  # noqa: B010 - a listener, put in from outside
 
 
 def watch_io_faults(disk: SimulatedDisk, on_fault: Callable[[], None]) -> None:

@@ -444,6 +444,7 @@ class WorkloadOptions:
         schedules: whether a client schedules records and cancels many of them.
         queue: the workers that share the records of a topic.
         kafka: the Kafka clients, which use the same topics.
+        moves: whether a client moves partitions between brokers.
     """
 
     topics: tuple[TopicOptions, ...]
@@ -461,6 +462,7 @@ class WorkloadOptions:
     schedules: bool = False
     queue: QueueOptions | None = None
     kafka: KafkaOptions | None = None
+    moves: bool = False
 
     @property
     def all_topics(self) -> tuple[TopicOptions, ...]:

@@ -39,6 +39,7 @@ from logcluster.sim.workload.kafka.options import KafkaOptions
 from logcluster.sim.workload.kafka.producing import KafkaProducingActor
 from logcluster.sim.workload.kafka.transferring import KafkaTransferringActor
 from logcluster.sim.workload.ledger import Ledger, Speaker
+from logcluster.sim.workload.moving import MovingActor, UnthrottlingActor
 from logcluster.sim.workload.offset_watching import OffsetWatchingActor
 from logcluster.sim.workload.options import GroupMemberOptions, TransactionOptions, WorkloadOptions
 from logcluster.sim.workload.producing import ProducingActor
@@ -62,6 +63,7 @@ KAFKA_GROUP: Final = "group-1"
 CROWD: Final = "crowd-0"
 ECHO: Final = "echo-0"
 SCHEDULER: Final = "scheduler-0"
+MOVER: Final = "mover-0"
 JOB_MAKER: Final = "jobs-0"
 PAUSE_MS: Final = (200, 4_000)
 MEMBERS: Final = (GroupActor, LinkActor, QueueActor, KafkaGroupActor, KafkaLinkActor)
@@ -166,6 +168,7 @@ class Workload:
         actors += self._make_workers()
         if options.kafka is not None:
             actors += self._make_kafka(options.kafka)
+        actors += self._make_mover()
         if options.schedules:
             rng = self._stream(f"workload/{SCHEDULER}")
             actors.append(SchedulingActor(world, ledger, rng, SCHEDULER, self._schedules))
@@ -173,6 +176,10 @@ class Workload:
                 rng = self._stream(f"workload/{ECHO}")
                 actors.append(EchoingActor(world, ledger, rng, ECHO, probability=0.2, delay_ms_max=3_000))
         return actors
+
+    def _make_mover(self) -> Iterator[Actor]:
+        if self.options.moves:
+            yield MovingActor(self.world, self.ledger, self._stream(f"workload/{MOVER}"), MOVER)
 
     def _make_workers(self) -> Iterator[Actor]:
         if self.options.queue is not None:
@@ -412,6 +419,24 @@ class Workload:
         lifter.start()
         await self._wait(lifter, timeout_ms)
         lifter.kill("the time limit for removing quotas expired")
+
+    async def finish_moves(self, unfinished: Callable[[], list[str]], timeout_ms: int = 20_000) -> list[Finding]:
+        """Start no more moves and remove their throttles; a finding for each item that `unfinished` still returns.
+
+        The other clients continue, so the moves must end under their writes.
+        """
+        mover = self._actors.get(MOVER)
+        if mover is None:
+            return []
+        mover.is_stopping = True
+        await self._wait(mover, timeout_ms)
+        lifter = UnthrottlingActor(self.world, self.ledger, self._stream("workload/throttles"), "throttle-lifter")
+        lifter.start()
+        deadline_ms = self.world.now_ms + timeout_ms
+        while (left := unfinished()) and self.world.now_ms < deadline_ms:
+            await self.world.sleep_ms(SUPERVISE_INTERVAL_MS)
+        lifter.kill("the moves have ended")
+        return [Finding("move-unfinished", detail, self.world.now_ms, "liveness") for detail in left]
 
     async def catch_up_groups(self, timeout_ms: int = 30_000) -> list[Finding]:
         """Let the group go on until it has handled everything; a finding for each partition that is behind.

@@ -25,6 +25,7 @@ EVERY = {**ABLATIONS, **DORMANT}
 CASES = [pytest.param(ablation, id=name) for name, ablation in EVERY.items()]
 LIVENESS = {
     "broker-locked-out",
+    "move-unfinished",
     "no-convergence",
     "partition-not-readable",
     "partition-not-writable",
