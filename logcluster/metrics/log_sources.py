@@ -151,7 +151,7 @@ class PartitionSource:
 
     def __init__(self, partitions: Callable[[], Iterable[Partition]], section: MetricsSection) -> None:
         self._partitions = partitions
-        self._section = section
+        self.section = section
 
     def collect(self, sink: Sink) -> None:
         """Put them."""
@@ -164,9 +164,9 @@ class PartitionSource:
             _collect_partition(sink, partition)
 
     def _is_wanted(self, count: int) -> bool:
-        if self._section.per_partition == "auto":
-            return count <= self._section.per_partition_max
-        return self._section.per_partition == "always"
+        if self.section.per_partition == "auto":
+            return count <= self.section.per_partition_max
+        return self.section.per_partition == "always"
 
 
 def _collect_partition(sink: Sink, partition: Partition) -> None:

@@ -88,7 +88,7 @@ class QueueDepths:
         self._has_queues = has_queues
         self._clock = clock
         self._times = BatchTimes(disk)
-        self._series_max = series_max
+        self.series_max = series_max
         self._led: dict[Leadership, _Led] = {}
         self.depths: dict[tuple[str, str], QueueDepth] = {}
 
@@ -172,8 +172,8 @@ class QueueDepths:
         names = self.depths.keys() | counts.keys()
         nothing = QueueDepth()
         ranked = sorted(names, key=lambda name: (-self.depths.get(name, nothing).depth, name))
-        sink.put("logcluster_series_left_out", max(0, len(ranked) - self._series_max), "queue")
-        for name in ranked[: self._series_max]:
+        sink.put("logcluster_series_left_out", max(0, len(ranked) - self.series_max), "queue")
+        for name in ranked[: self.series_max]:
             if (depth := self.depths.get(name)) is not None:
                 self._collect_depth(sink, name, depth)
             if (count := counts.get(name)) is not None:

@@ -93,16 +93,23 @@ class _Pool:
             self._by_client[lease.client] -= lease.size_bytes
             if not self._by_client[lease.client]:
                 del self._by_client[lease.client]
-            for waiter in list(self.waiting):
-                if waiter in self.waiting and self._fits(waiter):
-                    del self.waiting[waiter]
-                    self.grant(waiter)
-                    waiter.on_granted()
+            self._grant_waiting()
         if self._timer is not None and not self.waiting:
             self._timer.cancel()
             self._timer = None
             for granted in self._granted:
                 granted.checked_bytes = None
+
+    def resize(self, size_bytes_max: int) -> None:
+        self._size_bytes_max = size_bytes_max
+        self._grant_waiting()
+
+    def _grant_waiting(self) -> None:
+        for waiter in list(self.waiting):
+            if waiter in self.waiting and self._fits(waiter):
+                del self.waiting[waiter]
+                self.grant(waiter)
+                waiter.on_granted()
 
     def _fits(self, lease: Lease) -> bool:
         """One client gets half of the pool, or one request; an empty pool admits a request of any size."""
@@ -166,6 +173,12 @@ class RequestBudget:
         """Connections and calls that were ended to free memory; counted by the ports."""
         self._ordinary = _Pool(size_bytes_max * 3 // 8)
         self._large = _Pool(size_bytes_max * 5 // 8)
+
+    def resize(self, size_bytes_max: int) -> None:
+        """Change the total. Requests keep the memory that they have been granted."""
+        self.size_bytes_max = size_bytes_max
+        self._ordinary.resize(size_bytes_max * 3 // 8)
+        self._large.resize(size_bytes_max * 5 // 8)
 
     @property
     def size_bytes(self) -> int:

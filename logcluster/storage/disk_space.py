@@ -47,6 +47,11 @@ class DiskSpace:
         self._is_share = reserve_bytes == 0
         self._left_bytes = 0
 
+    def set_reserve(self, reserve_bytes: int) -> None:
+        """Change the reserve, and measure again."""
+        self.reserve_bytes, self._is_share = reserve_bytes, reserve_bytes == 0
+        self.measure()
+
     def take(self, size_bytes: int) -> DiskSpaceLevel:
         """So much is about to be written, or reserved: what there is room for then."""
         self._left_bytes -= size_bytes

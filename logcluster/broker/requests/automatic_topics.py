@@ -59,6 +59,10 @@ class AutomaticTopics:
         self._refused_count = 0
         self._refusals_told = LogRateLimit(clock, PAUSE_MS)
 
+    def reconfigure(self, *, is_on: bool, partitions: int) -> None:
+        """Use other values from the next request on."""
+        self._is_on, self._partitions = is_on, partitions
+
     def want(self, caller: Caller, name: str) -> None:
         """Have a topic made soon that is not there, if there can be one of this name.
 

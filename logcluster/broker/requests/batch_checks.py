@@ -84,7 +84,7 @@ class BatchChecks:
 
     def __init__(self, *, disk: DiskExecutor, turns: LoopBudget, is_deep: bool = True) -> None:
         self.turns = turns
-        self._is_deep = is_deep
+        self.is_deep = is_deep
         self._disk = disk
         self._scope = TaskScope("produce")
         self.queues: dict[ProducerPartition, deque[_Waiting]] = {}
@@ -106,7 +106,7 @@ class BatchChecks:
         Raises:
             CorruptMessage, InvalidRecord: see `check_in_steps`.
         """
-        if not self._is_deep and keys is None:
+        if not self.is_deep and keys is None:
             return CheckedBatch(batch, header, times_in_header(header))
         try:
             checked = check_at_once(batch, header, keys)
@@ -198,7 +198,7 @@ class BatchChecks:
             MessageTooLarge: it would decompress to more than the limit.
             CorruptMessage, InvalidRecord: see `check_in_steps`.
         """
-        if not self._is_deep and keys is None:
+        if not self.is_deep and keys is None:
             return CheckedBatch(batch, header, times_in_header(header))
         await self.turns.next(is_brief=is_brief)
         checked = check_at_once(batch, header, keys)

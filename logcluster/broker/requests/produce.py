@@ -187,6 +187,10 @@ class ProduceHandler:
         self.errors: Counter[str] = Counter()
         """Partitions that were refused, by the error's name."""
 
+    def set_deep_check(self, deep_check: bool) -> None:
+        """Start or stop validating every record."""
+        self._checks.is_deep = deep_check
+
     async def close(self) -> None:
         """Give up what is not appended yet."""
         await self._checks.close()

@@ -58,6 +58,11 @@ class CompactionPace:
         self._used_ns = 0
         self._waited_ns: int | None = None
 
+    def set_limits(self, *, bytes_per_second_max: int, processor_percent: int) -> None:
+        """Use other limits from the next step on."""
+        self._processor_share = processor_percent / 100
+        self._bytes_per_second_max = bytes_per_second_max
+
     def wants_look(self, now_ms: int) -> bool:
         """Whether it is time for `look`."""
         return self._looked_ms is None or now_ms - self._looked_ms >= LOOK_INTERVAL_MS

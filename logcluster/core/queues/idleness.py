@@ -24,10 +24,10 @@ class Idleness:
         is_changed: since it was written.
     """
 
-    __slots__ = ("_idle_ms_max", "expired_count", "is_changed", "since_ms")
+    __slots__ = ("expired_count", "idle_ms_max", "is_changed", "since_ms")
 
     def __init__(self, progress: QueueProgress, idle_ms_max: int) -> None:
-        self._idle_ms_max = idle_ms_max
+        self.idle_ms_max = idle_ms_max
         self.since_ms = progress.idle_since_ms
         self.expired_count = progress.idle_expired_count
         self.is_changed = False
@@ -52,4 +52,4 @@ class Idleness:
         """Whether the queue has been idle for too long, or has dead-lettered too many records while idle."""
         if not self.since_ms:
             return False
-        return wall_ms - self.since_ms >= self._idle_ms_max or self.expired_count >= expired_count_max
+        return wall_ms - self.since_ms >= self.idle_ms_max or self.expired_count >= expired_count_max

@@ -631,6 +631,10 @@ class QueuePartitionState:
 
     # Expiry.
 
+    def set_idle_ms_max(self, idle_ms_max: int) -> None:
+        """Change the time after which a queue without workers is abandoned."""
+        self._idleness.idle_ms_max = idle_ms_max
+
     def _track_idleness(self, wall_ms: int) -> None:
         if self._locks.sessions and not self._policy.is_paused:
             self._idleness.end()

@@ -19,6 +19,14 @@ NODES_ONLY: Final = "/logcluster.internal."
 """The prefix of the internal methods. It is also authorized by itself when a peer claims to be a node."""
 PROOF: Final = "/logcluster.v1.AuthenticationService/"
 """The prefix of the authentication methods. The peer may turn out to be a node, so its next call decides."""
+RESCUE: Final = frozenset(
+    {
+        "/logcluster.v1.MetadataService/GetMetadata",
+        "/logcluster.v1.AdminService/AlterSettings",
+        "/logcluster.v1.AdminService/DescribeSettings",
+    }
+)
+"""What `logcluster config` calls. A limit that was lowered at run time does not apply, so that it can be undone."""
 
 Connection = TypeVar("Connection", bound=Hashable)
 
@@ -34,6 +42,7 @@ class ConnectionSlots(Generic[Connection]):
 
     def __init__(self, *, clients_max: int, nodes_max: int) -> None:
         self.clients_max = clients_max
+        self._clients_max_at_start = clients_max
         self.refused_total = 0
         self._nodes_max = nodes_max
         self._clients: dict[Connection, None] = {}
@@ -73,6 +82,8 @@ class ConnectionSlots(Generic[Connection]):
         if connection not in self._newcomers or method.startswith(PROOF):
             return True
         if len(self._clients) >= self.clients_max:
+            if method in RESCUE and self.clients_max < self._clients_max_at_start:
+                return True
             self.refused_total += 1
             return False
         self.left(connection)

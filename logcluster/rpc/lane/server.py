@@ -234,6 +234,11 @@ class LaneServer:
             self._tell_refusals()
         return is_admitted
 
+    def set_connections_max(self, connections_max: int) -> None:
+        """Change the limit of client connections. Those that are open stay open."""
+        self.slots.clients_max = connections_max
+        self.full_status = error_status(connection_limit_error(self.name, connections_max))
+
     def _tell_refusals(self) -> None:
         if self._refusals_told.is_due():
             refused, limit = self.slots.refused_total, self.slots.clients_max

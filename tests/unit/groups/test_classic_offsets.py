@@ -120,7 +120,7 @@ def test_offsets_of_topics_that_members_read_are_not_deleted(bench):
 def test_offsets_do_not_grow_old_while_members_come_together(bench):
     commit(bench, "a", 5)
     bench.go("a", "b")
-    bench.pass_time(bench.coordinator._settings.offsets_retention_ms)
+    bench.pass_time(bench.coordinator.settings.offsets_retention_ms)
     bench.enter("c")
     assert bench.sweep() == 0
     bench.withdraw("c")

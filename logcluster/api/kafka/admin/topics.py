@@ -54,7 +54,7 @@ class TopicRequests:
     """
 
     def __init__(self, changes: AdminRequests, brokers: KafkaBrokers, *, partitions: int = 0) -> None:
-        self._partitions = partitions
+        self.partitions = partitions
         self._changes = changes
         self._brokers = brokers
 
@@ -74,7 +74,7 @@ class TopicRequests:
             try:
                 if error is not None:
                     raise error
-                new = _new_topic(topic, self._partitions)
+                new = _new_topic(topic, self.partitions)
                 self._changes.check(request.caller, CreateTopics(topics=(new,)))
                 wanted.append(new)
             except LogClusterError as refusal:

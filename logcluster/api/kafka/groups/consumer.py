@@ -75,7 +75,7 @@ class ConsumerGroupRequests:
     ) -> None:
         self._groups = groups
         self._new_member_id = new_member_id
-        self._session_timeout_ms = session_timeout_ms
+        self.session_timeout_ms = session_timeout_ms
         self._said: dict[Presence, dict[tuple[str, str], _Said]] = {}
         self._newest: dict[tuple[str, str], Presence] = {}
         """Over which connection a member spoke last: the end of an earlier one says nothing about it."""
@@ -148,7 +148,7 @@ class ConsumerGroupRequests:
             subscription=None if names is None and regex is None else change,
             owned=owned,
             assignor=message.server_assignor or "",
-            session_timeout_ms=self._session_timeout_ms if message.member_epoch == JOIN_EPOCH else 0,
+            session_timeout_ms=self.session_timeout_ms if message.member_epoch == JOIN_EPOCH else 0,
             rebalance_timeout_ms=max(0, message.rebalance_timeout_ms),
             assignment_version=version,
         )

@@ -61,7 +61,7 @@ class GroupCoordinator(Coordinator[Group, GroupStateRecord]):
     topic = GROUP_TOPIC
 
     def __init__(self, settings: GroupSettings, topics: Callable[[], Topics]) -> None:
-        self._settings = settings
+        self.settings = settings
         self._topics = topics
 
     def new_entity(self, key: str) -> Group:
@@ -77,7 +77,7 @@ class GroupCoordinator(Coordinator[Group, GroupStateRecord]):
         check_group_id(name)
 
     def _context(self, now_ms: int, wall_ms: int) -> Context:
-        return Context(settings=self._settings, topics=self._topics(), now_ms=now_ms, wall_ms=wall_ms)
+        return Context(settings=self.settings, topics=self._topics(), now_ms=now_ms, wall_ms=wall_ms)
 
     def heartbeat(
         self, group: Group, request: Heartbeat, now_ms: int, wall_ms: int
@@ -125,7 +125,7 @@ class GroupCoordinator(Coordinator[Group, GroupStateRecord]):
         """
         member = group.members.get(member_id)
         if member is not None:
-            grace_ms = None if member.instance_id is not None else self._settings.disconnect_grace_ms
+            grace_ms = None if member.instance_id is not None else self.settings.disconnect_grace_ms
             group.sessions.disconnected(member_id, now_ms=now_ms, grace_ms=grace_ms)
 
     def lost(self, group: Group, member_id: str, now_ms: int) -> None:
@@ -135,7 +135,7 @@ class GroupCoordinator(Coordinator[Group, GroupStateRecord]):
         """
         member = group.members.get(member_id)
         if member is not None:
-            grace_ms = None if member.instance_id is not None else self._settings.session_timeout_ms
+            grace_ms = None if member.instance_id is not None else self.settings.session_timeout_ms
             group.sessions.lose(member_id, now_ms=now_ms, grace_ms=grace_ms)
 
     def expire(self, group: Group, now_ms: int, wall_ms: int) -> Result[GroupStateRecord, None]:

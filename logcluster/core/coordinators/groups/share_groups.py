@@ -73,8 +73,8 @@ class ShareGroups:
     """
 
     def __init__(self, *, session_timeout_ms: int, members_max: int) -> None:
-        self._session_timeout_ms = session_timeout_ms
-        self._members_max = members_max
+        self.session_timeout_ms = session_timeout_ms
+        self.members_max = members_max
         self._groups: dict[str, dict[str, ShareMember]] = {}
         self._by_age: dict[tuple[str, str], None] = {}
         """Group and member, those first that were not heard of for the longest time."""
@@ -97,9 +97,9 @@ class ShareGroups:
         members = self._groups.get(group, {})
         before = members.get(member_id)
         if epoch == JOIN_EPOCH:
-            if before is None and len(members) >= self._members_max:
+            if before is None and len(members) >= self.members_max:
                 raise GroupMaxSizeReached(
-                    f"share group {group!r} has reached its maximum size of {self._members_max} members", group=group
+                    f"share group {group!r} has reached its maximum size of {self.members_max} members", group=group
                 )
         elif before is None:
             raise UnknownMemberId(f"share group {group!r} has no member {member_id}", member_id=member_id)
@@ -151,7 +151,7 @@ class ShareGroups:
     def _expire(self, now_ms: int) -> None:
         while self._by_age:
             group, member_id = next(iter(self._by_age))
-            if self._groups[group][member_id].seen_ms + self._session_timeout_ms > now_ms:
+            if self._groups[group][member_id].seen_ms + self.session_timeout_ms > now_ms:
                 return
             self._remove(group, member_id)
 

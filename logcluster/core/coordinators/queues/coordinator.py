@@ -31,7 +31,7 @@ class QueueCoordinator(Coordinator[QueueState, QueueRecord]):
     topic = QUEUE_TOPIC
 
     def __init__(self, *, retention_ms: int) -> None:
-        self._retention_ms = retention_ms
+        self.retention_ms = retention_ms
 
     def new_entity(self, key: str) -> QueueState:
         """A queue that nobody has asked for."""
@@ -149,7 +149,7 @@ class QueueCoordinator(Coordinator[QueueState, QueueRecord]):
 
     def is_stale(self, value: StateValue | None, wall_ms: int) -> bool:
         """Whether a queue has no progress, and was not read for the retention time."""
-        return value is not None and value.progress is None and wall_ms - value.changed_ms >= self._retention_ms
+        return value is not None and value.progress is None and wall_ms - value.changed_ms >= self.retention_ms
 
 
 def _check_epoch(value: StateValue | None, leader_epoch: int) -> None:
