@@ -75,6 +75,16 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
     "logcluster.v1.RestoreService": {
         "AppendBatches": Operation.ALTER_CLUSTER,
     },
+    "logcluster.v1.BackupStateService": {
+        "KeepCut": Operation.ALTER_CLUSTER,
+        "HoldCoordinators": Operation.ALTER_CLUSTER,
+        "MarkPartitions": Operation.ALTER_CLUSTER,
+        "ReleaseCoordinators": Operation.ALTER_CLUSTER,
+        "ReadCutMetadata": Operation.ALTER_CLUSTER,
+        "ReadCutState": Operation.ALTER_CLUSTER,
+        "EndCut": Operation.ALTER_CLUSTER,
+        "ImportState": Operation.ALTER_CLUSTER,
+    },
     "logcluster.internal.v1.NodeService": {
         "Probe": Operation.ACT_AS_NODE,
     },

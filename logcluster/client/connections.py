@@ -36,6 +36,7 @@ from logcluster.wire.fetch_answers import split_answer
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2
 from logcluster.wire.gen.logcluster.v1.admin_pb2_grpc import AdminServiceStub
 from logcluster.wire.gen.logcluster.v1.authentication_pb2_grpc import AuthenticationServiceStub
+from logcluster.wire.gen.logcluster.v1.backup_state_pb2_grpc import BackupStateServiceStub
 from logcluster.wire.gen.logcluster.v1.data_pb2 import FetchRequest, ProduceResponse
 from logcluster.wire.gen.logcluster.v1.data_pb2_grpc import DataServiceStub
 from logcluster.wire.gen.logcluster.v1.groups_pb2_grpc import GroupServiceStub
@@ -82,6 +83,7 @@ class Stubs:
     __slots__ = (
         "admin",
         "authentication",
+        "backup_state",
         "data",
         "fetch",
         "groups",
@@ -115,6 +117,7 @@ class Stubs:
         self.restore: Any = RestoreServiceStub(channel)
         self.rights: Any = RightsServiceStub(channel)
         self.authentication: Any = AuthenticationServiceStub(channel)
+        self.backup_state: Any = BackupStateServiceStub(channel)
         self.schedules: Any = ScheduleServiceStub(channel)
         self.transactions: Any = TransactionServiceStub(channel)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from logcluster.node.backup_state import BackupState
 from logcluster.node.component import Component
 from logcluster.node.context import NodeContext
 from logcluster.node.coordinator_store import CoordinatorStore
@@ -44,6 +45,7 @@ COMPONENTS: Final[tuple[ComponentFactory, ...]] = (
     on_brokers(Transactions),
     on_brokers(Queues),
     on_brokers(Schedules),
+    on_brokers(BackupState),
     on_brokers(_kafka),
 )
 """Built and started from top to bottom, and closed from bottom to top.

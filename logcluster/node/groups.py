@@ -43,19 +43,20 @@ class Groups(Component):
         topics = CurrentTopics(context.image)
         coordinator = GroupCoordinator(_settings(section), topics)
         self.runtime = context.components.require(CoordinatorStore).runtime(coordinator, GroupRecordCodec())
+        self.topic = InternalTopic(
+            GROUP_TOPIC,
+            InternalTopicSettings(
+                partitions=section.partitions,
+                replication_factor=section.replication_factor,
+                voters=len(context.config.voter_endpoints()),
+            ),
+            controller=context.controller_client,
+            metadata=context.loader,
+        )
         self.host = LocalGroupHost(
             coordinator,
             self.runtime,
-            topic=InternalTopic(
-                GROUP_TOPIC,
-                InternalTopicSettings(
-                    partitions=section.partitions,
-                    replication_factor=section.replication_factor,
-                    voters=len(context.config.voter_endpoints()),
-                ),
-                controller=context.controller_client,
-                metadata=context.loader,
-            ),
+            topic=self.topic,
             topics=topics,
             end_offsets=EndOffsets(context.replicas, context.channels, context.image),
             classic=ClassicMembers(coordinator, self.runtime, image=context.image, random_id=context.entropy.random_id),

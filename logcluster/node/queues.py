@@ -51,8 +51,9 @@ class Queues(Component):
             stored=StoredQueues(shared.store, codec),
             sweep_interval_ms=groups.offsets_retention_check_interval_ms,
         )
+        self.topic = _state_topic(context, coordinator)
         self.states = QueueStates(
-            _state_topic(context, coordinator),
+            self.topic,
             local=self.local_states,
             image=context.image,
             broker_id=context.node_id,

@@ -31,7 +31,7 @@ class Schedules(Component):
         section, shared = context.config.schedules, context.components.require(CoordinatorStore)
         coordinator, codec = ScheduleCoordinator(), ScheduleRecordCodec()
         self.runtime = shared.runtime(coordinator, codec)
-        topic = InternalTopic(
+        self.topic = topic = InternalTopic(
             SCHEDULE_TOPIC,
             InternalTopicSettings(
                 partitions=section.partitions,

@@ -53,7 +53,7 @@ class Transactions(Component):
         self._scope = TaskScope("transactions", on_fault=context.on_fault)
         coordinator, codec = TransactionCoordinator(_settings(section)), TransactionRecordCodec()
         self.runtime = shared.runtime(coordinator, codec)
-        topic = InternalTopic(
+        self.topic = topic = InternalTopic(
             TRANSACTION_TOPIC,
             InternalTopicSettings(
                 partitions=section.partitions,

@@ -134,6 +134,11 @@ class LogCompaction:
         self._health = health
         self._memory = CompactionMemory(filesystem, directory, history)
 
+    @property
+    def clean_offset(self) -> int:
+        """The offset up to which the log has been compacted. Raises `StorageFailure` if the disk has failed."""
+        return self._health.on_disk(lambda: self._memory.state).clean_offset
+
     def begin(
         self,
         policy: CompactionPolicy,

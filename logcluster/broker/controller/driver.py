@@ -46,7 +46,7 @@ from logcluster.core.controller.requests import (
     UpgradeCluster,
     UpgradeClusterResult,
 )
-from logcluster.core.controller.rights_requests import CreateUser
+from logcluster.core.controller.rights_requests import CreateUser, ImportRights
 from logcluster.core.controller.upgrades import VoterLevels, Voters
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.registrations import BrokerRegistration
@@ -441,7 +441,7 @@ class ControllerDriver:
         now_ms = self._clock.monotonic_ms()
         self._voters.heard(node_id, feature_level_max, demands_proof_of_nodes=demands_proof, now_ms=now_ms)
 
-    async def create_user(self, request: CreateUser) -> Response:
+    async def create_user(self, request: CreateUser | ImportRights) -> Response:
         """Add what the other voters report about node authentication, then `submit` the request."""
         now_ms, others = self._clock.monotonic_ms(), {voter.node_id for voter in self._quorum.voters} - {self.node_id}
         voters = {node_id: self._voters.demands_proof(node_id, now_ms=now_ms) for node_id in others}

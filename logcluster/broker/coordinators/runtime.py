@@ -96,6 +96,11 @@ class CoordinatorRuntime:
         """What is kept of the shards' committed records."""
         return self._environment.store
 
+    @property
+    def codec(self) -> RecordCodec[Any]:
+        """The encoding of the coordinator's records."""
+        return self._environment.codec
+
     def listen(self, listener: Listener) -> None:
         """Tell somebody what happens in the shards from now on."""
         self._environment.listeners.add(listener)

@@ -57,6 +57,7 @@ class ShardLeader:
         self._reading: dict[str, list[Request]] = {}
         self._reading_count = 0
         self._has_turn = False
+        self._is_paused = False
         self._deadlines: list[tuple[int, str]] = []
         self._timer: asyncio.TimerHandle | None = None
         self._load_target = leadership.state.epoch_start_offset
@@ -188,6 +189,15 @@ class ShardLeader:
             self._ready.append(Request(key, handler, deadline_ms=deadline_ms, future=None))
             self._want_turn()
 
+    def pause(self) -> None:
+        """Let requests wait until `resume`, so that the shard appends nothing. For the cut of a backup."""
+        self._is_paused = True
+
+    def resume(self) -> None:
+        """Handle the requests that have waited since `pause`."""
+        self._is_paused = False
+        self._want_turn()
+
     def _want_turn(self) -> None:
         if not self._has_turn and self._ready:
             self._has_turn = True
@@ -195,7 +205,7 @@ class ShardLeader:
 
     def _take_turn(self) -> None:
         self._has_turn = False
-        if self.state != "active":
+        if self.state != "active" or self._is_paused:
             return
         clock = self._clock
         turn = RequestBatch(self, self._codec, Times(now_ms=clock.monotonic_ms(), wall_ms=clock.now_ms()))

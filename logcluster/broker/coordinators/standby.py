@@ -32,6 +32,12 @@ class Standby:
         self.position = ShardPosition(0, None, 0)
         self._store = store
         self._disk = disk
+        self._limit_offset: int | None = None
+
+    def limit_to(self, offset: int | None) -> None:
+        """Keep the store from advancing beyond an offset at or above the high watermark. None removes the limit."""
+        self._limit_offset = offset
+        self.partition.replica.wake_readers()
 
     @property
     def is_behind(self) -> bool:
@@ -81,6 +87,10 @@ class Standby:
             return False
         partition, start = self.partition, self.position.next_offset
         log, end = partition.log, partition.high_watermark
+        if self._limit_offset is not None:
+            end = min(end, self._limit_offset)
+            if start >= end:
+                return False
         if start < log.log_start_offset:
             probe("coordinator.store.behind_log_start")
             await self._begin_anew()

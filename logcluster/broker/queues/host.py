@@ -190,6 +190,8 @@ class LocalQueues:
                     leadership = None
                 if leadership is None or leadership.leader_epoch < registration.leader_epoch:
                     has_more = True
+                elif leadership.replica.config.restore_id:
+                    has_more = True  # a queue must not be loaded before its state is completely restored
                 else:
                     led.append(leadership)
         return led, has_more

@@ -18,6 +18,7 @@ class ServedGroups:
 
     def __init__(self) -> None:
         self.names: dict[str, None] = {}
+        self.restored_end_offset = 0
 
     def on_high_watermark(self, high_watermark: int) -> None:
         """Nothing changes."""
@@ -31,14 +32,24 @@ def known_end_offset(leadership: Leadership, group: str) -> int:
 
     Leaders before this one knew only what was in the log when this leadership began.
     """
+    served = _served(leadership)
+    if group in served.names:
+        return leadership.replica.log.log_end_offset
+    served.names[group] = None
+    return max(leadership.state.epoch_start_offset, served.restored_end_offset)
+
+
+def note_restored(leadership: Leadership) -> None:
+    """The log ends with restored records. The restored state knows them, although they were appended in this epoch."""
+    _served(leadership).restored_end_offset = leadership.replica.log.log_end_offset
+
+
+def _served(leadership: Leadership) -> ServedGroups:
     served = next((machine for machine in leadership.machines if isinstance(machine, ServedGroups)), None)
     if served is None:
         served = ServedGroups()
         leadership.machines.append(served)
-    if group in served.names:
-        return leadership.replica.log.log_end_offset
-    served.names[group] = None
-    return leadership.state.epoch_start_offset
+    return served
 
 
 def cut_to(stored: StoredQueue, end_offset: int) -> tuple[StoredQueue, tuple[int, ...]]:

@@ -9,6 +9,7 @@ the tombstone retention would keep the deleted records forever, and serve them w
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from logcluster.broker.replication.hosted import HostedPartitions
@@ -69,6 +70,7 @@ class Compactor:
         pass_count: the number of completed passes.
         read_bytes, removed_bytes, removed_record_count: totals of all passes.
         processor: detects CPU contention. Set it before `run`; the default never reports contention.
+        is_postponed: whether no pass may start for a partition now, because a backup is reading it.
     """
 
     def __init__(
@@ -90,13 +92,20 @@ class Compactor:
         self._pace = CompactionPace(
             bytes_per_second_max=settings.bytes_per_second_max, processor_percent=settings.processor_percent
         )
+        self.is_postponed: Callable[[Partition], bool] = lambda _partition: False
         self._progress: CompactionProgress | None = None
+        self._running: tuple[Partition, int] | None = None
 
     @property
     def remaining_bytes(self) -> int:
         """What the pass under way has still to read; 0 when there is none."""
         progress = self._progress
         return 0 if progress is None else max(0, progress.total_bytes - progress.read_bytes)
+
+    def compacted_offset(self, partition: Partition) -> int:
+        """The offset below which passes, including the current one, may have replaced records by newer ones."""
+        is_running = self._running is not None and self._running[0] is partition
+        return max(partition.log.compaction.clean_offset, self._running[1] if self._running and is_running else 0)
 
     async def run(self) -> None:
         """Work until cancelled."""
@@ -109,7 +118,7 @@ class Compactor:
         for partition in list(self._hosted):
             if self._log_manager.failure is not None or self._log_manager.space.room is not DiskSpaceLevel.PLENTY:
                 return  # a pass needs room for another copy of a segment
-            if self._wants_compaction(partition):
+            if self._wants_compaction(partition) and not self.is_postponed(partition):
                 try:
                     await self._compact(partition)
                 except LogClusterError as error:
@@ -141,10 +150,11 @@ class Compactor:
             return
         began_ms = self._clock.monotonic_ms()
         self._progress = progress = compaction.progress
+        self._running = partition, compaction.plan.end_offset
         try:
             await self._take_turns(compaction)
         finally:
-            self._progress = None
+            self._progress = self._running = None
             self.read_bytes += progress.read_bytes
             self.removed_bytes += progress.before_bytes - progress.after_bytes
             self.removed_record_count += progress.removed_records

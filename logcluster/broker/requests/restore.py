@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from typing import NamedTuple
 
+from logcluster.broker.queues.truncation import note_restored
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import AuditRecord, log_change
@@ -88,6 +89,7 @@ class RestoreRequests:
             is_first = log.log_end_offset == 0
             rest = memoryview(data)[len(data) - sum(header.size_bytes for header in missing) :]
             leadership.append_restored(*with_leader_epoch(rest, missing, leadership.leader_epoch))
+            note_restored(leadership)
             if is_first:
                 target = str(replica.topic_partition)
                 log_change(caller, AuditRecord("restore_records", (target,), {"restore_id": restore_id}))

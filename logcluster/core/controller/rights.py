@@ -23,6 +23,8 @@ from logcluster.core.controller.rights_requests import (
     DeleteAcls,
     DeletedAcls,
     DeleteUser,
+    ImportRights,
+    ImportRightsResult,
     RightsRequest,
 )
 from logcluster.core.controller.sessions import BrokerSessions
@@ -33,6 +35,7 @@ from logcluster.core.metadata.records import (
     BlockedCertificateRecord,
     QuotaRecord,
     RemoveUserRecord,
+    RightsRecord,
     UserRecord,
 )
 from logcluster.core.metadata.rights_image import RightsImage
@@ -53,6 +56,7 @@ from logcluster.model.limits import (
     ACLS_PER_REQUEST_MAX,
     BLOCKED_CERTIFICATES_MAX,
     CERTIFICATES_PER_REQUEST_MAX,
+    METADATA_BATCH_RECORDS_MAX,
     QUOTAS_MAX,
     QUOTAS_PER_REQUEST_MAX,
     ROLES_PER_USER_MAX,
@@ -134,6 +138,8 @@ class Rights:
                 return self._alter_quotas(request)
             case BlockCertificates():
                 return self._block_certificates(request)
+            case ImportRights():
+                return self._import(request, now_ms=now_ms, index=index)
             case _:
                 assert_never(request)
 
@@ -353,6 +359,70 @@ class Rights:
         for fingerprint, expires_ms in self._rights.blocked_certificates.items():
             if 0 < expires_ms < request.time_ms and fingerprint not in request.certificates:
                 yield fingerprint
+
+    # -- restore -----------------------------------------------------------------------------------------------------
+
+    def _import(self, request: ImportRights, *, now_ms: int, index: int) -> Result:
+        rights = self._rights
+        count = len(request.users) + len(request.acls) + len(request.quotas) + len(request.certificates)
+        _check_count(count, METADATA_BATCH_RECORDS_MAX, "users, ACLs, quotas and certificates")
+        users, kept = self._imported_users(request.users, index)
+        if users and rights.is_open:
+            if not any(user.is_super for user in users):
+                raise InvalidRequest("the cluster has no users, so one of the imported users must be a super user")
+            self._check_nodes(request.voters, now_ms)
+        for acl in request.acls:
+            check_acl(acl)
+        for key, name, value in request.quotas:
+            check_quota(key, name, value)
+        for fingerprint in request.certificates:
+            check_fingerprint(fingerprint)
+        acls = [acl for acl in dict.fromkeys(request.acls) if acl not in rights.acls]
+        quotas = [change for change in request.quotas if rights.quotas.get(change.key, {}).get(change.name) is None]
+        blocked = {key: ms for key, ms in request.certificates.items() if key not in rights.blocked_certificates}
+        _check_total(len(rights.users) + len(users), USERS_MAX, "users")
+        _check_total(len(rights.acls) + len(acls), ACLS_MAX, "ACLs")
+        _check_total(sum(map(len, rights.quotas.values())) + len(quotas), QUOTAS_MAX, "quotas")
+        _check_total(len(rights.blocked_certificates) + len(blocked), BLOCKED_CERTIFICATES_MAX, "blocked certificates")
+        records: tuple[RightsRecord, ...] = (
+            *(UserRecord(user=user) for user in users),
+            *(AclRecord(acl=acl) for acl in acls),
+            *(QuotaRecord(key=key, name=name, value=value) for key, name, value in quotas),
+            *(BlockedCertificateRecord(fingerprint=key, expires_ms=ms) for key, ms in blocked.items()),
+        )
+        response = ImportRightsResult(kept_users=tuple(kept), was_open=rights.is_open)
+        return Result(records=() if request.validate_only else records, response=response)
+
+    def _imported_users(self, requests: Iterable[CreateUser], index: int) -> tuple[list[User], list[str]]:
+        """The users to create, and the names of those that exist and differ."""
+        users: dict[str, User] = {}
+        kept: list[str] = []
+        for request in requests:
+            check_user_name(request.name)
+            if request.name in users:
+                raise InvalidRequest(f"user {request.name!r} is listed twice")
+            user = User(
+                name=request.name,
+                verifiers=_checked_verifiers(request.name, request.verifiers, self._state.image.feature_level),
+                is_super=request.is_super,
+                roles=_checked_roles(request.roles),
+                credentials_epoch=index,
+            )
+            known = self._users.find(self._rights.users, request.name)
+            if known is None:
+                users[user.name] = user
+            elif replace(known, credentials_epoch=index) != user:
+                kept.append(known.name)
+        return list(users.values()), kept
+
+
+def _check_total(count: int, count_max: int, what: str) -> None:
+    if count > count_max:
+        raise Overloaded(
+            f"the import would result in {count} {what}; the cluster's limit is {count_max}",
+            hint=f"remove unused {what}",
+            limit=count_max,
+        )
 
 
 def _unblocking(fingerprint: str) -> BlockedCertificateRecord:

@@ -113,5 +113,33 @@ class BlockCertificates:
     time_ms: int = 0
 
 
-RightsRequest = CreateUser | AlterUser | DeleteUser | CreateAcls | DeleteAcls | AlterQuotas | BlockCertificates
-RightsResponse = CreateUserResult | tuple[LogClusterError | None, ...] | tuple[DeletedAcls, ...] | None
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ImportRights:
+    """Add the rights of a backup atomically. Users that exist are left unchanged, and nothing is removed.
+
+    Args:
+        voters: as in `CreateUser`.
+    """
+
+    users: tuple[CreateUser, ...] = ()
+    acls: tuple[Acl, ...] = ()
+    quotas: tuple[QuotaChange, ...] = ()
+    certificates: Mapping[str, int] = field(default_factory=dict)
+    validate_only: bool = False
+    voters: Mapping[int, bool | None] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ImportRightsResult:
+    """The users that exist with another password or other privileges, and whether the cluster had no users."""
+
+    kept_users: tuple[str, ...]
+    was_open: bool
+
+
+RightsRequest = (
+    CreateUser | AlterUser | DeleteUser | CreateAcls | DeleteAcls | AlterQuotas | BlockCertificates | ImportRights
+)
+RightsResponse = (
+    CreateUserResult | ImportRightsResult | tuple[LogClusterError | None, ...] | tuple[DeletedAcls, ...] | None
+)

@@ -12,6 +12,7 @@ import pytest
 from google.protobuf.descriptor import ServiceDescriptor
 
 from logcluster.api.admin_service import AdminServicer
+from logcluster.api.backup_state_service import BackupStateServicer
 from logcluster.api.data_service import DataServicer
 from logcluster.api.group_service import GroupServicer
 from logcluster.api.metadata_service import MetadataServicer
@@ -23,6 +24,7 @@ from logcluster.api.schedule_service import ScheduleServicer
 from logcluster.api.transaction_service import TransactionServicer
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.admin import AdminRequests
+from logcluster.broker.requests.backup_state import BackupStateRequests
 from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.groups import GroupRequests
 from logcluster.broker.requests.metadata import MetadataRequests, QuorumRequests, ReplicaRequests
@@ -137,6 +139,7 @@ def servicers(access: Access) -> dict[str, Any]:
             QueueRequests(beyond, kept=beyond, locate_states=beyond, unpacker=beyond, access=access, quotas=beyond),
             turns=LoopBudget(),
         ),
+        "BackupStateService": BackupStateServicer(BackupStateRequests(beyond, beyond, access=access)),
         "RestoreService": RestoreServicer(RestoreRequests(beyond, access=access)),
         "ScheduleService": ScheduleServicer(ScheduleRequests(beyond, access=access, quotas=beyond, storage=beyond)),
         "TransactionService": TransactionServicer(

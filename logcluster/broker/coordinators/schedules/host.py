@@ -124,6 +124,12 @@ class LocalScheduleHost:
                 f"{SCHEDULED_SIZE_BYTES_MAX} bytes",
                 size_bytes=size_bytes,
             )
+        await self.restore(partition, records, timeout_ms=timeout_ms)
+
+    async def restore(
+        self, partition: TopicIdPartition, records: Sequence[tuple[bytes, bytes]], *, timeout_ms: int
+    ) -> None:
+        """Store records, given as key and content, that were validated when they were scheduled. May be repeated."""
         decide = self._coordinator.schedule
         await self._ask(
             timeline_name(partition),

@@ -11,6 +11,7 @@ from logcluster.broker.requests.admin.operation import (
     ActiveController,
     AdminOperation,
     Audit,
+    Authorization,
     Codec,
     LocalOperation,
     Outcome,
@@ -37,6 +38,8 @@ from logcluster.core.controller.rights_requests import (
     DeleteAcls,
     DeletedAcls,
     DeleteUser,
+    ImportRights,
+    ImportRightsResult,
     QuotaChange,
 )
 from logcluster.core.metadata.image import MetadataImage
@@ -69,6 +72,16 @@ def _new_user_record(request: CreateUser) -> AuditRecord:
     return AuditRecord("create_user", [request.name], change)
 
 
+def _read_new_user(message: pb.CreateUserRequest) -> CreateUser:
+    verifiers = verifiers_from_pb(message.verifiers)
+    return CreateUser(name=message.name, verifiers=verifiers, is_super=message.is_super, roles=tuple(message.roles))
+
+
+def _write_new_user(request: CreateUser) -> pb.CreateUserRequest:
+    verifiers = verifiers_to_pb(request.verifiers)
+    return pb.CreateUserRequest(name=request.name, verifiers=verifiers, is_super=request.is_super, roles=request.roles)
+
+
 async def _create_user(controller: ActiveController, request: CreateUser) -> CreateUserResult:
     return cast(CreateUserResult, await controller.driver.create_user(request))
 
@@ -77,18 +90,8 @@ CREATE_USER: Final = AdminOperation[CreateUser, CreateUserResult](
     rpc=RIGHTS_SERVICE.rpc("CreateUser"),
     request_type=CreateUser,
     codec=Codec(
-        read_request=lambda message: CreateUser(
-            name=message.name,
-            verifiers=verifiers_from_pb(message.verifiers),
-            is_super=message.is_super,
-            roles=tuple(message.roles),
-        ),
-        write_request=lambda request: pb.CreateUserRequest(
-            name=request.name,
-            verifiers=verifiers_to_pb(request.verifiers),
-            is_super=request.is_super,
-            roles=request.roles,
-        ),
+        read_request=_read_new_user,
+        write_request=_write_new_user,
         read_result=lambda message: CreateUserResult(is_super=message.is_super),
         write_result=lambda result: pb.CreateUserResponse(is_super=result.is_super),
     ),
@@ -348,6 +351,81 @@ BLOCK_CERTIFICATES: Final = AdminOperation[BlockCertificates, None](
     partition_mutations=no_partitions,
     execute=lambda controller, request: submit(controller, replace(request, time_ms=controller.time_ms())),
     is_visible=_block_is_visible,
+    retry=RESEND,
+)
+
+
+# Restore.
+
+
+def _read_import(message: pb.ImportRightsRequest) -> ImportRights:
+    return ImportRights(
+        users=tuple(map(_read_new_user, message.users)),
+        acls=tuple(map(acl_from_pb, message.acls)),
+        quotas=tuple(QuotaChange(*quota_from_pb(change)) for change in message.quotas),
+        certificates={certificate.fingerprint: certificate.expires_ms for certificate in message.certificates},
+        validate_only=message.validate_only,
+    )
+
+
+def _write_import(request: ImportRights) -> pb.ImportRightsRequest:
+    return pb.ImportRightsRequest(
+        users=map(_write_new_user, request.users),
+        acls=map(acl_to_pb, request.acls),
+        quotas=[quota_to_pb(*change) for change in request.quotas],
+        certificates=_write_block(BlockCertificates(certificates=request.certificates)).certificates,
+        validate_only=request.validate_only,
+    )
+
+
+def _import_record(request: ImportRights) -> AuditRecord:
+    change = {
+        "superusers": [user.name for user in request.users if user.is_super],
+        "acls": list(map(_acl_text, request.acls)),
+        "quotas": list(map(_quota_text, request.quotas)),
+        "certificates": list(request.certificates),
+    }
+    return AuditRecord("import_rights", [user.name for user in request.users], change)
+
+
+def _import_outcomes(record: AuditRecord, result: ImportRightsResult) -> list[Outcome]:
+    kept = frozenset(result.kept_users)
+    return [Outcome(record._replace(targets=[name for name in record.targets if name not in kept]))]
+
+
+async def _import_rights(controller: ActiveController, request: ImportRights) -> ImportRightsResult:
+    return cast(ImportRightsResult, await controller.driver.create_user(request))
+
+
+def _import_is_visible(request: ImportRights, result: ImportRightsResult, image: MetadataImage) -> bool:
+    rights = image.rights
+    return (
+        (bool(result.kept_users) or all(user.name in rights.users for user in request.users))
+        and all(acl in rights.acls for acl in request.acls)
+        and all(value is None or name in rights.quotas.get(key, {}) for key, name, value in request.quotas)
+        and all(fingerprint in rights.blocked_certificates for fingerprint in request.certificates)
+    )
+
+
+IMPORT_RIGHTS: Final = AdminOperation[ImportRights, ImportRightsResult](
+    rpc=RIGHTS_SERVICE.rpc("ImportRights"),
+    request_type=ImportRights,
+    codec=Codec(
+        read_request=_read_import,
+        write_request=_write_import,
+        read_result=lambda message: ImportRightsResult(kept_users=tuple(message.kept_users), was_open=message.was_open),
+        write_result=lambda result: pb.ImportRightsResponse(kept_users=result.kept_users, was_open=result.was_open),
+    ),
+    permission=Authorization(
+        Operation.ALTER_CLUSTER,
+        lambda _request: ("",),
+        lambda request, _image: [(Operation.ALTER_CLUSTER_CONFIG, "")] if request.quotas else [],
+    ),
+    audit=Audit(_import_record, _import_outcomes),
+    is_dry_run=if_validate_only,
+    partition_mutations=no_partitions,
+    execute=_import_rights,
+    is_visible=_import_is_visible,
     retry=RESEND,
 )
 

@@ -955,6 +955,71 @@ class BlockCertificatesResponse(_message.Message):
 Global___BlockCertificatesResponse: _TypeAlias = BlockCertificatesResponse  # noqa: Y015
 
 @_typing.final
+class ImportRightsRequest(_message.Message):
+    """At most 10,000 items in total. If the cluster has no users, one of `users` must be a super user."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    USERS_FIELD_NUMBER: _builtins.int
+    ACLS_FIELD_NUMBER: _builtins.int
+    QUOTAS_FIELD_NUMBER: _builtins.int
+    CERTIFICATES_FIELD_NUMBER: _builtins.int
+    VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    validate_only: _builtins.bool
+    @_builtins.property
+    def users(self) -> _containers.RepeatedCompositeFieldContainer[Global___CreateUserRequest]:
+        """A user that already exists is left unchanged."""
+
+    @_builtins.property
+    def acls(self) -> _containers.RepeatedCompositeFieldContainer[Global___Acl]: ...
+    @_builtins.property
+    def quotas(self) -> _containers.RepeatedCompositeFieldContainer[Global___QuotaChange]: ...
+    @_builtins.property
+    def certificates(self) -> _containers.RepeatedCompositeFieldContainer[Global___BlockedCertificate]: ...
+    def __init__(
+        self,
+        *,
+        users: _abc.Iterable[Global___CreateUserRequest] | None = ...,
+        acls: _abc.Iterable[Global___Acl] | None = ...,
+        quotas: _abc.Iterable[Global___QuotaChange] | None = ...,
+        certificates: _abc.Iterable[Global___BlockedCertificate] | None = ...,
+        validate_only: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acls", b"acls", "certificates", b"certificates", "quotas", b"quotas", "users", b"users", "validate_only", b"validate_only"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ImportRightsRequest: _TypeAlias = ImportRightsRequest  # noqa: Y015
+
+@_typing.final
+class ImportRightsResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KEPT_USERS_FIELD_NUMBER: _builtins.int
+    WAS_OPEN_FIELD_NUMBER: _builtins.int
+    was_open: _builtins.bool
+    """True if the cluster had no users before the request."""
+    @_builtins.property
+    def kept_users(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The users that already existed with another password or other privileges."""
+
+    def __init__(
+        self,
+        *,
+        kept_users: _abc.Iterable[_builtins.str] | None = ...,
+        was_open: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["kept_users", b"kept_users", "was_open", b"was_open"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ImportRightsResponse: _TypeAlias = ImportRightsResponse  # noqa: Y015
+
+@_typing.final
 class ListBlockedCertificatesRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

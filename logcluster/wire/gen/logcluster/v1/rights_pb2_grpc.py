@@ -78,6 +78,11 @@ class RightsServiceStub:
                 request_serializer=logcluster_dot_v1_dot_rights__pb2.ListBlockedCertificatesRequest.SerializeToString,
                 response_deserializer=logcluster_dot_v1_dot_rights__pb2.ListBlockedCertificatesResponse.FromString,
                 _registered_method=True)
+        self.ImportRights = channel.unary_unary(
+                '/logcluster.v1.RightsService/ImportRights',
+                request_serializer=logcluster_dot_v1_dot_rights__pb2.ImportRightsRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_rights__pb2.ImportRightsResponse.FromString,
+                _registered_method=True)
 
 
 class RightsServiceServicer:
@@ -160,6 +165,13 @@ class RightsServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ImportRights(self, request, context):
+        """Adds the users, ACLs, quotas and blocked certificates of a backup, as one atomic change.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_RightsServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -222,6 +234,11 @@ def add_RightsServiceServicer_to_server(servicer, server):
                     servicer.ListBlockedCertificates,
                     request_deserializer=logcluster_dot_v1_dot_rights__pb2.ListBlockedCertificatesRequest.FromString,
                     response_serializer=logcluster_dot_v1_dot_rights__pb2.ListBlockedCertificatesResponse.SerializeToString,
+            ),
+            'ImportRights': grpc.unary_unary_rpc_method_handler(
+                    servicer.ImportRights,
+                    request_deserializer=logcluster_dot_v1_dot_rights__pb2.ImportRightsRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_rights__pb2.ImportRightsResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -550,6 +567,33 @@ class RightsService:
             '/logcluster.v1.RightsService/ListBlockedCertificates',
             logcluster_dot_v1_dot_rights__pb2.ListBlockedCertificatesRequest.SerializeToString,
             logcluster_dot_v1_dot_rights__pb2.ListBlockedCertificatesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ImportRights(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.RightsService/ImportRights',
+            logcluster_dot_v1_dot_rights__pb2.ImportRightsRequest.SerializeToString,
+            logcluster_dot_v1_dot_rights__pb2.ImportRightsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -48,6 +48,8 @@ class RightsServiceStub:
     BlockCertificates: _grpc.UnaryUnaryMultiCallable[_rights_pb2.BlockCertificatesRequest, _rights_pb2.BlockCertificatesResponse]
     """Blocks or unblocks certificates by fingerprint."""
     ListBlockedCertificates: _grpc.UnaryUnaryMultiCallable[_rights_pb2.ListBlockedCertificatesRequest, _rights_pb2.ListBlockedCertificatesResponse]
+    ImportRights: _grpc.UnaryUnaryMultiCallable[_rights_pb2.ImportRightsRequest, _rights_pb2.ImportRightsResponse]
+    """Adds the users, ACLs, quotas and blocked certificates of a backup, as one atomic change."""
 
 @_typing.type_check_only
 class RightsServiceAsyncStub(RightsServiceStub):
@@ -71,6 +73,8 @@ class RightsServiceAsyncStub(RightsServiceStub):
     BlockCertificates: _aio.UnaryUnaryMultiCallable[_rights_pb2.BlockCertificatesRequest, _rights_pb2.BlockCertificatesResponse]  # type: ignore[assignment]
     """Blocks or unblocks certificates by fingerprint."""
     ListBlockedCertificates: _aio.UnaryUnaryMultiCallable[_rights_pb2.ListBlockedCertificatesRequest, _rights_pb2.ListBlockedCertificatesResponse]  # type: ignore[assignment]
+    ImportRights: _aio.UnaryUnaryMultiCallable[_rights_pb2.ImportRightsRequest, _rights_pb2.ImportRightsResponse]  # type: ignore[assignment]
+    """Adds the users, ACLs, quotas and blocked certificates of a backup, as one atomic change."""
 
 class RightsServiceServicer(metaclass=_abc_1.ABCMeta):
     """Manages users, ACLs and quotas. Any broker accepts these calls and forwards changes to the active
@@ -163,5 +167,13 @@ class RightsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _rights_pb2.ListBlockedCertificatesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_rights_pb2.ListBlockedCertificatesResponse, _abc.Awaitable[_rights_pb2.ListBlockedCertificatesResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def ImportRights(
+        self,
+        request: _rights_pb2.ImportRightsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_rights_pb2.ImportRightsResponse, _abc.Awaitable[_rights_pb2.ImportRightsResponse]]:
+        """Adds the users, ACLs, quotas and blocked certificates of a backup, as one atomic change."""
 
 def add_RightsServiceServicer_to_server(servicer: RightsServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

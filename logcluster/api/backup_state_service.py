@@ -1,0 +1,107 @@
+"""The backup state service: the cut of a backup, and the export and import of the coordinators' state."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from logcluster.api.deadlines import remaining_ms
+from logcluster.broker.requests.backup_state import AttemptId, BackupStateRequests, MarkedPartition
+from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.rpc.callers import caller_of
+from logcluster.wire.gen.logcluster.v1 import backup_state_pb2 as pb, backup_state_pb2_grpc
+from logcluster.wire.status import error_detail
+
+Context = Any
+"""`grpc.aio.ServicerContext`, or the lane's equivalent."""
+
+
+class BackupStateServicer(backup_state_pb2_grpc.BackupStateServiceServicer):
+    """Serves `BackupStateService`; backup_state.proto describes the methods."""
+
+    def __init__(self, requests: BackupStateRequests) -> None:
+        self._requests = requests
+
+    async def KeepCut(self, request: pb.KeepCutRequest, context: Context) -> pb.KeepCutResponse:  # noqa: N802
+        compacted = {_partition(item): item for item in request.compacted}
+        overtaken = self._requests.keep(
+            caller_of(context),
+            request.cut_id,
+            checked_topics=request.topics if request.checks_leaders else None,
+            compacted=[(partition, item.end_offset) for partition, item in compacted.items()],
+            is_exporting=request.is_exporting,
+        )
+        return pb.KeepCutResponse(overtaken=[compacted[partition] for partition in overtaken])
+
+    async def HoldCoordinators(  # noqa: N802
+        self, request: pb.HoldCoordinatorsRequest, context: Context
+    ) -> pb.HoldCoordinatorsResponse:
+        await self._requests.hold(caller_of(context), _attempt(request.attempt), request.hold_ms)
+        return pb.HoldCoordinatorsResponse()
+
+    async def MarkPartitions(  # noqa: N802
+        self, request: pb.MarkPartitionsRequest, context: Context
+    ) -> pb.MarkPartitionsResponse:
+        self._requests.mark(caller_of(context), _attempt(request.attempt))
+        return pb.MarkPartitionsResponse()
+
+    async def ReleaseCoordinators(  # noqa: N802
+        self, request: pb.ReleaseCoordinatorsRequest, context: Context
+    ) -> pb.ReleaseCoordinatorsResponse:
+        marks = self._requests.release(caller_of(context), _attempt(request.attempt))
+        return pb.ReleaseCoordinatorsResponse(
+            partitions=map(_marked, marks.partitions), metadata_offset=marks.metadata_offset, time_ms=marks.time_ms
+        )
+
+    async def ReadCutMetadata(  # noqa: N802
+        self, request: pb.ReadCutMetadataRequest, context: Context
+    ) -> pb.ReadCutMetadataResponse:
+        records = self._requests.read_metadata(caller_of(context), _attempt(request.attempt), request.page)
+        return pb.ReadCutMetadataResponse(records=records)
+
+    async def ReadCutState(  # noqa: N802
+        self, request: pb.ReadCutStateRequest, context: Context
+    ) -> pb.ReadCutStateResponse:
+        page = await self._requests.read_state(
+            caller_of(context), _attempt(request.attempt), _partition(request), request.start_key, request.kinds
+        )
+        records = [pb.StateRecord(key=key, value=value) for key, value in page.records]
+        return pb.ReadCutStateResponse(records=records, next_key=page.next_key)
+
+    async def EndCut(self, request: pb.EndCutRequest, context: Context) -> pb.EndCutResponse:  # noqa: N802
+        self._requests.end(caller_of(context), _attempt(request.attempt), ends_lease=request.ends_lease)
+        return pb.EndCutResponse()
+
+    async def ImportState(  # noqa: N802
+        self, request: pb.ImportStateRequest, context: Context
+    ) -> pb.ImportStateResponse:
+        entities = [[(record.key, record.value) for record in entity.records] for entity in request.entities]
+        results = await self._requests.import_state(
+            caller_of(context), request.topic, entities, timeout_ms=remaining_ms(context)
+        )
+        return pb.ImportStateResponse(
+            results=[
+                pb.ImportStateResult(
+                    error=None if result.error is None else error_detail(result.error),
+                    coordinator_id=result.coordinator_id,
+                )
+                for result in results
+            ]
+        )
+
+
+def _attempt(message: pb.CutAttempt) -> AttemptId:
+    return AttemptId(message.cut_id, message.number)
+
+
+def _partition(message: pb.CutPartition | pb.ReadCutStateRequest) -> TopicIdPartition:
+    return TopicIdPartition(TopicId(message.topic_id), message.partition)
+
+
+def _marked(marked: MarkedPartition) -> pb.CutPartition:
+    return pb.CutPartition(
+        topic_id=marked.partition.topic_id,
+        partition=marked.partition.partition,
+        leader_epoch=marked.leader_epoch,
+        start_offset=marked.start_offset,
+        end_offset=marked.end_offset,
+    )

@@ -1,0 +1,233 @@
+"""The steps that restore a backup's state, around the copying of its records."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Self
+
+from logcluster.apps.backup.state import sections
+from logcluster.apps.backup.state.importer import TIMEOUT_MS, Importer
+from logcluster.apps.backup.state.outcomes import Outcomes, PartitionRestore, PartitionSurvey, Position, Sequenced
+from logcluster.apps.backup.state.rights import RightsRestore
+from logcluster.apps.backup.state.sections import Pair, ReadSection, read_metadata, read_records
+from logcluster.apps.backup.state.settings import SettingsRestore
+from logcluster.apps.backup.state.translation import RestoredPartition, Translation, in_flight
+from logcluster.client.admin.calls import AdminCalls
+from logcluster.client.context import Context
+from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
+from logcluster.core.coordinators.machine import RecordCodec
+from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC
+from logcluster.core.coordinators.queues.records import StateRecord
+from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC
+from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC
+from logcluster.core.coordinators.transactions.records import ContentRecord, OpenRecord, PreparedRecord
+from logcluster.model.errors import BackupDamaged, BackupRefused
+from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.invariants import invariant
+from logcluster.wire.group_records import GroupRecordCodec
+from logcluster.wire.queue_records import QueueRecordCodec
+from logcluster.wire.schedule_records import ScheduleRecordCodec
+from logcluster.wire.transaction_records import TransactionRecordCodec
+
+if TYPE_CHECKING:
+    from logcluster.client.client import Client
+
+
+class StateRestore:
+    """One restore. Use `open`, `check`, `survey`, `partition`, `import_state` and `import_rights`, in this order.
+
+    Attributes:
+        warnings: what the operator should know about the result.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        read_section: ReadSection,
+        *,
+        topic_ids: Mapping[str, TopicId],
+        topics: Mapping[str, str] | None,
+        outcomes: Outcomes,
+        sending: Mapping[TopicIdPartition, set[Sequenced]],
+        settings: SettingsRestore,
+        rights: RightsRestore,
+    ) -> None:
+        self.warnings: list[str] = []
+        self._context = context
+        self._read_section = read_section
+        self._topic_ids = topic_ids
+        self._topics = topics
+        self._outcomes = outcomes
+        self._sending = sending
+        self._settings = settings
+        self._rights = rights
+        self._surveys: dict[tuple[str, int], PartitionSurvey] = {}
+        self._partitions: dict[tuple[str, int], PartitionRestore] = {}
+
+    @classmethod
+    async def open(
+        cls,
+        client: Client,
+        read_section: ReadSection,
+        *,
+        topics: Mapping[str, str] | None = None,
+        until_ms: int | None = None,
+    ) -> Self:
+        """Read what is needed before the records are copied. Writes nothing.
+
+        Args:
+            topics: the new name of each topic to restore, with its offsets, queues and schedules only. None restores
+                the whole cluster.
+            until_ms: restore the records up to this time.
+
+        Raises:
+            BackupDamaged: a section is incomplete.
+            BackupRefused: the backup does not have one of `topics`.
+        """
+        context = client._open()
+        cut, settings = await read_metadata(read_section, sections.SETTINGS)
+        if not cut:
+            raise BackupDamaged(f"section {sections.SETTINGS!r} of the backup does not describe its cut")
+        for name in topics or ():
+            if name not in cut["topics"]:
+                raise BackupRefused(f"the backup has no topic {name!r}")
+        rights = [] if topics is not None else (await read_metadata(read_section, sections.RIGHTS))[1]
+        committing = {
+            record.value.producer.producer_id: Position(*record.value.producer[1:])
+            async for record in read_records(read_section, sections.TRANSACTIONS, TransactionRecordCodec())
+            if isinstance(record, OpenRecord) and record.value is not None and record.value.state == "committing"
+        }
+        sending: dict[TopicIdPartition, set[Sequenced]] = {}
+        for name, codec in ((sections.QUEUES, QueueRecordCodec()), (sections.SCHEDULES, ScheduleRecordCodec())):
+            async for record in read_records(read_section, name, codec):
+                if (batch := in_flight(record)) is not None:
+                    sending.setdefault(batch[0], set()).add(batch[1])
+        return cls(
+            context,
+            read_section,
+            topic_ids={name: TopicId(bytes.fromhex(text)) for name, text in cut["topics"].items()},
+            topics=topics,
+            outcomes=Outcomes(committing, cut_time_ms=cut["time_ms"], until_ms=until_ms),
+            sending=sending,
+            settings=SettingsRestore(context, settings if topics is None else ()),
+            rights=RightsRestore(context, rights),
+        )
+
+    async def check(self) -> None:
+        """Raise, before anything is written, what the cluster would refuse at the end."""
+        await self._rights.check()
+        await self._settings.run(validate_only=True)
+
+    @property
+    def needs_survey(self) -> bool:
+        """Whether every partition must pass through `survey` before the first call of `partition`."""
+        return self._outcomes.until_ms is not None
+
+    def survey(self, topic: str, index: int) -> PartitionSurvey:
+        """Start to examine a partition. Pass all its batches to `feed`."""
+        invariant(not self._partitions, "all partitions must be surveyed before the first is restored")
+        survey = self._surveys[topic, index] = PartitionSurvey(self._outcomes)
+        return survey
+
+    def partition(self, topic: str, index: int, *, start_offset: int, end_offset: int) -> PartitionRestore:
+        """Start to restore a partition, named as in the backup, that has these offsets there."""
+        if not self._partitions:
+            for survey in self._surveys.values():
+                survey.close()
+        restore = self._partitions[topic, index] = PartitionRestore(
+            self._outcomes,
+            start_offset=start_offset,
+            end_offset=end_offset,
+            in_flight=self._sending.get(TopicIdPartition(self._topic_ids[topic], index), ()),
+            survey=self._surveys.get((topic, index)),
+        )
+        return restore
+
+    async def import_state(self) -> dict[str, int]:
+        """Import settings, offsets, queues, schedules and prepared transactions, and return their counts.
+
+        The topics must still have their `restore.id`. It may be repeated.
+        """
+        translation = Translation(self._outcomes, await self._restored_partitions())
+        return {
+            **await self._settings.run(),
+            "offsets": await self._import_offsets(translation),
+            "queues": await self._import_queues(translation),
+            "schedules": await self._import_schedules(translation),
+            "prepared_transactions": await self._import_prepared() if self._topics is None else 0,
+        }
+
+    async def import_rights(self) -> dict[str, int]:
+        """Import users, ACLs, quotas and blocked certificates. The client may have no permissions afterwards."""
+        await self._rights.run()
+        self.warnings += [
+            f"user {name!r} already exists in this cluster, and keeps its password and privileges"
+            for name in self._rights.kept_users
+        ]
+        return self._rights.counts
+
+    async def _restored_partitions(self) -> dict[TopicIdPartition, RestoredPartition]:
+        context, restored = self._context, {}
+        await AdminCalls(context).retry(lambda _left_ms: context.metadata.refresh(), timeout_ms=TIMEOUT_MS)
+        for (source, index), partition in self._partitions.items():
+            name = source if self._topics is None else self._topics[source]
+            topic_id = TopicId((await context.metadata.topic(name)).topic_id)
+            restored[TopicIdPartition(self._topic_ids[source], index)] = RestoredPartition(
+                name, TopicIdPartition(topic_id, index), partition.end_offset, partition.arrived
+            )
+        return restored
+
+    async def _import_offsets(self, translation: Translation) -> int:
+        importer, codec = Importer(self._context, GROUP_TOPIC), GroupRecordCodec()
+        count, group, partitions = 0, "", set[TopicIdPartition]()
+        async for record in read_records(self._read_section, sections.OFFSETS, codec):
+            if (offset := translation.offset(record)) is not None:
+                if offset.group != group:
+                    group, partitions = offset.group, set()
+                count += offset.partition not in partitions
+                partitions.add(offset.partition)
+                await importer.add(group, [_pair(codec, offset)])
+        await importer.flush()
+        return count
+
+    async def _import_queues(self, translation: Translation) -> int:
+        importer, codec = Importer(self._context, QUEUE_TOPIC), QueueRecordCodec()
+        count, progress = 0, (b"", b"")
+        async for record in read_records(self._read_section, sections.QUEUES, codec):
+            translated = translation.queue(record)
+            if isinstance(translated, StateRecord):
+                count, progress = count + 1, _pair(codec, translated)
+                await importer.add(translated.queue, [progress])
+            elif translated is not None:
+                await importer.add(translated.queue, [_pair(codec, translated)], header=progress)
+        await importer.flush()
+        return count
+
+    async def _import_schedules(self, translation: Translation) -> int:
+        importer, codec, count = Importer(self._context, SCHEDULE_TOPIC), ScheduleRecordCodec(), 0
+        async for record in read_records(self._read_section, sections.SCHEDULES, codec):
+            if (scheduled := translation.schedule(record)) is not None:
+                count += 1
+                await importer.add(scheduled.timeline, [_pair(codec, scheduled)])
+        await importer.flush()
+        return count
+
+    async def _import_prepared(self) -> int:
+        """The records of a prepared transaction precede its state."""
+        importer, codec, count = Importer(self._context, TRANSACTION_TOPIC), TransactionRecordCodec(), 0
+        until_ms, content = self._outcomes.until_ms, []
+        async for record in read_records(self._read_section, sections.TRANSACTIONS, codec):
+            if isinstance(record, ContentRecord):
+                content = [_pair(codec, record)]
+            elif isinstance(record, PreparedRecord) and (value := record.value) is not None:
+                if until_ms is None or (value.prepared_ms if value.outcome is None else value.changed_ms) <= until_ms:
+                    count += value.outcome is None
+                    await importer.add(record.transactional_id, [*content, _pair(codec, record)])
+                content = []
+        await importer.flush()
+        return count
+
+
+def _pair(codec: RecordCodec[Any], record: object) -> Pair:
+    key, value = codec.encode(record)
+    return key, value or b""

@@ -1,0 +1,135 @@
+"""Turns the exported records of coordinators into those of the restored cluster. Pure.
+
+Open transactions are resolved, batches in flight are either finished or returned, positions are clamped to the restored
+records, and topic IDs are replaced. The result mentions no producer ID and no leader epoch of the source cluster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from typing import NamedTuple
+
+from logcluster.apps.backup.state.outcomes import Outcomes, Sequenced
+from logcluster.core.coordinators.groups.records import OffsetRecord, PendingOffsetRecord
+from logcluster.core.coordinators.queues.queue_state import name_of, queue_of
+from logcluster.core.coordinators.queues.records import HistoryRecord, QueueRecord, StateRecord, StateValue
+from logcluster.core.coordinators.schedules.records import (
+    FlightRecord,
+    ScheduledRecord,
+    partition_of_timeline,
+    timeline_name,
+)
+from logcluster.model.finished_offsets import FinishedOffsets
+from logcluster.model.ids import TopicIdPartition
+from logcluster.model.queues import QueuePartitionKey, QueueProgress
+
+
+class RestoredPartition(NamedTuple):
+    """What has become of a partition of the backup.
+
+    Attributes:
+        end_offset: the offset after its last restored record.
+        arrived: see `PartitionRestore.arrived`.
+    """
+
+    topic: str
+    partition: TopicIdPartition
+    end_offset: int
+    arrived: Collection[Sequenced] = ()
+
+
+def in_flight(record: object) -> tuple[TopicIdPartition, Sequenced] | None:
+    """The batch that a queue or a timeline was sending at the cut, with its destination."""
+    if isinstance(record, FlightRecord) and record.flight is not None:
+        return partition_of_timeline(record.timeline), Sequenced(record.flight.producer_id, record.flight.base_sequence)
+    if isinstance(record, StateRecord) and record.value is not None and record.value.progress is not None:
+        batch = record.value.progress.dead_letters
+        if batch is not None and batch.offsets:
+            return TopicIdPartition(batch.topic_id, batch.partition), Sequenced(batch.producer_id, batch.base_sequence)
+    return None
+
+
+class Translation:
+    """Translates records in the order of their section. Each method returns None for a record that is not restored.
+
+    Args:
+        partitions: the restored partitions, by their identity in the source cluster.
+    """
+
+    def __init__(self, outcomes: Outcomes, partitions: Mapping[TopicIdPartition, RestoredPartition]) -> None:
+        self._outcomes = outcomes
+        self._partitions = partitions
+        self._entity = ""
+        self._sent: Collection[int | bytes] = ()
+        """The offsets of the dead letters, or the keys of the scheduled records, that `_entity` has delivered."""
+
+    def offset(self, record: OffsetRecord | PendingOffsetRecord) -> OffsetRecord | None:
+        """A group's pending offsets follow its committed ones, and therefore replace them."""
+        restored, value = self._partitions.get(record.partition), record.value
+        if restored is None or value is None:
+            return None
+        if isinstance(record, PendingOffsetRecord):
+            assert record.value is not None
+            if not self._outcomes.is_committed(record.producer_id, record.value.producer_epoch):
+                return None
+            committed = record.value.offset
+        else:
+            assert record.value is not None
+            committed = record.value
+        # The restored log has new leader epochs. With an old one, a consumer would detect a truncation.
+        committed = replace(
+            committed, offset=min(committed.offset, restored.end_offset), leader_epoch=None, topic=restored.topic
+        )
+        return OffsetRecord(group=record.group, partition=restored.partition, value=committed)
+
+    def queue(self, record: QueueRecord) -> QueueRecord | None:
+        """A queue's progress precedes its histories. A record below the progress without a history is finished."""
+        group, topic_id, index = queue_of(record.queue)
+        restored = self._partitions.get(TopicIdPartition(topic_id, index))
+        if restored is None or record.value is None:
+            return None
+        name = name_of(QueuePartitionKey(group, *restored.partition))
+        if isinstance(record, StateRecord):
+            progress = record.value.progress
+            if progress is None:
+                return None
+            batch = progress.dead_letters
+            self._entity = record.queue
+            self._sent = frozenset(batch.offsets) if batch is not None and self._has_arrived(record) else ()
+            return StateRecord(name, StateValue(0, 0, False, 0, _clamped(progress, restored.end_offset)))
+        history = record.value
+        if record.queue != self._entity or record.offset in self._sent or record.offset >= restored.end_offset:
+            return None
+        if (transaction := history.transaction) is not None:
+            if self._outcomes.is_committed(transaction.producer_id, transaction.producer_epoch):
+                return None
+            history = replace(history, transaction=None, returned_count=history.returned_count + 1)
+        return HistoryRecord(name, record.offset, history)
+
+    def schedule(self, record: FlightRecord | ScheduledRecord) -> ScheduledRecord | None:
+        """A timeline's flight precedes its records."""
+        if isinstance(record, FlightRecord):
+            self._entity = record.timeline
+            self._sent = frozenset(record.flight.keys) if record.flight and self._has_arrived(record) else ()
+            return None
+        restored = self._partitions.get(partition_of_timeline(record.timeline))
+        if restored is None or (record.timeline == self._entity and record.key in self._sent):
+            return None
+        return record._replace(timeline=timeline_name(restored.partition))
+
+    def _has_arrived(self, record: StateRecord | FlightRecord) -> bool:
+        sending = in_flight(record)
+        destination = None if sending is None else self._partitions.get(sending[0])
+        return sending is not None and destination is not None and sending[1] in destination.arrived
+
+
+def _clamped(progress: QueueProgress, end_offset: int) -> QueueProgress:
+    """The progress without workers and dead letters in flight, and with no claim about offsets from `end_offset` on."""
+    flags = progress.finished.flags()[: max(0, end_offset - progress.start_offset)]
+    return QueueProgress(
+        start_offset=min(progress.start_offset, end_offset),
+        finished=FinishedOffsets.of_flags(flags),
+        rejected_offsets=tuple(offset for offset in progress.rejected_offsets if offset < end_offset),
+        first_partition_count=progress.first_partition_count,
+    )

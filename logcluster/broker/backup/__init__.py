@@ -1,0 +1,1 @@
+"""A broker's part in backups: the consistent cut, and the import of restored state. See docs/protocol/backup.md."""

@@ -1,0 +1,147 @@
+"""Validates restored state, and passes it to the coordinators on this broker.
+
+Offsets, queues and schedules are accepted only for a topic that is being restored. An import therefore cannot change
+the state of a topic in use, even if it is repeated or delayed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple, TypeVar
+
+from logcluster.broker.coordinators.internal_topic import InternalTopic
+from logcluster.broker.coordinators.runtime import CoordinatorRuntime
+from logcluster.broker.coordinators.schedules.host import LocalScheduleHost
+from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
+from logcluster.core.coordinators.groups.records import OffsetRecord
+from logcluster.core.coordinators.machine import RecordCodec, Result
+from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC
+from logcluster.core.coordinators.queues.queue_state import name_of, queue_of
+from logcluster.core.coordinators.queues.records import HistoryRecord, StateRecord
+from logcluster.core.coordinators.restored import restore_offsets, restore_prepared, restore_queue
+from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC
+from logcluster.core.coordinators.schedules.records import ScheduledRecord, partition_of_timeline, timeline_name
+from logcluster.core.coordinators.transactions.prepared import check_token
+from logcluster.core.coordinators.transactions.records import ContentRecord, PreparedRecord
+from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.metadata.topic_config import TopicConfig
+from logcluster.model.errors import InvalidRequest, LogClusterError, NotReady
+from logcluster.model.ids import TopicIdPartition
+from logcluster.model.names import check_group_id
+
+Pairs = Sequence[tuple[bytes, bytes]]
+Record = TypeVar("Record")
+
+
+class ImportTarget(NamedTuple):
+    """One kind of coordinator."""
+
+    topic: InternalTopic
+    runtime: CoordinatorRuntime
+    codec: RecordCodec[Any]
+
+
+class ImportResult(NamedTuple):
+    """The outcome for one entity. After an error, `coordinator_id` is the broker to send it to, if that is known."""
+
+    entity: str
+    error: LogClusterError | None = None
+    coordinator_id: int | None = None
+
+
+class StateImports:
+    """Imports the state of all kinds of coordinator."""
+
+    def __init__(
+        self, targets: Sequence[ImportTarget], *, schedules: LocalScheduleHost, image: Callable[[], MetadataImage]
+    ) -> None:
+        self._targets: Mapping[str, ImportTarget] = {target.topic.name: target for target in targets}
+        self._schedules = schedules
+        self._image = image
+
+    async def ensure(self, topic: str) -> None:
+        """Create the internal topic if it does not exist.
+
+        Raises:
+            InvalidRequest: no coordinator uses the topic.
+            CoordinatorNotAvailable: it cannot be created now.
+        """
+        if topic not in self._targets:
+            raise InvalidRequest(f"the topic must be one of {', '.join(self._targets)}")
+        await self._targets[topic].topic.ensure()
+
+    async def store(self, topic: str, pairs: Pairs, *, timeout_ms: int) -> ImportResult:
+        """Store the records of one entity. Cancellation: they may be stored."""
+        target, name = self._targets[topic], ""
+        try:
+            names = {target.codec.entity_of(key) for key, _ in pairs}
+            if len(names) != 1:
+                raise InvalidRequest(f"the records must belong to one entity, not to {len(names)}")
+            (name,) = names
+            records = [target.codec.decode(key, value) for key, value in pairs]
+            if topic == SCHEDULE_TOPIC:
+                await self._store_schedules(name, records, timeout_ms)
+            else:
+                await target.runtime.submit(name, self._handler(topic, name, records), timeout_ms=timeout_ms)
+        except LogClusterError as error:
+            coordinator_id = None
+            with suppress(LogClusterError):
+                coordinator_id = target.topic.coordinator_of(name).broker_id
+            return ImportResult(name, error, coordinator_id)
+        return ImportResult(name)
+
+    def _handler(self, topic: str, name: str, records: list[Any]) -> Callable[[Any, int, int], Result[Any, None]]:
+        if topic == GROUP_TOPIC:
+            check_group_id(name)
+            offsets = _only(OffsetRecord, records)
+            for offset in offsets:
+                self._check_restoring(offset.partition)
+            return lambda group, _now_ms, wall_ms: restore_offsets(group, offsets, wall_ms)
+        if topic == QUEUE_TOPIC:
+            self._check_queue(name)
+            state, histories = _only(StateRecord, records[:1])[0].value, _only(HistoryRecord, records[1:])
+            if state is None or (progress := state.progress) is None:
+                raise InvalidRequest("a restored queue must have progress")
+            progress.finished.flags()  # raises now what would otherwise stall the queue
+            if any(history.value is None or history.value.transaction is not None for history in histories):
+                raise InvalidRequest("a restored queue record must not belong to a transaction")
+            return lambda queue, _now_ms, wall_ms: restore_queue(queue, progress, histories, wall_ms)
+        check_token(name)
+        prepared = _only(PreparedRecord, records[-1:])[0].value
+        content = b"".join(record.value or b"" for record in _only(ContentRecord, records[:-1]))
+        assert prepared is not None
+        return lambda entity, _now_ms, wall_ms: restore_prepared(entity, prepared, content, wall_ms)
+
+    async def _store_schedules(self, name: str, records: list[Any], timeout_ms: int) -> None:
+        partition = partition_of_timeline(name)
+        if timeline_name(partition) != name:
+            raise InvalidRequest(f"invalid timeline name {name!r}")
+        self._check_restoring(partition)
+        contents = [(record.key, record.content or b"") for record in _only(ScheduledRecord, records)]
+        await self._schedules.restore(partition, contents, timeout_ms=timeout_ms)
+
+    def _check_queue(self, name: str) -> None:
+        try:
+            queue = queue_of(name)
+        except ValueError:
+            queue = None
+        if queue is None or name_of(queue) != name:
+            raise InvalidRequest(f"invalid queue name {name!r}")
+        check_group_id(queue.group)
+        self._check_restoring(TopicIdPartition(queue.topic_id, queue.partition))
+
+    def _check_restoring(self, partition: TopicIdPartition) -> None:
+        topic = self._image().topics.get(partition.topic_id)
+        if topic is None or partition.partition not in topic.partitions:
+            raise NotReady(f"this broker does not know partition {partition}")
+        if not TopicConfig.from_overrides(topic.config).restore_id:
+            raise InvalidRequest(
+                f"state cannot be imported for topic {topic.name!r}, because it is not being restored", topic=topic.name
+            )
+
+
+def _only(kind: type[Record], records: list[Any]) -> list[Record]:
+    if not all(isinstance(record, kind) for record in records):
+        raise InvalidRequest("the entity contains a kind of record that cannot be imported")
+    return records

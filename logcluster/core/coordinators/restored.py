@@ -1,0 +1,49 @@
+"""Handlers that store restored state in groups, queues and prepared transactions. Each may be repeated."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from logcluster.core.coordinators.groups.group import Group
+from logcluster.core.coordinators.groups.records import GroupRecord, GroupStateRecord, GroupValue, OffsetRecord
+from logcluster.core.coordinators.machine import Result
+from logcluster.core.coordinators.queues.queue_state import QueueState
+from logcluster.core.coordinators.queues.records import HistoryRecord, QueueRecord, StateRecord, StateValue
+from logcluster.core.coordinators.transactions.records import (
+    ContentRecord,
+    PreparedRecord,
+    PreparedValue,
+    TransactionRecord,
+)
+from logcluster.core.coordinators.transactions.transactional_id import TransactionalId
+from logcluster.model.queues import QueueProgress
+
+
+def restore_offsets(group: Group, offsets: Sequence[OffsetRecord], wall_ms: int) -> Result[GroupStateRecord, None]:
+    """Store offsets without disturbing the group's members. A new group is empty, and its retention starts now."""
+    if group.value is not None:
+        return Result(records=tuple(offsets), response=None)
+    created = GroupRecord(group=group.name, value=GroupValue(empty_since_ms=wall_ms))
+    return Result(records=(created, *offsets), response=None)
+
+
+def restore_queue(
+    state: QueueState, progress: QueueProgress, histories: Sequence[HistoryRecord], wall_ms: int
+) -> Result[QueueRecord, None]:
+    """Store a queue's progress and some of its histories. The new version fences a leader that has read the state."""
+    before = state.value
+    version, leader_epoch = (1, 0) if before is None else (before.version + 1, before.leader_epoch)
+    value = StateValue(version, leader_epoch, False, wall_ms, progress)
+    return Result(records=(StateRecord(state.name, value), *histories), response=None)
+
+
+def restore_prepared(
+    entity: TransactionalId, value: PreparedValue, content: bytes, wall_ms: int
+) -> Result[TransactionRecord, None]:
+    """Store a prepared transaction, unless its token is known: it may have been decided since an earlier import."""
+    if entity.prepared is not None:
+        return Result(response=None)
+    prepared = PreparedRecord(entity.name, value._replace(asked_count=0, changed_ms=wall_ms))
+    if value.outcome is not None:
+        return Result(records=(prepared,), response=None)
+    return Result(records=(prepared, ContentRecord(entity.name, content)), response=None)
