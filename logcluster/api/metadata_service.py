@@ -199,4 +199,5 @@ def _broker(broker: BrokerRegistration, *, disk_full: bool) -> pb.Broker:
         broker_epoch=broker.broker_epoch,
         state=state,
         disk_full=disk_full,
+        decommissioning=broker.is_decommissioning,
     )

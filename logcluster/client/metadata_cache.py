@@ -53,6 +53,8 @@ class BrokerFacts:
     """Whether the broker rejects records because its disk is full."""
     machine: str = ""
     """The machine of the broker; brokers on one machine fail together. Empty if the cluster does not report it."""
+    is_decommissioning: bool = False
+    """Whether the broker is being removed from the cluster. It then gets no new replicas."""
 
     @property
     def is_active(self) -> bool:

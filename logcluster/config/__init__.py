@@ -31,6 +31,7 @@ from logcluster.config.sections import (
     PORT_KEYS,
     PROCESS_ID_STEP,
     PROCESS_PORT_STEP,
+    BalanceSection,
     BrokerSection,
     ClusterSection,
     DataSection,
@@ -63,6 +64,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     tls: TlsSection = TlsSection()
     security: SecuritySection = SecuritySection()
     broker: BrokerSection = BrokerSection()
+    balance: BalanceSection = BalanceSection()
     groups: GroupsSection = GroupsSection()
     transactions: TransactionsSection = TransactionsSection()
     queues: QueuesSection = QueuesSection()

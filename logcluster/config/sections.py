@@ -248,6 +248,24 @@ class BrokerSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     neither sends consumers to a follower nor serves them as one."""
 
 
+class BalanceSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Automatic balancing, and the limits of decommissions and rebalances. The active controller's values apply."""
+
+    on_new_broker: ClusterWide[bool] = False
+    """Whether to start a rebalance when a broker joins the cluster, and once when this is first turned on."""
+    full_disk_percent: ClusterWide[Annotated[int, Meta(ge=0, le=99)]] = 0
+    """Replicas move off a disk that is fuller than this, until it is 5 points below. 0 disables it."""
+    dead_broker_timeout_ms: ClusterWide[Annotated[int, Meta(ge=0)]] = 0
+    """The replicas of a broker that has been offline for this long are replaced, unless more than a quarter of the
+    brokers are offline. Records are never given up. Choose more than a restart takes. 0 disables it."""
+    automatic_throttle_bytes_per_second: ClusterWide[Annotated[int, Meta(ge=0, lt=2**63)]] = 50 * MIB
+    """Throttle of the moves that the three settings above start. 0 means unlimited."""
+    moves_per_broker_max: ClusterWide[Annotated[int, Meta(ge=1, le=100)]] = 8
+    """Number of planned moves for which one broker sends or receives records at the same time."""
+    disk_use_percent_max: ClusterWide[Annotated[int, Meta(ge=1, le=100)]] = 95
+    """No planned move fills a disk beyond this, or leaves less than twice `data.reserve_bytes` free."""
+
+
 class GroupsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Consumer groups. These settings must be the same on every broker."""
 

@@ -106,6 +106,8 @@ class BalanceStatus:
     """The decommissions in progress, and the completed ones whose broker ID has not been reused."""
     is_rebalancing: bool = False
     """Whether a rebalance is in progress."""
+    is_rebalance_canceled: bool = False
+    """Whether the latest rebalance was canceled."""
     rebalance_waiting_for: str = ""
     """What delays the rebalance; empty if nothing does."""
     paused: tuple[str, ...] = ()

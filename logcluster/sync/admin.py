@@ -19,6 +19,7 @@ from logcluster.client.admin.rights import AclDecision, CallerFacts, UserFacts
 from logcluster.client.metadata_cache import BrokerFacts, TopicFacts
 from logcluster.client.option_names import explains_options
 from logcluster.client.records import Point
+from logcluster.model.balance import BalancePlan, BalanceStatus
 from logcluster.model.ids import TopicPartition
 from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, QuotaKey, ResourceType
 from logcluster.sync.blocking import Blocking
@@ -522,6 +523,60 @@ class BlockingAdmin(Blocking, of=_Admin):
             RequestTimedOut: A move did not end in time. It continues in the background.
         """
         return self._wait(self._target.wait_for_moves(moves, timeout_ms=timeout_ms))
+
+    def decommission_broker(
+        self,
+        broker_id: int,
+        *,
+        throttle_bytes_per_second: int | None = None,
+        allow_data_loss: bool = False,
+        dry_run: bool = False,
+    ) -> BalancePlan:
+        """Start removing a running or dead broker, and return the plan. `describe_balance` shows the progress.
+
+        If too few brokers would remain, nothing changes and the plan's `is_started` is false.
+
+        Args:
+            broker_id: The broker ID.
+            throttle_bytes_per_second: As in `move_partitions`.
+            allow_data_loss: Give up the records that only this broker has. It must be offline.
+            dry_run: Only return the plan.
+        """
+        return self._wait(
+            self._target.decommission_broker(
+                broker_id,
+                throttle_bytes_per_second=throttle_bytes_per_second,
+                allow_data_loss=allow_data_loss,
+                dry_run=dry_run,
+            )
+        )
+
+    def cancel_decommission(self, broker_id: int) -> None:
+        """Keep a broker in the cluster. Replicas that have moved stay where they are.
+
+        Args:
+            broker_id: The broker ID.
+        """
+        self._wait(self._target.cancel_decommission(broker_id))
+
+    def rebalance_cluster(self, *, throttle_bytes_per_second: int | None = None, dry_run: bool = False) -> BalancePlan:
+        """Start evening out replicas, disk use and preferred leaders, and return the plan.
+
+        Args:
+            throttle_bytes_per_second: As in `move_partitions`.
+            dry_run: Only return the plan.
+        """
+        return self._wait(
+            self._target.rebalance_cluster(throttle_bytes_per_second=throttle_bytes_per_second, dry_run=dry_run)
+        )
+
+    def cancel_rebalance(self) -> None:
+        """Stop the rebalance, if any. Replicas that have moved stay where they are."""
+        self._wait(self._target.cancel_rebalance())
+
+    def describe_balance(self) -> BalanceStatus:
+        """Return the progress of decommissions and rebalances, and the partitions that cannot move."""
+        return self._wait(self._target.describe_balance())
 
     def who_am_i(self) -> CallerFacts:
         """Return the identity that the cluster assigns to this client.

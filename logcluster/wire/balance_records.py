@@ -26,6 +26,7 @@ def balance_record_to_pb(record: BalanceRecord) -> pb.MetadataRecord:
         balance=pb.BalanceRecord(
             decommissions=decommissions,
             is_rebalancing=intents.is_rebalancing,
+            is_rebalance_canceled=intents.is_rebalance_canceled,
             rebalance_throttle_bytes_per_second=intents.rebalance_throttle_bytes_per_second,
             known_brokers=sorted(intents.known_brokers),
             paused=sorted(origin.value for origin in intents.paused),
@@ -49,6 +50,7 @@ def balance_record_from_pb(message: pb.BalanceRecord) -> BalanceRecord:
         intents=BalanceIntents(
             decommissions=decommissions,
             is_rebalancing=message.is_rebalancing,
+            is_rebalance_canceled=message.is_rebalance_canceled,
             rebalance_throttle_bytes_per_second=message.rebalance_throttle_bytes_per_second,
             known_brokers=frozenset(message.known_brokers),
             paused=frozenset(map(MoveOrigin, message.paused)),

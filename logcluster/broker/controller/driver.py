@@ -114,6 +114,8 @@ class ControllerDriver:
         """On the active controller, told the image before each committed entry, and what the entry changed."""
         self.on_committed_image: Callable[[MetadataImage], None] = lambda _image: None
         """On every voter, called with the committed metadata after entries are applied, and at every tick."""
+        self.on_active_tick: Callable[[], None] = lambda: None
+        """On the active controller, called at every tick."""
 
     async def __aenter__(self) -> ControllerDriver:
         self._scope.spawn(self._tick(), name="tick")
@@ -571,6 +573,7 @@ class ControllerDriver:
             self.on_committed_image(self.committed)
             if self._active is not None:
                 self._run_due(self._active)
+                self.on_active_tick()
 
     def _may_reactivate(self) -> bool:
         """After a refused proposal the active term is over and leadership is not: go on from what is committed

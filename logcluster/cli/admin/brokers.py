@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.admin import drain, moves, quorum, upgrade
+from logcluster.cli.admin import balance, drain, moves, quorum, upgrade
 from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
 from logcluster.cli.connection import client_within, move_columns, partition_row
 from logcluster.cli.output import done, note, print_facts, print_json, print_rows
@@ -17,11 +17,12 @@ if TYPE_CHECKING:
     from logcluster.client.client import Client
     from logcluster.client.metadata_cache import BrokerFacts
 
-brokers = new_group("Inspect, drain and unregister brokers.")
+brokers = new_group("Inspect, drain and remove brokers.")
 drain.register(brokers)
 partitions = new_group("List and move partitions, and elect their leaders.")
-clusters = new_group("Check cluster health, upgrade, and manage the quorum.")
+clusters = new_group("Check health, rebalance, upgrade, and manage the quorum.")
 upgrade.register(clusters)
+balance.register(brokers, clusters)
 clusters.add_typer(quorum.app, name="quorum")
 
 STALLS_TIMEOUT_MS: Final = 3_000
@@ -40,6 +41,7 @@ def _broker_row(facts: BrokerFacts) -> dict[str, object]:
         "rack": facts.rack or None,
         "machine": facts.machine or None,
         "disk_full": facts.is_disk_full,
+        "decommissioning": facts.is_decommissioning,
     }
 
 
@@ -114,7 +116,8 @@ async def broker_describe(settings: Settings, broker_id: BrokerArgument) -> None
 async def broker_unregister(settings: Settings, broker_id: BrokerArgument) -> None:
     """Remove a stopped broker from the cluster metadata.
 
-    The broker must not host any replicas. If it is started again, it registers again.
+    The broker must not host any replicas. If it is started again, it registers again. To remove a broker with
+    replicas, use `logcluster broker decommission`.
     """
     async with client_within(settings) as client:
         await client.admin.unregister_broker(broker_id)

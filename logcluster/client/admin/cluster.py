@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 
-from logcluster.client.admin import moves as move_calls, node_settings, rights, topics as topic_calls
+from logcluster.client.admin import balance, moves as move_calls, node_settings, rights, topics as topic_calls
 from logcluster.client.admin.calls import ATTEMPT_MS, AdminCalls
 from logcluster.client.admin.config_values import config_changes, config_values, of_groups
 from logcluster.client.admin.descriptions import (
@@ -40,6 +40,7 @@ from logcluster.client.metadata_cache import BrokerFacts, TopicFacts
 from logcluster.client.option_names import explains_options
 from logcluster.client.records import Point
 from logcluster.model.acl_filters import AclFilter
+from logcluster.model.balance import BalancePlan, BalanceStatus
 from logcluster.model.errors import (
     UnsupportedVersion,
 )
@@ -631,6 +632,58 @@ class Admin:
             RequestTimedOut: A move did not end in time. It continues in the background.
         """
         return await move_calls.wait(self._calls, list(moves), timeout_ms)
+
+    # Decommissions and rebalances.
+
+    async def decommission_broker(
+        self,
+        broker_id: int,
+        *,
+        throttle_bytes_per_second: int | None = None,
+        allow_data_loss: bool = False,
+        dry_run: bool = False,
+    ) -> BalancePlan:
+        """Start removing a running or dead broker, and return the plan. `describe_balance` shows the progress.
+
+        If too few brokers would remain, nothing changes and the plan's `is_started` is false.
+
+        Args:
+            broker_id: The broker ID.
+            throttle_bytes_per_second: As in `move_partitions`.
+            allow_data_loss: Give up the records that only this broker has. It must be offline.
+            dry_run: Only return the plan.
+        """
+        rate = throttle_bytes_per_second
+        return await balance.decommission(
+            self._calls, broker_id, rate, allow_data_loss=allow_data_loss, validate_only=dry_run
+        )
+
+    async def cancel_decommission(self, broker_id: int) -> None:
+        """Keep a broker in the cluster. Replicas that have moved stay where they are.
+
+        Args:
+            broker_id: The broker ID.
+        """
+        await balance.decommission(self._calls, broker_id, cancel=True)
+
+    async def rebalance_cluster(
+        self, *, throttle_bytes_per_second: int | None = None, dry_run: bool = False
+    ) -> BalancePlan:
+        """Start evening out replicas, disk use and preferred leaders, and return the plan.
+
+        Args:
+            throttle_bytes_per_second: As in `move_partitions`.
+            dry_run: Only return the plan.
+        """
+        return await balance.rebalance(self._calls, throttle_bytes_per_second, validate_only=dry_run)
+
+    async def cancel_rebalance(self) -> None:
+        """Stop the rebalance, if any. Replicas that have moved stay where they are."""
+        await balance.rebalance(self._calls, cancel=True)
+
+    async def describe_balance(self) -> BalanceStatus:
+        """Return the progress of decommissions and rebalances, and the partitions that cannot move."""
+        return await balance.describe(self._calls)
 
     # Users.
 

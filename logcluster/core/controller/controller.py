@@ -17,6 +17,8 @@ from dataclasses import dataclass
 from random import Random
 
 from logcluster.core.controller.alter_partitions import alter_partitions, check_broker_epoch
+from logcluster.core.controller.balance_requests import AdvanceBalance, DecommissionBroker, RebalanceCluster
+from logcluster.core.controller.balancing import Balancing
 from logcluster.core.controller.brokers import Brokers
 from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX, BulkChanges
 from logcluster.core.controller.creation import PreparedTopics, prepare
@@ -151,6 +153,7 @@ class Controller:
             changes_max=config.changes_per_entry_max,
         )
         self._moves = Reassignments(self.state, self.sessions, changes_max=changes_max, trust_synced_logs=trust)
+        self._balancing = Balancing(self.state, self.sessions, trust_synced_logs=trust)
         self._upgrades = Upgrades(self.state, self.sessions, feature_level_max=config.feature_level_max)
         self._rights = Rights(
             self.state, self.sessions, demands_proof_of_nodes=config.demands_proof_of_nodes, now_ms=now_ms
@@ -188,6 +191,7 @@ class Controller:
             case RegisterBroker():
                 self._upgrades.check_registration(request)
                 self._rights.check_registration(request)
+                self._balancing.check_registration(request)
                 return self._brokers.register(request, now_ms=now_ms, index=index)
             case FenceBroker():
                 return self._brokers.fence(request, index=index)
@@ -195,6 +199,10 @@ class Controller:
                 return self._brokers.continue_bulk_change(request, index=index)
             case AllocateProducerIds():
                 return self._allocate_producer_ids(request)
+            case AlterReassignments() | CompleteMoves():
+                return self._balancing.note_cancellations(self._moves.handle(request))
+            case DecommissionBroker() | RebalanceCluster() | AdvanceBalance():
+                return self._balancing.handle(request)
             case _:
                 return self._handle_admin(request, now_ms=now_ms, index=index)
 
@@ -214,8 +222,6 @@ class Controller:
                 return self._leaders.elect(request)
             case RebalanceLeaders():
                 return self._leaders.rebalance(request)
-            case AlterReassignments() | CompleteMoves():
-                return self._moves.handle(request)
             case DrainBroker():
                 return self._brokers.drain(request)
             case UnregisterBroker():

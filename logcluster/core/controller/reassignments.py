@@ -77,6 +77,8 @@ def check_target(
     for member in target:
         if member in partition.replicas:
             continue
+        if brokers[member].is_decommissioning:
+            raise InvalidReplicaAssignment(f"broker {member} is being decommissioned", hint="choose another broker")
         if member in full:
             raise InvalidReplicaAssignment(
                 f"the disk of broker {member} is full", hint="choose another broker, or free space on this one"

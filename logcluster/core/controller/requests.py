@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
+from logcluster.core.controller.balance_requests import BalanceRequest
 from logcluster.core.controller.move_requests import AlterReassignments, CompleteMoves, ReassignmentResult
 from logcluster.core.controller.rights_requests import RightsRequest, RightsResponse
 from logcluster.core.metadata.records import MetadataRecord
@@ -380,6 +381,7 @@ AdminRequest = (
     | RebalanceLeaders
     | AlterReassignments
     | CompleteMoves
+    | BalanceRequest
     | DrainBroker
     | UnregisterBroker
     | UpgradeCluster

@@ -37,6 +37,7 @@ class BalanceIntents:
 
     decommissions: Mapping[int, Decommission] = field(default_factory=dict)
     is_rebalancing: bool = False
+    is_rebalance_canceled: bool = False
     rebalance_throttle_bytes_per_second: int = 0
     known_brokers: frozenset[int] = frozenset()
     paused: frozenset[MoveOrigin] = frozenset()

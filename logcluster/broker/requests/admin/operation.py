@@ -13,6 +13,7 @@ from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 from google.protobuf.descriptor import ServiceDescriptor
 from google.protobuf.message import Message
 
+from logcluster.broker.balance.balancer import Balancer
 from logcluster.broker.controller.driver import ControllerDriver
 from logcluster.broker.controller.quorum_changes import ChangeVoter, QuorumChanges
 from logcluster.broker.requests.access import Operation
@@ -20,13 +21,15 @@ from logcluster.broker.requests.admin.retries import Retry
 from logcluster.broker.requests.audit import AuditRecord
 from logcluster.config import NodeConfig
 from logcluster.core.controller import requests
+from logcluster.core.controller.balance_requests import DescribeBalance
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.model.balance import BalancePlan, BalanceStatus
 from logcluster.model.errors import LogClusterError
 from logcluster.wire.gen.logcluster.v1 import admin_pb2, admin_pb2_grpc, errors_pb2, rights_pb2, rights_pb2_grpc
 from logcluster.wire.status import error_detail, error_from_detail
 
-AdminRequest = requests.AdminRequest | ChangeVoter
-AdminResult = requests.Response | bool
+AdminRequest = requests.AdminRequest | ChangeVoter | DescribeBalance
+AdminResult = requests.Response | bool | BalancePlan | BalanceStatus
 """The controller's response. For `ChangeVoter`, whether the change is complete."""
 
 RequestT = TypeVar("RequestT")
@@ -112,6 +115,7 @@ class ActiveController(NamedTuple):
     """The wall clock."""
     config: NodeConfig | None = None
     """The configuration that the node started with."""
+    balancer: Balancer | None = None
 
 
 @dataclass(frozen=True, kw_only=True)

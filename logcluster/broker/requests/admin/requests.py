@@ -14,6 +14,7 @@ from typing import Final, NamedTuple, Protocol
 
 import grpc
 
+from logcluster.broker.balance.balancer import Balancer
 from logcluster.broker.controller.driver import ControllerDriver
 from logcluster.broker.controller.quorum_changes import QuorumChanges
 from logcluster.broker.metadata.controller_client import ControllerClient
@@ -91,6 +92,8 @@ class AdminRequests:
         self._time_ms = time_ms
         self._settings = settings
         self._repeats = False
+        self.balancer: Balancer | None = None
+        """Set by its component on a node with the controller role."""
 
     def repeating(self) -> AdminRequests:
         """A copy that retries changes with an unknown outcome, for clients that do not retry them; see `retries`."""
@@ -218,7 +221,7 @@ class AdminRequests:
             try:
                 config = None if self._settings is None else self._settings.static
                 return await self._execute(
-                    ActiveController(driver, self._quorum, self._time_ms, config), caller, request
+                    ActiveController(driver, self._quorum, self._time_ms, config, self.balancer), caller, request
                 )
             except NotController as error:
                 # This node lost the leadership a moment ago, and applied nothing.

@@ -4,6 +4,7 @@ import grpc
 import warnings
 
 from logcluster.wire.gen.logcluster.v1 import admin_pb2 as logcluster_dot_v1_dot_admin__pb2
+from logcluster.wire.gen.logcluster.v1 import balance_pb2 as logcluster_dot_v1_dot_balance__pb2
 
 
 
@@ -92,6 +93,21 @@ class AdminServiceStub:
                 '/logcluster.v1.AdminService/DrainBroker',
                 request_serializer=logcluster_dot_v1_dot_admin__pb2.DrainBrokerRequest.SerializeToString,
                 response_deserializer=logcluster_dot_v1_dot_admin__pb2.DrainBrokerResponse.FromString,
+                _registered_method=True)
+        self.DecommissionBroker = channel.unary_unary(
+                '/logcluster.v1.AdminService/DecommissionBroker',
+                request_serializer=logcluster_dot_v1_dot_balance__pb2.DecommissionBrokerRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_balance__pb2.BalancePlanResponse.FromString,
+                _registered_method=True)
+        self.RebalanceCluster = channel.unary_unary(
+                '/logcluster.v1.AdminService/RebalanceCluster',
+                request_serializer=logcluster_dot_v1_dot_balance__pb2.RebalanceClusterRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_balance__pb2.BalancePlanResponse.FromString,
+                _registered_method=True)
+        self.DescribeBalance = channel.unary_unary(
+                '/logcluster.v1.AdminService/DescribeBalance',
+                request_serializer=logcluster_dot_v1_dot_balance__pb2.DescribeBalanceRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_balance__pb2.DescribeBalanceResponse.FromString,
                 _registered_method=True)
         self.UnregisterBroker = channel.unary_unary(
                 '/logcluster.v1.AdminService/UnregisterBroker',
@@ -217,6 +233,29 @@ class AdminServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DecommissionBroker(self, request, context):
+        """Starts, changes or cancels the removal of a broker, which may be running or dead. Repeating
+        the request is harmless. Requires feature level 3.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RebalanceCluster(self, request, context):
+        """Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders. Requires
+        feature level 3.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DescribeBalance(self, request, context):
+        """Returns the progress of decommissions and rebalances, and the partitions that cannot move.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def UnregisterBroker(self, request, context):
         """Permanently removes a broker from the cluster. Fails if the broker is alive or hosts replicas.
         """
@@ -318,6 +357,21 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.DrainBroker,
                     request_deserializer=logcluster_dot_v1_dot_admin__pb2.DrainBrokerRequest.FromString,
                     response_serializer=logcluster_dot_v1_dot_admin__pb2.DrainBrokerResponse.SerializeToString,
+            ),
+            'DecommissionBroker': grpc.unary_unary_rpc_method_handler(
+                    servicer.DecommissionBroker,
+                    request_deserializer=logcluster_dot_v1_dot_balance__pb2.DecommissionBrokerRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_balance__pb2.BalancePlanResponse.SerializeToString,
+            ),
+            'RebalanceCluster': grpc.unary_unary_rpc_method_handler(
+                    servicer.RebalanceCluster,
+                    request_deserializer=logcluster_dot_v1_dot_balance__pb2.RebalanceClusterRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_balance__pb2.BalancePlanResponse.SerializeToString,
+            ),
+            'DescribeBalance': grpc.unary_unary_rpc_method_handler(
+                    servicer.DescribeBalance,
+                    request_deserializer=logcluster_dot_v1_dot_balance__pb2.DescribeBalanceRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_balance__pb2.DescribeBalanceResponse.SerializeToString,
             ),
             'UnregisterBroker': grpc.unary_unary_rpc_method_handler(
                     servicer.UnregisterBroker,
@@ -742,6 +796,87 @@ class AdminService:
             '/logcluster.v1.AdminService/DrainBroker',
             logcluster_dot_v1_dot_admin__pb2.DrainBrokerRequest.SerializeToString,
             logcluster_dot_v1_dot_admin__pb2.DrainBrokerResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DecommissionBroker(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.AdminService/DecommissionBroker',
+            logcluster_dot_v1_dot_balance__pb2.DecommissionBrokerRequest.SerializeToString,
+            logcluster_dot_v1_dot_balance__pb2.BalancePlanResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RebalanceCluster(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.AdminService/RebalanceCluster',
+            logcluster_dot_v1_dot_balance__pb2.RebalanceClusterRequest.SerializeToString,
+            logcluster_dot_v1_dot_balance__pb2.BalancePlanResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DescribeBalance(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.AdminService/DescribeBalance',
+            logcluster_dot_v1_dot_balance__pb2.DescribeBalanceRequest.SerializeToString,
+            logcluster_dot_v1_dot_balance__pb2.DescribeBalanceResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -6,6 +6,7 @@ isort:skip_file
 from collections import abc as _abc
 from grpc import aio as _aio
 from logcluster.wire.gen.logcluster.v1 import admin_pb2 as _admin_pb2
+from logcluster.wire.gen.logcluster.v1 import balance_pb2 as _balance_pb2
 import abc as _abc_1
 import grpc as _grpc
 import sys
@@ -62,6 +63,16 @@ class AdminServiceStub:
     """Returns the sizes and offsets of the replicas on the broker that receives the call."""
     DrainBroker: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DrainBrokerRequest, _admin_pb2.DrainBrokerResponse]
     """Moves all leaderships off a broker and prevents new ones, or cancels such a drain."""
+    DecommissionBroker: _grpc.UnaryUnaryMultiCallable[_balance_pb2.DecommissionBrokerRequest, _balance_pb2.BalancePlanResponse]
+    """Starts, changes or cancels the removal of a broker, which may be running or dead. Repeating
+    the request is harmless. Requires feature level 3.
+    """
+    RebalanceCluster: _grpc.UnaryUnaryMultiCallable[_balance_pb2.RebalanceClusterRequest, _balance_pb2.BalancePlanResponse]
+    """Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders. Requires
+    feature level 3.
+    """
+    DescribeBalance: _grpc.UnaryUnaryMultiCallable[_balance_pb2.DescribeBalanceRequest, _balance_pb2.DescribeBalanceResponse]
+    """Returns the progress of decommissions and rebalances, and the partitions that cannot move."""
     UnregisterBroker: _grpc.UnaryUnaryMultiCallable[_admin_pb2.UnregisterBrokerRequest, _admin_pb2.UnregisterBrokerResponse]
     """Permanently removes a broker from the cluster. Fails if the broker is alive or hosts replicas."""
     UpgradeCluster: _grpc.UnaryUnaryMultiCallable[_admin_pb2.UpgradeClusterRequest, _admin_pb2.UpgradeClusterResponse]
@@ -110,6 +121,16 @@ class AdminServiceAsyncStub(AdminServiceStub):
     """Returns the sizes and offsets of the replicas on the broker that receives the call."""
     DrainBroker: _aio.UnaryUnaryMultiCallable[_admin_pb2.DrainBrokerRequest, _admin_pb2.DrainBrokerResponse]  # type: ignore[assignment]
     """Moves all leaderships off a broker and prevents new ones, or cancels such a drain."""
+    DecommissionBroker: _aio.UnaryUnaryMultiCallable[_balance_pb2.DecommissionBrokerRequest, _balance_pb2.BalancePlanResponse]  # type: ignore[assignment]
+    """Starts, changes or cancels the removal of a broker, which may be running or dead. Repeating
+    the request is harmless. Requires feature level 3.
+    """
+    RebalanceCluster: _aio.UnaryUnaryMultiCallable[_balance_pb2.RebalanceClusterRequest, _balance_pb2.BalancePlanResponse]  # type: ignore[assignment]
+    """Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders. Requires
+    feature level 3.
+    """
+    DescribeBalance: _aio.UnaryUnaryMultiCallable[_balance_pb2.DescribeBalanceRequest, _balance_pb2.DescribeBalanceResponse]  # type: ignore[assignment]
+    """Returns the progress of decommissions and rebalances, and the partitions that cannot move."""
     UnregisterBroker: _aio.UnaryUnaryMultiCallable[_admin_pb2.UnregisterBrokerRequest, _admin_pb2.UnregisterBrokerResponse]  # type: ignore[assignment]
     """Permanently removes a broker from the cluster. Fails if the broker is alive or hosts replicas."""
     UpgradeCluster: _aio.UnaryUnaryMultiCallable[_admin_pb2.UpgradeClusterRequest, _admin_pb2.UpgradeClusterResponse]  # type: ignore[assignment]
@@ -245,6 +266,34 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.DrainBrokerResponse, _abc.Awaitable[_admin_pb2.DrainBrokerResponse]]:
         """Moves all leaderships off a broker and prevents new ones, or cancels such a drain."""
+
+    @_abc_1.abstractmethod
+    def DecommissionBroker(
+        self,
+        request: _balance_pb2.DecommissionBrokerRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_balance_pb2.BalancePlanResponse, _abc.Awaitable[_balance_pb2.BalancePlanResponse]]:
+        """Starts, changes or cancels the removal of a broker, which may be running or dead. Repeating
+        the request is harmless. Requires feature level 3.
+        """
+
+    @_abc_1.abstractmethod
+    def RebalanceCluster(
+        self,
+        request: _balance_pb2.RebalanceClusterRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_balance_pb2.BalancePlanResponse, _abc.Awaitable[_balance_pb2.BalancePlanResponse]]:
+        """Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders. Requires
+        feature level 3.
+        """
+
+    @_abc_1.abstractmethod
+    def DescribeBalance(
+        self,
+        request: _balance_pb2.DescribeBalanceRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_balance_pb2.DescribeBalanceResponse, _abc.Awaitable[_balance_pb2.DescribeBalanceResponse]]:
+        """Returns the progress of decommissions and rebalances, and the partitions that cannot move."""
 
     @_abc_1.abstractmethod
     def UnregisterBroker(

@@ -256,6 +256,7 @@ class DescribeBalanceResponse(_message.Message):
     BYTES_REMAINING_FIELD_NUMBER: _builtins.int
     BLOCKED_FIELD_NUMBER: _builtins.int
     BLOCKED_COUNT_FIELD_NUMBER: _builtins.int
+    IS_REBALANCE_CANCELED_FIELD_NUMBER: _builtins.int
     is_rebalancing: _builtins.bool
     rebalance_waiting_for: _builtins.str
     moves_running: _builtins.int
@@ -263,6 +264,8 @@ class DescribeBalanceResponse(_message.Message):
     bytes_remaining: _builtins.int
     """The size of the replicas that the running and the waiting moves add."""
     blocked_count: _builtins.int
+    is_rebalance_canceled: _builtins.bool
+    """True if the latest rebalance was canceled."""
     @_builtins.property
     def decommissions(self) -> _containers.RepeatedCompositeFieldContainer[Global___DecommissionStatus]: ...
     @_builtins.property
@@ -285,10 +288,11 @@ class DescribeBalanceResponse(_message.Message):
         bytes_remaining: _builtins.int = ...,
         blocked: _abc.Iterable[Global___BlockedPartition] | None = ...,
         blocked_count: _builtins.int = ...,
+        is_rebalance_canceled: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocked", b"blocked", "blocked_count", b"blocked_count", "bytes_remaining", b"bytes_remaining", "decommissions", b"decommissions", "is_rebalancing", b"is_rebalancing", "moves_running", b"moves_running", "moves_waiting", b"moves_waiting", "paused", b"paused", "rebalance_waiting_for", b"rebalance_waiting_for"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocked", b"blocked", "blocked_count", b"blocked_count", "bytes_remaining", b"bytes_remaining", "decommissions", b"decommissions", "is_rebalance_canceled", b"is_rebalance_canceled", "is_rebalancing", b"is_rebalancing", "moves_running", b"moves_running", "moves_waiting", b"moves_waiting", "paused", b"paused", "rebalance_waiting_for", b"rebalance_waiting_for"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

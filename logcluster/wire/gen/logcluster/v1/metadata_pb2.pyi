@@ -180,6 +180,7 @@ class Broker(_message.Message):
     DISK_FULL_FIELD_NUMBER: _builtins.int
     KAFKA_PORT_FIELD_NUMBER: _builtins.int
     MACHINE_FIELD_NUMBER: _builtins.int
+    DECOMMISSIONING_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     host: _builtins.str
     grpc_port: _builtins.int
@@ -196,6 +197,8 @@ class Broker(_message.Message):
     """The machine that runs the broker. Brokers on one machine fail together, so the replicas of a
     partition are placed on different machines where possible.
     """
+    decommissioning: _builtins.bool
+    """True if the broker is being removed from the cluster. It gets no new replicas."""
     def __init__(
         self,
         *,
@@ -210,10 +213,11 @@ class Broker(_message.Message):
         disk_full: _builtins.bool = ...,
         kafka_port: _builtins.int = ...,
         machine: _builtins.str = ...,
+        decommissioning: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "disk_full", b"disk_full", "grpc_port", b"grpc_port", "host", b"host", "http_port", b"http_port", "kafka_port", b"kafka_port", "lane_port", b"lane_port", "machine", b"machine", "rack", b"rack", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "decommissioning", b"decommissioning", "disk_full", b"disk_full", "grpc_port", b"grpc_port", "host", b"host", "http_port", b"http_port", "kafka_port", b"kafka_port", "lane_port", b"lane_port", "machine", b"machine", "rack", b"rack", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

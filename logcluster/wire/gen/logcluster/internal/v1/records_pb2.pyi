@@ -229,8 +229,10 @@ class BalanceRecord(_message.Message):
     REBALANCE_THROTTLE_BYTES_PER_SECOND_FIELD_NUMBER: _builtins.int
     KNOWN_BROKERS_FIELD_NUMBER: _builtins.int
     PAUSED_FIELD_NUMBER: _builtins.int
+    IS_REBALANCE_CANCELED_FIELD_NUMBER: _builtins.int
     is_rebalancing: _builtins.bool
     rebalance_throttle_bytes_per_second: _builtins.int
+    is_rebalance_canceled: _builtins.bool
     @_builtins.property
     def decommissions(self) -> _containers.RepeatedCompositeFieldContainer[Global___DecommissionRecord]: ...
     @_builtins.property
@@ -249,10 +251,11 @@ class BalanceRecord(_message.Message):
         rebalance_throttle_bytes_per_second: _builtins.int = ...,
         known_brokers: _abc.Iterable[_builtins.int] | None = ...,
         paused: _abc.Iterable[_builtins.str] | None = ...,
+        is_rebalance_canceled: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["decommissions", b"decommissions", "is_rebalancing", b"is_rebalancing", "known_brokers", b"known_brokers", "paused", b"paused", "rebalance_throttle_bytes_per_second", b"rebalance_throttle_bytes_per_second"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["decommissions", b"decommissions", "is_rebalance_canceled", b"is_rebalance_canceled", "is_rebalancing", b"is_rebalancing", "known_brokers", b"known_brokers", "paused", b"paused", "rebalance_throttle_bytes_per_second", b"rebalance_throttle_bytes_per_second"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
