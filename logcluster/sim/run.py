@@ -78,9 +78,9 @@ TOLERATED: Final = frozenset({"stale-list-offsets"})
 """A leader that wakes from a pause may name the end it knew before it hears that another leads; so does Kafka's."""
 
 Mode = Literal["promised", "beyond"]
-Part = Literal["transactions", "schedules", "queues", "kafka", "moves"]
+Part = Literal["transactions", "schedules", "queues", "kafka", "moves", "racks"]
 PARTS: Final[tuple[Part, ...]] = get_args(Part)
-"""Of the workload, which some seeds have. Moves occur only on request."""
+"""Of the workload, which some seeds have. Moves and racks occur only on request."""
 MOVES_BROKERS_MIN: Final = 4
 
 
@@ -97,6 +97,7 @@ class RunOptions:
         brokers: the number of nodes in the cluster.
         transactions, schedules, queues, kafka: include this part of the workload even if the seed does not draw it.
         moves: move partitions between brokers. The cluster then has at least four.
+        racks: put nodes and native clients into racks, so that consumers read from followers.
     """
 
     seed: int
@@ -110,6 +111,7 @@ class RunOptions:
     queues: bool = False
     kafka: bool = False
     moves: bool = False
+    racks: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -176,6 +178,8 @@ def run_seed(options: RunOptions) -> RunResult:
         plan = _draw_plan(options)
     if any(_needs(options, part) for part in PARTS):
         world_options = replace(world_options, feature_level_max=FEATURE_LEVEL_MAX)
+    if _needs(options, "racks"):
+        world_options = replace(world_options, racks=random.Random(f"{options.seed}/racks").choice((2, 3)))
     kafka = _draw_kafka(options)
     world = World(options.seed, replace(world_options, serves_kafka=kafka is not None))
     workload_options = replace(_draw_workload(options, world), kafka=kafka, moves=_needs(options, "moves"))

@@ -23,6 +23,8 @@ from logcluster.model.errors import (
     OffsetOutOfRange,
     TopicAuthorizationFailed,
 )
+from logcluster.sim import ablations
+from logcluster.sim.run import RunOptions, run_seed
 from logcluster.sim.workload.kafka.cluster import AGES, Cluster
 from logcluster.sim.world import World, WorldOptions
 from logcluster.wire.gen.logcluster.v1 import data_pb2
@@ -187,12 +189,25 @@ def test_a_follower_serves_no_uncommitted_record():
         scene.producer.send_nowait("t", b"uncommitted")
         await scene.world.sleep_ms(300)
         assert scene.replica(scene.follower).log.log_end_offset == 2
+        assert (await scene.fetch(scene.follower, 1)).batches == b"", "an uncommitted record was served"
         assert scene.found == scene.sent
         scene.world.heal_all()
         await scene.world.sleep_ms(300)
         assert scene.found == [*scene.sent, b"uncommitted"]
 
     scene.play(script)
+
+
+def test_a_follower_serves_uncommitted_records_without_its_safeguard():
+    with ablations.apply("follower-reads-below-high-watermark"), pytest.raises(AssertionError, match="uncommitted"):
+        test_a_follower_serves_no_uncommitted_record()
+
+
+@pytest.mark.parametrize("seed", [2, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(100, 110))])
+def test_random_runs_with_racks_pass(seed):
+    result = run_seed(RunOptions(seed=seed, racks=True, duration_ms=5_000))
+    assert result.passed, [str(finding) for finding in result.findings]
+    assert seed != 2 or result.probes["fetch.served_by_follower"]
 
 
 def test_a_follower_hides_open_and_aborted_transactions():
@@ -304,6 +319,19 @@ async def cut_from_consumer(scene):
     scene.world.heal_all()
 
 
+async def moved_away(scene):
+    admin, original = scene.client.admin, [scene.leader, scene.follower, scene.other]
+    await admin.move_partitions({("t", 0): [scene.leader, scene.other]})
+    yield 200
+    await admin.move_partitions({("t", 0): original})
+
+
+async def turned_off(scene):
+    await scene.client.admin.alter_settings(set={"broker.follower_reads": "false"}, broker_id=scene.follower)
+    yield 200
+    await scene.client.admin.alter_settings(unset=["broker.follower_reads"], broker_id=scene.follower)
+
+
 async def damage(scene):
     scene.replica(scene.follower).fail(CorruptLog("damaged"))
     yield 1_000
@@ -312,7 +340,8 @@ async def damage(scene):
 
 
 @pytest.mark.parametrize(
-    "fault", [crash, shutdown, drain, cut_from_leader, cut_from_cluster, cut_from_consumer, damage]
+    "fault",
+    [crash, shutdown, drain, cut_from_leader, cut_from_cluster, cut_from_consumer, moved_away, turned_off, damage],
 )
 def test_a_consumer_leaves_a_follower_that_cannot_serve_it_and_returns_later(fault):
     scene = Scene()
@@ -324,6 +353,32 @@ def test_a_consumer_leaves_a_follower_that_cannot_serve_it_and_returns_later(fau
             await scene.deliver(within_ms=within_ms)
             assert await scene.deliver() == "leader"
         await scene.return_to_follower()
+
+    scene.play(script)
+
+
+def test_a_follower_that_has_lost_the_controller_serves_nobody():
+    scene = Scene()
+
+    async def script():
+        await scene.send()
+        await scene.world.sleep_ms(100)
+        assert (await scene.fetch(scene.follower, 0)).batches
+        scene.cut(scene.follower, scene.other)
+        await scene.world.sleep_ms(2_000)
+        assert (await scene.fetch(scene.follower, 0)).error.code == NotLeaderOrFollower.code
+
+    scene.play(script)
+
+
+def test_a_follower_that_leaves_the_isr_ends_the_fetches_that_wait():
+    scene = Scene(settings={"broker.replica_lag_time_max_ms": 500})
+
+    async def script():
+        await scene.read()
+        assert await scene.deliver() == "follower"
+        scene.cut(scene.follower, scene.leader)
+        assert await scene.deliver(within_ms=600) == "leader"
 
     scene.play(script)
 

@@ -29,6 +29,7 @@ OPTION_NAMES: Final = {
     "queues": "--queues",
     "kafka": "--kafka",
     "moves": "--moves",
+    "racks": "--racks",
 }
 
 

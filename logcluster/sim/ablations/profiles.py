@@ -48,7 +48,7 @@ class Profile:
     Args:
         faults_per_s: bounds of the fault rate. Each plan draws its own rate.
         in_order: fault sequences. Most plans contain one of them.
-        transactions, schedules, queues, kafka, moves: always include this part of the workload.
+        transactions, schedules, queues, kafka, moves, racks: always include this part of the workload.
     """
 
     ingredients: Sequence[Ingredient]
@@ -59,6 +59,7 @@ class Profile:
     queues: bool = False
     kafka: bool = False
     moves: bool = False
+    racks: bool = False
 
     @property
     def faults(self) -> frozenset[str]:
@@ -294,6 +295,16 @@ PROFILES: Final[Mapping[str, Profile]] = MappingProxyType(
                 Ingredient(_K.RESETS, 2, ("all",), (100, 1_000)),
             ],
             faults_per_s=(1, 4),
+        ),
+        "follower-reads": Profile(
+            [
+                Ingredient(_K.CRASH, 3, _LEADER, (20, 800)),
+                Ingredient(_K.PAUSE, 3, ("follower",), (300, 2_500)),
+                Ingredient(_K.ISOLATE, 2, ("leader", "follower"), (300, 2_500), {"clients": False}),
+                Ingredient(_K.DELAY, 3, _ANY, (200, 2_000)),
+            ],
+            faults_per_s=(1, 4),
+            racks=True,
         ),
         "kafka": Profile(
             [

@@ -21,6 +21,21 @@ ABLATIONS: Final = (
         patch=Patch(Edit(FetchHandler._read_records, "else fetched.high_watermark", "else log.log_end_offset")),
     ),
     Ablation(
+        name="follower-reads-below-high-watermark",
+        safeguard="a follower serves consumers only the records that it knows to be committed",
+        promise="P3",
+        source="KIP-392",
+        expected=frozenset({"G1a", "G1c-realtime", "nonmonotonic-poll", "phantom"}) | LOSS,
+        profile="follower-reads",
+        patch=Patch(
+            Edit(
+                FetchHandler._read_as_follower,
+                "log, last_epoch =",
+                "fetched.high_watermark = partition.log.log_end_offset; log, last_epoch =",
+            )
+        ),
+    ),
+    Ablation(
         name="deposed-leader-judges-nobody",
         safeguard="a leader reports log divergence only to consumers whose epoch is not later than its own",
         promise="P6",
