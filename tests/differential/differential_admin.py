@@ -203,4 +203,42 @@ def altered_configs(session: Session) -> None:
     alter("share group", ("share.auto.offset.reset", SET, "earliest"), name=session.new_name(), kind=GROUP)
 
 
-CASES = (metadata, created_topics, changed_topics, described_configs, altered_configs)
+def reassignments(session: Session) -> None:
+    topic = session.topic(2)
+
+    def alter(situation: str, *targets: tuple[int, list[int] | None], name: str = topic, **fields: Any) -> None:
+        partitions = [{"partition_index": index, "replicas": replicas} for index, replicas in targets]
+        topics = [{"name": name, "partitions": partitions}]
+        session.compare("AlterPartitionReassignments", situation, topics=topics, timeout_ms=TIMEOUT_MS, **fields)
+
+    alter("same replicas", (0, [0]), (1, [0]))
+    alter("unknown topic", (0, [0]), name=session.new_name())
+    alter("unknown partition", (session.random.choice((2, -1)), [0]), (0, [0]))
+    alter("unknown broker", (0, [0, session.random.choice((7, -1))]))
+    alter("broker named twice", (0, [0, 0]))
+    alter("no replicas", (0, []))
+    alter("cancellation without a move", (0, None))
+    alter("partition named twice", (0, [0]), (0, [0]))
+    alter("same replication factor", (0, [0]), allow_replication_factor_change=False, since=1)
+    for situation, topics in {
+        "all topics": None,
+        "partition without a move": [{"name": topic, "partition_indexes": [0, 9]}],
+        "unknown topic": [{"name": session.new_name(), "partition_indexes": [0]}],
+    }.items():
+        session.compare("ListPartitionReassignments", situation, topics=topics, timeout_ms=TIMEOUT_MS)
+    own = session.call("DescribeLogDirs", 4, topics=None)["results"][0]["log_dir"]
+    for situation, (path, index) in {
+        "own directory": (own, 0),
+        "unknown directory": ("/no/such/directory", 0),
+        "unknown partition": (own, 9),
+    }.items():
+        dirs = [{"path": path, "topics": [{"name": topic, "partitions": [index]}]}]
+        session.compare("AlterReplicaLogDirs", situation, dirs=dirs)
+    session.compare("UnregisterBroker", "unknown broker", broker_id=7)
+    for situation, value in {"throttled replicas": "0:0,1:0", "malformed throttled replicas": "0"}.items():
+        configs = [{"name": "leader.replication.throttled.replicas", "config_operation": SET, "value": value}]
+        resource = {"resource_type": TOPIC, "resource_name": topic, "configs": configs}
+        session.compare("IncrementalAlterConfigs", situation, resources=[resource])
+
+
+CASES = (metadata, created_topics, changed_topics, described_configs, altered_configs, reassignments)

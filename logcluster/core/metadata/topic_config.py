@@ -26,6 +26,7 @@ from logcluster.core.metadata.config_keys import (
     parse_value,
     ratio,
 )
+from logcluster.core.metadata.throttled_replicas import FOLLOWER_REPLICAS_KEY, LEADER_REPLICAS_KEY, replica_list
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.limits import (
@@ -83,6 +84,22 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=choice("sync", "async"),
             description="When a replica acknowledges a record: `sync` after it is flushed to disk, `async` after it "
             "is written to the page cache.",
+        ),
+        ConfigKey(
+            name=FOLLOWER_REPLICAS_KEY,
+            default="",
+            parse=replica_list,
+            description="The new replicas whose moves are throttled when Kafka's tools start them. Set by "
+            "kafka-reassign-partitions; other moves ignore it.",
+            feature_level=3,
+        ),
+        ConfigKey(
+            name=LEADER_REPLICAS_KEY,
+            default="",
+            parse=replica_list,
+            description="The source replicas whose moves are throttled when Kafka's tools start them. Set by "
+            "kafka-reassign-partitions; other moves ignore it.",
+            feature_level=3,
         ),
         ConfigKey(
             name="max.compaction.lag.ms",
@@ -195,6 +212,8 @@ class TopicConfig:
     compression_type: str
     delete_retention_ms: int
     flush_mode: Literal["sync", "async"]
+    follower_replication_throttled_replicas: str
+    leader_replication_throttled_replicas: str
     max_compaction_lag_ms: int
     max_message_bytes: int
     message_timestamp_after_max_ms: int

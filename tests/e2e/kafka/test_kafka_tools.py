@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
-from pathlib import Path
 
 import pytest
 from kafka_support import new_name
@@ -52,13 +50,3 @@ def test_topics_records_settings_and_groups(cluster: SyncCluster) -> None:
     assert "PartitionCount: 2" in tools.run("TopicCommand", "--describe", *of_topic)
     tools.run("TopicCommand", "--delete", *of_topic)
     assert topic not in tools.run("TopicCommand", "--list").split()
-
-
-def test_partitions_stay_where_they_are_and_the_tool_says_why(cluster: SyncCluster, tmp_path: Path) -> None:
-    topic = new_name("staying")
-    tools = Tools(cluster)
-    tools.run("TopicCommand", "--create", "--topic", topic, "--partitions", "1")
-    plan = tmp_path / "plan.json"
-    plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": topic, "partition": 0, "replicas": [0]}]}))
-    with pytest.raises(AssertionError, match="does not support ALTER_PARTITION_REASSIGNMENTS"):
-        tools.run("reassign.ReassignPartitionsCommand", "--execute", "--reassignment-json-file", str(plan))

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from logcluster.broker.requests.admin import ConfigValue
 from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
+from logcluster.core.metadata.throttled_replicas import FOLLOWER_REPLICAS_KEY, LEADER_REPLICAS_KEY
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from logcluster.model.errors import InvalidConfig
 
@@ -71,7 +72,7 @@ class SettingNames(NamedTuple):
         Raises:
             InvalidConfig: Kafka has this, and nothing here does what the client wants.
         """
-        if name in self.without_effect:
+        if name in self.without_effect or (name in _REPLICA_LISTS and not value):
             return None
         if name in self.fixed:
             if value != self.fixed[name]:
@@ -106,7 +107,9 @@ class SettingNames(NamedTuple):
         return entries
 
 
-_LISTS: Final = frozenset({"cleanup.policy", "queue.retry.delays.ms", "queue.retry.errors"})
+_REPLICA_LISTS: Final = frozenset({FOLLOWER_REPLICAS_KEY, LEADER_REPLICAS_KEY})
+"""Tools copy their empty default, which has to work at every feature level, so it is not stored."""
+_LISTS: Final = _REPLICA_LISTS | frozenset({"cleanup.policy", "queue.retry.delays.ms", "queue.retry.errors"})
 _INTS: Final = frozenset({"max.message.bytes", "min.insync.replicas", "segment.bytes"})
 """Kafka has 32 bits for these."""
 
@@ -156,8 +159,6 @@ OF_TOPICS: Final = SettingNames(
         }
     ),
     fixed={
-        "follower.replication.throttled.replicas": "",
-        "leader.replication.throttled.replicas": "",
         "max.decompressed.message.bytes": "2147483639",
         "remote.storage.enable": "false",
     },
