@@ -147,6 +147,7 @@ def connect(  # noqa: PLR0913 - what a client can be told
         metadata_age_ms_max=metadata_age_ms_max,
         traces=traces,
         rack=rack,
+        follows_brokers=True,
         checks_group_topics=True,
     )
     files = Tls() if tls is True else tls or None
@@ -264,6 +265,8 @@ class Client:
         metadata = Metadata(
             connections, cache, clock=clock, scope=self._scope, topic_wait_ms=self._options.topic_wait_ms
         )
+        if self._options.follows_brokers:
+            self._scope.spawn(metadata.follow_brokers(), name="brokers")
         self._context = Context(
             connections=connections,
             metadata=metadata,

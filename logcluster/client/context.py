@@ -28,6 +28,8 @@ class ClientOptions:
     stall_ms: int = 1_000
     traces: bool = False
     rack: str = ""
+    follows_brokers: bool = False
+    """Whether an idle client refreshes its list of brokers. Simulated clients do not."""
     checks_group_topics: bool = False
     """Whether group consumers look up their topics to warn of missing ones. Simulated clients do not."""
 

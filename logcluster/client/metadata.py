@@ -43,6 +43,7 @@ _STATES = {
     metadata_pb2.BROKER_STATE_SHUTTING_DOWN: "shutting-down",
 }
 _TOPIC_POLL_MS = 50
+_IDLE_REFRESH_MS = 60_000
 _FAILURE_DOUBLINGS_MAX = 3
 _LOST_LEADERS_MAX = 1_000
 """That a broker takes in one question; of more, the first need not wait for the last."""
@@ -208,6 +209,17 @@ class Metadata:
         if leader_epochs and not self._scope.is_closed:
             self._awaited.update(leader_epochs)
             self._start()
+
+    async def follow_brokers(self) -> None:
+        """Refresh whenever the client has not done so for a while; until cancelled.
+
+        Otherwise, an idle client would know no address once all the brokers that it started with are decommissioned.
+        """
+        while True:
+            finished = self._finished
+            await self._clock.sleep_ms(_IDLE_REFRESH_MS)
+            if self._finished == finished:
+                self.request_refresh()
 
     def _start(self) -> None:
         if not self._is_running:

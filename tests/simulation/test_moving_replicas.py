@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from logcluster.client.client import Client
+from logcluster.client.context import ClientOptions
 from logcluster.record.batch import validate_batch
 from logcluster.record.builder import build_batch
 from logcluster.sim.run import RunOptions, run_seed
@@ -26,8 +27,6 @@ def play(script: Script) -> Any:
 
     async def main() -> Any:
         await world.start()
-        while not all(node.is_active for node in world.nodes.values()):
-            await world.sleep_ms(20)
         async with world.connect(world.driver) as client:
             return await script(world, client)
 
@@ -130,6 +129,27 @@ def test_a_new_replica_knows_the_producers_of_deleted_records(log_start_offset: 
         assert [write(world, 2, 70), write(world, 2, 71)] == [(0, True), (2, True)]
 
     play(script)
+
+
+def test_an_idle_client_outlives_all_the_brokers_that_it_started_with(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("logcluster.client.metadata._IDLE_REFRESH_MS", 1_000)
+    world = World(1, WorldOptions(brokers=3))
+    process = world.process("idle")
+
+    async def work() -> None:
+        async with world.connect(process, options=ClientOptions(follows_brokers=True)) as client:
+            client._open().connections._bootstrap = (world.nodes[0].client_endpoint,)
+            del client._open().cache.brokers[2]  # as if it joined later
+            await world.sleep_ms(1_100)
+            for old in (world.nodes[0], world.nodes[1]):
+                world.cut(process.name, old.name)
+            assert await client.admin.list_topics() == {}
+
+    async def main() -> None:
+        await world.start()
+        await process.spawn(work(), name="work")
+
+    world.run(main)
 
 
 @pytest.mark.timeout(300)
