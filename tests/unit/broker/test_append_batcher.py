@@ -134,7 +134,7 @@ async def test_a_gap_refuses_its_own_batch_only() -> None:
 async def test_who_waits_for_the_leader_only_is_not_refused_with_the_others() -> None:
     broker = Broker(orders=ASYNC)
     state = broker.partitions["orders"].require_leader().state
-    state.replicas, state.min_in_sync_replicas = (1, 2), 2
+    state.replication_factor, state.min_in_sync_replicas = 2, 2
     sent = [batch(NOW_MS)] * 4
     outcomes = await produce_together(broker, *sent, acks_all=[True, False, False, True])
     assert outcomes == [NotEnoughReplicas, 0, 1, NotEnoughReplicas]
