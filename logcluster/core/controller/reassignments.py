@@ -30,11 +30,13 @@ from logcluster.core.controller.partitions import (
 from logcluster.core.controller.requests import Result
 from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState, PartitionKey
+from logcluster.core.controller.throttle_settings import configured_throttle
 from logcluster.core.metadata.feature_levels import MOVES_LEVEL
 from logcluster.core.metadata.records import Assignment, MetadataRecord, PartitionChangeRecord
 from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration
 from logcluster.model.errors import (
     InvalidReplicaAssignment,
+    InvalidReplicationFactor,
     InvalidRequest,
     LogClusterError,
     UnknownTopicOrPartition,
@@ -272,7 +274,12 @@ class Reassignments:
             record = cancel_move(partition, live=live, rules=rules)
         else:
             check_target(partition, target, self._state.image.brokers, full=self._sessions.full)
+            if request.keeps_replication_factor:
+                _check_replication_factor(partition, target)
             move = _requested_move(partition, target, request)
+            if request.uses_throttle_settings and move.origin is MoveOrigin.OPERATOR:
+                configured = configured_throttle(self._state.image, partition, move)
+                move = move if configured is None else replace(move, throttle_bytes_per_second=configured)
             throttle = move.throttle_bytes_per_second
             record = start_move(
                 partition, target, live=live, rules=rules, throttle_bytes_per_second=throttle, origin=move.origin
@@ -344,6 +351,14 @@ def _check_request(request: AlterReassignments) -> None:
         if index in indexes:
             raise InvalidRequest(f"the request lists partition {index} of topic {topic!r} more than once")
         indexes.add(index)
+
+
+def _check_replication_factor(partition: PartitionRegistration, target: tuple[int, ...]) -> None:
+    if len(target) != len(partition.target_replicas):
+        raise InvalidReplicationFactor(
+            f"the target changes the replication factor from {len(partition.target_replicas)} to {len(target)}, "
+            "which the request does not allow"
+        )
 
 
 def _requested_move(
