@@ -78,6 +78,7 @@ nav:
       - tokens.md
       - operations.md
       - scaling.md
+      - backup.md
       - recovery.md
       - monitoring.md
   - Reference:
@@ -87,6 +88,7 @@ nav:
       - reference/node-limits.md
       - reference/errors.md
       - reference/permissions.md
+      - reference/backup.md
       - reference/client.md
       - Python API:
           - Overview: reference/python.md

@@ -53,6 +53,7 @@ PARTS: Final = (
     Part(("acl",), "admin.acl", "acls"),
     Part(("quota",), "admin.quota", "quotas"),
     Part(("certificate",), "admin.certificates", "certificates"),
+    Part(("backup",), "backup", "app"),
     Part(("bench",), "bench.commands", "app"),
     Part(("sim",), "sim.commands", "app"),
     Part(("generate",), "generate.commands", "app"),

@@ -1,4 +1,4 @@
-"""The backup of records that the operations page documents, run as it stands there."""
+"""The export of records that the backup reference documents, run as it stands there."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def cluster() -> Iterator[SyncCluster]:
 
 def documented_commands(heading: str) -> tuple[str, str]:
     """The two blocks of the section: writing the files, and restoring from them."""
-    page = (ROOT / "docs" / "operations.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "reference" / "backup.md").read_text(encoding="utf-8")
     section = page.split(f"### {heading}", 1)[1]
     backup, restore = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)[:2]
     return backup, restore

@@ -1,0 +1,187 @@
+"""Copies one partition into a backup, continuing an earlier backup where that is safe.
+
+Earlier chunks are reused only if the log still has the history that they came from, and every offset after them is
+still in the log. A missing offset may have been a tombstone, without which the earlier chunks would bring a deleted key
+back.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from logcluster.apps.backup.archive import Archive, CompactSet
+from logcluster.apps.backup.leaders import PartitionLeader
+from logcluster.apps.backup.manifest import CHUNK_SIZE_BYTES, ChunkList, StoredPartition
+from logcluster.apps.backup.progress import Meter
+from logcluster.apps.backup.writing import ChunkWriter, FileWriter
+from logcluster.client.connections import Stubs, call
+from logcluster.model.errors import (
+    BackupDamaged,
+    BackupRefused,
+    CorruptMessage,
+    OffsetNotAvailable,
+    OffsetOutOfRange,
+)
+from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
+from logcluster.record.compression import Buffer
+from logcluster.record.header import check_crc, iterate_headers
+from logcluster.wire.fetch_answers import FetchedPart
+from logcluster.wire.gen.logcluster.v1 import data_pb2
+from logcluster.wire.status import error_from_detail
+
+FETCH_SIZE_BYTES: Final = 2 << 20
+FETCH_WAIT_MS: Final = 500
+
+
+class Fetched(NamedTuple):
+    """The verified batches of one response that lie below the end of the backup."""
+
+    data: Buffer
+    next_offset: int
+    last_epoch: int
+    has_gaps: bool
+
+
+@dataclass(slots=True)
+class PartitionCopy:
+    """The copy of one partition between two offsets.
+
+    Attributes:
+        earlier: the part of an earlier backup that this one continues.
+        leader_epoch: the newest leader epoch that is known to have the copied history; -1 if none is.
+    """
+
+    leader: PartitionLeader
+    start_offset: int
+    end_offset: int
+    earlier: StoredPartition | None = None
+    leader_epoch: int = -1
+
+    @property
+    def first_new_offset(self) -> int:
+        return self.start_offset if self.earlier is None else self.earlier.end_offset
+
+    async def build_on(self, earlier: StoredPartition, archive: Archive, present: CompactSet) -> None:
+        """Set `earlier` if its chunks can be reused.
+
+        Args:
+            present: the name and size of every file in the store.
+
+        Raises:
+            BackupDamaged: a file that would be reused is missing or has another size.
+        """
+        start_offset = self.start_offset
+        if not earlier.start_offset <= start_offset < earlier.end_offset <= self.end_offset:
+            return
+        if earlier.leader_epoch != self.leader_epoch and not await self._has_history(earlier):
+            return
+        size_bytes = 0
+        async for chunk in archive.chunks(earlier.data, start_offset):
+            if (chunk.name, chunk.size_bytes) not in present:
+                raise BackupDamaged(f"{chunk.name} is missing or truncated", file=chunk.name)
+            size_bytes += chunk.size_bytes
+        indexes, chunks = (
+            tuple(file for file in files if file.end_offset > start_offset) for files in earlier.data[:2]
+        )
+        self.earlier = earlier._replace(data=ChunkList(indexes, chunks, size_bytes))
+
+    async def _has_history(self, earlier: StoredPartition) -> bool:
+        """Whether no unclean election has replaced records of the earlier backup."""
+        leader = self.leader
+        query = data_pb2.EpochEndOffsetQuery(
+            topic=leader.topic, partition=leader.partition, topic_id=leader.topic_id, leader_epoch=earlier.last_epoch
+        )
+        request = data_pb2.GetEpochEndOffsetsRequest(partitions=[query])
+
+        async def send(stubs: Stubs, timeout_ms: int) -> bool:
+            (answer,) = (await call(stubs.data.GetEpochEndOffsets, request, timeout_ms=timeout_ms)).partitions
+            if answer.HasField("error"):
+                raise error_from_detail(answer.error)
+            end = answer.epoch_end
+            return bool(end.leader_epoch == earlier.last_epoch and end.end_offset >= earlier.end_offset)
+
+        return earlier.last_epoch >= 0 and await leader.ask(send)
+
+    async def run(self, files: FileWriter, meter: Meter) -> StoredPartition:
+        """Copy what is new. `start_offset` moves if retention or a deletion removes records before they are copied."""
+        counted_offset = self.first_new_offset
+        offset, last_epoch = counted_offset, -1 if self.earlier is None else self.earlier.last_epoch
+        chunks = ChunkWriter(files, None if self.earlier is None else self.earlier.data)
+        parts: list[Buffer] = []
+        while offset < self.end_offset:
+            fetched = await self._fetch(offset, last_epoch)
+            if isinstance(fetched, int) or (fetched.has_gaps and self.earlier is not None):
+                if isinstance(fetched, int):
+                    # What was copied must go too: the abort marker of its last records may have been deleted.
+                    self.start_offset = min(fetched, self.end_offset)
+                self.earlier, chunks, parts = None, ChunkWriter(files), []
+                offset, last_epoch = self.start_offset, -1
+                continue
+            offset, last_epoch = fetched.next_offset, fetched.last_epoch
+            parts.append(fetched.data)
+            size_bytes = sum(map(len, parts))
+            if size_bytes > CHUNK_SIZE_BYTES - FETCH_SIZE_BYTES // 2 or (size_bytes and offset >= self.end_offset):
+                data, parts = b"".join(parts), []
+                await chunks.add(data, end_offset=offset)
+                del data
+            meter.add(max(0, offset - counted_offset), len(fetched.data))
+            counted_offset = max(offset, counted_offset)
+        return StoredPartition(self.start_offset, self.end_offset, last_epoch, self.leader_epoch, await chunks.finish())
+
+    async def _fetch(self, offset: int, last_epoch: int) -> Fetched | int:
+        """Fetch the next batches; or return the log start offset, if that has passed `offset`."""
+        leader = self.leader
+        wanted = data_pb2.FetchPartition(
+            topic=leader.topic,
+            partition=leader.partition,
+            topic_id=leader.topic_id,
+            fetch_offset=offset,
+            last_fetched_epoch=None if last_epoch < 0 else last_epoch,
+            max_bytes=FETCH_SIZE_BYTES,
+        )
+        request = data_pb2.FetchRequest(
+            max_wait_ms=FETCH_WAIT_MS, max_bytes=BATCH_SIZE_BYTES_MAX + FETCH_SIZE_BYTES, partitions=[wanted]
+        )
+
+        async def send(stubs: Stubs, timeout_ms: int) -> Fetched | int:
+            response = await call(stubs.fetch, request, timeout_ms=timeout_ms)
+            if response.throttle_ms:
+                await leader.context.clock.sleep_ms(response.throttle_ms)
+            if not response.partitions:
+                raise OffsetNotAvailable("the fetch was throttled")
+            return self._take(response.partitions[0], offset, last_epoch)
+
+        return await leader.ask(send)
+
+    def _take(self, part: FetchedPart, offset: int, last_epoch: int) -> Fetched | int:
+        answer, data = part
+        error = error_from_detail(answer.error) if answer.HasField("error") else None
+        is_out_of_range = isinstance(error, OffsetOutOfRange)
+        if answer.log_start_offset > offset and (error is None or is_out_of_range):
+            return answer.log_start_offset
+        if is_out_of_range or answer.HasField("diverging_epoch"):
+            raise self._truncated()
+        if error is not None:
+            raise error
+        if not data:
+            raise OffsetNotAvailable(f"offset {offset} is not committed; the high watermark is {answer.high_watermark}")
+        size_bytes, has_gaps = 0, False
+        for position, header in iterate_headers(data):
+            if header.base_offset >= self.end_offset:
+                has_gaps, offset = has_gaps or offset < self.end_offset, self.end_offset
+                break
+            if header.next_offset > self.end_offset:
+                raise self._truncated()
+            if not check_crc(data, position, header):
+                raise CorruptMessage(
+                    f"the batch at offset {header.base_offset} of {self.leader} has an invalid checksum"
+                )
+            has_gaps = has_gaps or header.base_offset > offset or header.record_count <= header.last_offset_delta
+            size_bytes, offset, last_epoch = position + header.size_bytes, header.next_offset, header.leader_epoch
+        return Fetched(memoryview(data)[:size_bytes], offset, last_epoch, has_gaps)
+
+    def _truncated(self) -> BackupRefused:
+        return BackupRefused(
+            f"an unclean election truncated {self.leader} while it was being copied", hint="run the backup again"
+        )

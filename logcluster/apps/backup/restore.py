@@ -1,0 +1,293 @@
+"""Restores a backup: checks the cluster and every file, then writes records, state, and finally users and ACLs."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import AsyncGenerator, Iterable, Mapping
+from contextlib import aclosing
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from logcluster.apps.backup.appending import PartitionAppender, restored_range
+from logcluster.apps.backup.archive import Archive
+from logcluster.apps.backup.leaders import TIMEOUT_MS_DEFAULT
+from logcluster.apps.backup.manifest import BackupFacts, FileReference, Manifest
+from logcluster.apps.backup.progress import Meter, OnProgress
+from logcluster.apps.backup.selection import choose_backup, topic_names
+from logcluster.apps.backup.state import StateRestore, dead_letter_topics
+from logcluster.apps.backup.stores import Location, open_store
+from logcluster.apps.backup.targets import CALLS_MAX, Target, Targets
+from logcluster.apps.backup.tasks import Window, for_each
+from logcluster.apps.backup.upkeep import Verifier
+from logcluster.client.admin.config_values import config_text
+from logcluster.client.client import Client
+from logcluster.model.errors import BackupDamaged, BackupRefused, InvalidRequest, LogClusterError
+from logcluster.record.header import read_header
+
+PARTITIONS_MAX: Final = 4
+REQUESTS_MAX: Final = 32
+REQUESTS_SIZE_BYTES_MAX: Final = 12 << 20
+_RIGHTS_HINT: Final = "`logcluster backup restore LOCATION --rights-only` restores only the users, ACLs and quotas"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RestoreResult:
+    """What a restore did."""
+
+    backup: BackupFacts
+    """The backup that was restored."""
+    topics: tuple[str, ...]
+    """The names of the restored topics in the cluster."""
+    size_bytes: int
+    """The size of the restored record batches."""
+    counts: Mapping[str, int]
+    """The numbers of restored committed offsets, queues, users and other objects, by kind."""
+    warnings: tuple[str, ...]
+    """Where the cluster differs from the backup, and what else an operator should know."""
+
+
+async def restore_backup(
+    client: Client,
+    location: Location,
+    *,
+    backup_id: str | None = None,
+    topics: Iterable[str] | Mapping[str, str] | None = None,
+    until_ms: int | None = None,
+    config: Mapping[str, object] | None = None,
+    rights_only: bool = False,
+    endpoint: str | None = None,
+    timeout_ms: int = TIMEOUT_MS_DEFAULT,
+    on_progress: OnProgress | None = None,
+) -> RestoreResult:
+    """Restore a backup into a running cluster without records. After an interruption, call it again.
+
+    Args:
+        client: An open client of the target cluster.
+        location: A folder, or `s3://BUCKET/PREFIX`.
+        backup_id: The backup to restore. Defaults to the newest that has the topics, or with `until_ms` to the oldest
+            that reaches that time.
+        topics: Restore only these topics, with their dead letters, committed offsets and queue progress. Only they must
+            be absent or empty. A mapping gives each a new name.
+        until_ms: Restore each partition up to this time, in milliseconds since 1970.
+        config: Topic settings that replace those in the backup, such as `{"retention.ms": -1}`.
+        rights_only: Restore only users, ACLs and quotas, which are the last step of a whole restore.
+        endpoint: The URL of an S3 service other than Amazon's. Defaults to `AWS_ENDPOINT_URL`.
+        timeout_ms: How long a partition may be unavailable before the restore fails, in milliseconds.
+        on_progress: Called after each step.
+
+    Raises:
+        NotFound: There is no such backup.
+        BackupDamaged: A file is missing or damaged. All files are checked before anything is written.
+        BackupRefused: The target is not empty. Nothing was written.
+        RequestTimedOut: A partition was unavailable.
+    """
+    selected = topic_names(topics)
+    names = None if selected is None else {name: name for name in selected}
+    if isinstance(topics, Mapping):
+        names = dict(topics)
+    if rights_only and (topics is not None or until_ms is not None or config):
+        raise InvalidRequest("a restore of only the rights takes no topics, time or topic settings")
+    async with open_store(location, endpoint=endpoint) as store:
+        archive = Archive(store)
+        manifest = await choose_backup(archive, backup_id=backup_id, topics=selected, until_ms=until_ms)
+        restore = _Restore(client, archive, manifest, until_ms=until_ms, on_progress=on_progress)
+        if rights_only:
+            return await restore.run_rights()
+        overrides = {key: config_text(value) for key, value in (config or {}).items()}
+        return await restore.run(names, overrides, timeout_ms=timeout_ms)
+
+
+class _Restore:
+    """One attempt to restore one backup."""
+
+    def __init__(
+        self,
+        client: Client,
+        archive: Archive,
+        manifest: Manifest,
+        *,
+        until_ms: int | None,
+        on_progress: OnProgress | None,
+    ) -> None:
+        self._client = client
+        self._archive = archive
+        self._manifest = manifest
+        self._read_section = partial(archive.section, manifest)
+        self._until_ms = until_ms
+        self._on_progress = on_progress
+        self._size_bytes = 0
+        self._oldest_ms: dict[str, int] = {}
+        self._warnings: list[str] = []
+
+    async def run_rights(self) -> RestoreResult:
+        facts = self._manifest.facts
+        if facts.selected_topics is not None:
+            raise BackupRefused(f"backup {facts.backup_id} has only some topics, and no users, ACLs or quotas")
+        state = await StateRestore.open(self._client, self._read_section)
+        await state.check()
+        counts = await state.import_rights()
+        return RestoreResult(backup=facts, topics=(), size_bytes=0, counts=counts, warnings=tuple(state.warnings))
+
+    async def run(
+        self, names: Mapping[str, str] | None, config: Mapping[str, str], *, timeout_ms: int
+    ) -> RestoreResult:
+        facts = self._manifest.facts
+        if names is None and facts.selected_topics is not None:
+            names = {name: name for name in facts.selected_topics}
+            self._warnings.append("this is a backup of single topics, not of the whole cluster")
+        if self._until_ms is not None and self._until_ms > facts.time_ms:
+            self._warnings.append("the backup was taken before the requested time, so later records are missing")
+        targets = Targets(self._client, await self._targets(names), self._id(names), config, timeout_ms=timeout_ms)
+        await targets.check(is_whole_cluster=names is None, hint=self._hint(names))
+        state = await StateRestore.open(
+            self._client,
+            self._read_section,
+            topics=None if names is None else {target.source.name: target.name for target in targets.topics},
+            until_ms=self._until_ms,
+        )
+        await state.check()
+        counts: dict[str, int] = {}
+        if not targets.is_filled:
+            await self._verify(targets, state)
+            await targets.create()
+            await self._fill(targets, state)
+            counts |= await state.import_state()
+            await self._note_retention()
+        await targets.open()
+        try:
+            counts |= await state.import_rights()
+        except LogClusterError as error:
+            message = f"the topics are restored, but the users, ACLs and quotas may not be: {error.message}"
+            raise type(error)(message, hint=_RIGHTS_HINT) from error
+        return RestoreResult(
+            backup=facts,
+            topics=tuple(sorted(target.name for target in targets.topics)),
+            size_bytes=self._size_bytes,
+            counts=counts,
+            warnings=(*self._warnings, *targets.warnings, *state.warnings),
+        )
+
+    def _id(self, names: Mapping[str, str] | None) -> str:
+        """The same for every attempt that writes the same batches."""
+        options = json.dumps([names, self._until_ms], sort_keys=True).encode()
+        return f"{self._manifest.facts.backup_id}.{hashlib.sha256(options).hexdigest()[:8]}"
+
+    def _hint(self, names: Mapping[str, str] | None) -> str:
+        if names is not None:
+            return "delete the topic first, or restore it under another name with `--topic NAME=NEW_NAME`"
+        hint = "restore into a new cluster, or restore single topics with `--topic NAME`"
+        return f"{hint}; {_RIGHTS_HINT}" if self._manifest.facts.counts.get("users") else hint
+
+    async def _targets(self, names: Mapping[str, str] | None) -> list[Target]:
+        topics = self._manifest.topics
+        if names is None:
+            return [Target(topic, topic.name) for topic in topics]
+        if len(set(names.values())) < len(names):
+            raise InvalidRequest("two topics cannot be restored under the same name")
+        # A dead letter names its topic, so those of a renamed topic would be redriven to the wrong one.
+        letters = await dead_letter_topics(self._read_section, [name for name in names if names[name] == name])
+        return [
+            Target(topic, names.get(topic.name, topic.name), is_optional=topic.name not in names)
+            for topic in topics
+            if topic.name in names or (topic.name in letters and topic.name not in names.values())
+        ]
+
+    async def _verify(self, targets: Targets, state: StateRestore) -> None:
+        sources = tuple(target.source for target in targets.topics)
+        meter = Meter("verify", _size_bytes(targets), self._on_progress)
+
+        async def survey(item: tuple[Target, int]) -> None:
+            surveyed = state.survey(item[0].source.name, item[1])
+            async with aclosing(self._batches(*item)) as batches:
+                async for data in batches:
+                    surveyed.feed(data)
+                    meter.add(len(data), len(data))
+
+        if state.needs_survey:
+            await for_each(_partitions(targets), survey, count_max=PARTITIONS_MAX)
+            sources = ()
+        problems = await Verifier(self._archive, meter).problems_of(self._manifest._replace(topics=sources))
+        if problems:
+            raise BackupDamaged(
+                f"backup {self._manifest.facts.backup_id} is damaged, and nothing was restored: {problems[0]}",
+                hint="`logcluster backup verify LOCATION` shows the intact backups; choose one with `--backup ID`",
+            )
+
+    async def _batches(self, target: Target, index: int) -> AsyncGenerator[bytes]:
+        """Yield the chunks of a partition, reading one ahead."""
+        stored = target.source.partitions[index]
+        ready: list[bytes] = []
+
+        async def read(chunk: FileReference) -> None:
+            ready.append(await self._archive.read(chunk))
+
+        async with Window(count_max=1) as reads:
+            async for chunk in self._archive.chunks(stored.data, stored.start_offset):
+                await reads.submit(partial(read, chunk))
+                if ready:
+                    yield ready.pop()
+        if ready:
+            yield ready.pop()
+
+    async def _fill(self, targets: Targets, state: StateRestore) -> None:
+        meter = Meter("restore", _size_bytes(targets), self._on_progress)
+
+        async def fill(item: tuple[Target, int]) -> None:
+            target, index = item
+            stored, leader = target.source.partitions[index], targets.leader(target, index)
+            present_offset = 0
+            if targets.is_resumed(target):
+                present_offset = (await restored_range(leader, targets.restore_id)).log_end_offset
+            start_offset = stored.start_offset
+            appender = PartitionAppender(
+                leader, targets.restore_id, requests, start_offset=start_offset, present_offset=present_offset
+            )
+            cut = state.partition(target.source.name, index, start_offset=start_offset, end_offset=stored.end_offset)
+            async with aclosing(self._batches(target, index)) as batches:
+                async for chunk in batches:
+                    data = cut.filter(chunk)
+                    self._count(target, data)
+                    await appender.append(data)
+                    meter.add(len(chunk), len(data))
+                    if cut.is_done:
+                        break
+            markers = cut.close()
+            await appender.extend_to(cut.end_offset)
+            await appender.append(markers)
+            await appender.finish()
+
+        async with Window(count_max=REQUESTS_MAX, size_bytes_max=REQUESTS_SIZE_BYTES_MAX) as requests:
+            await for_each(_partitions(targets), fill, count_max=PARTITIONS_MAX)
+
+    def _count(self, target: Target, data: bytes) -> None:
+        self._size_bytes += len(data)
+        if data and (time_ms := read_header(data).max_timestamp_ms) > 0:
+            self._oldest_ms[target.name] = min(time_ms, self._oldest_ms.get(target.name, time_ms))
+
+    async def _note_retention(self) -> None:
+        now_ms = self._client._open().clock.now_ms()
+        expiring: list[str] = []
+
+        async def look(name: str) -> None:
+            config = await self._client.admin.describe_config(name)
+            retention_ms = int(config["retention.ms"].value)
+            if "delete" in config["cleanup.policy"].value and 0 <= retention_ms < now_ms - self._oldest_ms[name]:
+                expiring.append(name)
+
+        await for_each(self._oldest_ms, look, count_max=CALLS_MAX)
+        if expiring:
+            names = ", ".join(sorted(expiring)[:3]) + (", ..." if len(expiring) > 3 else "")
+            self._warnings.append(
+                f"retention will soon delete records that are older than retention.ms: {names}; to keep them, restore "
+                "with `-c retention.ms=-1`"
+            )
+
+
+def _partitions(targets: Targets) -> Iterable[tuple[Target, int]]:
+    return ((target, index) for target in targets.topics for index in range(len(target.source.partitions)))
+
+
+def _size_bytes(targets: Targets) -> int:
+    return sum(partition.data.size_bytes for target in targets.topics for partition in target.source.partitions)

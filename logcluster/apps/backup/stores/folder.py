@@ -1,0 +1,120 @@
+"""A backup store in a folder. Only the owner can read what it creates, because backups hold password verifiers."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
+
+from logcluster.apps.backup.stores.store import Store
+from logcluster.model.errors import BackupStoreFailed
+from logcluster.runtime.disk import DiskExecutor
+
+Result = TypeVar("Result")
+PARTIAL_SUFFIX: Final = ".part"
+
+
+class FolderStore(Store):
+    """The files below a folder, which the first write creates."""
+
+    def __init__(self, root: Path, *, disk: DiskExecutor) -> None:
+        self.location = str(root)
+        self.disk = disk
+        self._root = root.absolute()
+        self._unsynced: set[Path] = set()
+
+    async def put(self, name: str, data: bytes) -> None:
+        path = self._root / name
+        self._unsynced.update(await self._run("write", path, partial(_write, path, data)))
+
+    async def get(self, name: str, *, size_bytes_max: int) -> bytes | None:
+        path = self._root / name
+        return await self._run("read", path, partial(_read, path, size_bytes_max))
+
+    async def files(self, folder: str) -> AsyncIterator[tuple[str, int]]:
+        path = self._root / folder
+        files, folders = await self._run("list", path, partial(_list, path))
+        for name, size_bytes in files:
+            yield f"{folder}/{name}", size_bytes
+        for name in folders:
+            async for found in self.files(f"{folder}/{name}"):
+                yield found
+
+    async def delete(self, name: str) -> None:
+        path = self._root / name
+        await self._run("delete", path, partial(_delete, path, with_folder=name.count("/") > 1))
+        self._unsynced.add(path.parent)
+
+    async def sync(self) -> None:
+        folders, self._unsynced = self._unsynced, set()
+        for folder in sorted(folders):
+            await self._run("sync", folder, partial(_sync_folder, folder))
+
+    async def _run(self, action: str, path: Path, work: Callable[[], Result]) -> Result:
+        try:
+            return await self.disk.run(work)
+        except OSError as error:
+            raise BackupStoreFailed(
+                f"cannot {action} {path}: {error.strerror or error}",
+                hint="check the path, its owner (`ls -ld`) and the free space (`df`)",
+            ) from error
+
+
+def _write(path: Path, data: bytes) -> list[Path]:
+    """Write and sync a file; returns the folders whose entries changed."""
+    missing = [folder for folder in path.parents if not folder.exists()]
+    for folder in reversed(missing):
+        folder.mkdir(mode=0o700, exist_ok=True)
+    scratch = path.with_name(path.name + PARTIAL_SUFFIX)
+    try:
+        with os.fdopen(os.open(scratch, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+            file.write(data)
+            file.flush()
+            os.fsync(file.fileno())
+        scratch.replace(path)
+    except OSError:
+        with suppress(OSError):
+            scratch.unlink()
+        raise
+    return [path.parent, *(folder.parent for folder in missing)]
+
+
+def _read(path: Path, size_bytes_max: int) -> bytes | None:
+    try:
+        with path.open("rb") as file:
+            return file.read(min(os.fstat(file.fileno()).st_size, size_bytes_max + 1))
+    except FileNotFoundError:
+        return None
+
+
+def _list(path: Path) -> tuple[list[tuple[str, int]], list[str]]:
+    """The files with their sizes, and the subfolders. Links to folders are left out, so pruning never follows one."""
+    files: list[tuple[str, int]] = []
+    folders: list[str] = []
+    with suppress(FileNotFoundError), os.scandir(path) as entries:
+        for entry in entries:
+            with suppress(FileNotFoundError):  # renamed by a backup that is running
+                if entry.is_dir(follow_symlinks=False):
+                    folders.append(entry.name)
+                elif entry.is_file():
+                    files.append((entry.name, entry.stat().st_size))
+    return files, folders
+
+
+def _delete(path: Path, *, with_folder: bool) -> None:
+    path.unlink(missing_ok=True)
+    if with_folder:
+        with suppress(OSError):  # not empty yet
+            path.parent.rmdir()
+
+
+def _sync_folder(path: Path) -> None:
+    with suppress(FileNotFoundError):
+        descriptor = os.open(path, os.O_RDONLY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)

@@ -1,0 +1,202 @@
+"""The topics that a restore writes to: checks that they hold no other data, creates them, and opens them at the end.
+
+The `restore.id` setting of the topics is the only state of a restore, so it can be run again from any machine:
+
+    ID.check   an existing topic, closed to clients so that it stays empty until it is replaced
+    ID         created by this restore, and being filled
+    ID.done    on the last topic: all records and state are restored, and the other topics are being opened
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from logcluster.apps.backup.appending import restored_range
+from logcluster.apps.backup.leaders import PartitionLeader
+from logcluster.apps.backup.manifest import StoredTopic
+from logcluster.apps.backup.tasks import for_each
+from logcluster.client.client import Client
+from logcluster.client.metadata_cache import TopicFacts
+from logcluster.model.errors import BackupRefused, TopicAlreadyExists
+
+SETTING: Final = "restore.id"
+CALLS_MAX: Final = 16
+_CHECKING: Final = ".check"
+_DONE: Final = ".done"
+_MIN_IN_SYNC: Final = "min.insync.replicas"
+
+
+@dataclass(slots=True)
+class Target:
+    """A topic of the backup, and the topic that it is restored to.
+
+    Attributes:
+        is_optional: it holds the dead letters of a selected topic, and is left out if the cluster has its own.
+        existing: the topic that had the name when the restore began.
+        restore_id: the `restore.id` of `existing`.
+    """
+
+    source: StoredTopic
+    name: str
+    is_optional: bool = False
+    existing: TopicFacts | None = None
+    restore_id: str = ""
+    topic_id: bytes = b""
+
+
+class Targets:
+    """The target topics of one restore.
+
+    Args:
+        config: settings that replace those in the backup.
+    """
+
+    def __init__(
+        self, client: Client, targets: Sequence[Target], restore_id: str, config: Mapping[str, str], *, timeout_ms: int
+    ) -> None:
+        self.topics = sorted(targets, key=lambda target: (not target.is_optional, target.name))
+        self.restore_id = restore_id
+        self.is_filled = False
+        """An earlier attempt restored all records and state."""
+        self.warnings: list[str] = []
+        self._admin = client.admin
+        self._context = client._open()
+        self._config = config
+        self._timeout_ms = timeout_ms
+        self._broker_count = 0
+
+    def leader(self, target: Target, partition: int) -> PartitionLeader:
+        return PartitionLeader(self._context, target.name, target.topic_id, partition, timeout_ms=self._timeout_ms)
+
+    def is_resumed(self, target: Target) -> bool:
+        return target.restore_id == self.restore_id
+
+    async def check(self, *, is_whole_cluster: bool, hint: str) -> None:
+        """Look at the cluster without changing it.
+
+        Raises:
+            BackupRefused: a topic has records, or belongs to another restore.
+        """
+        existing = await self._admin.list_topics()
+        self._broker_count = len(await self._admin.list_brokers())
+
+        async def look(target: Target) -> None:
+            target.existing = existing.get(target.name)
+            if target.existing is not None:
+                setting = (await self._admin.describe_config(target.name)).get(SETTING)
+                target.restore_id = "" if setting is None else setting.value
+
+        await for_each(self.topics, look, count_max=CALLS_MAX)
+        self.is_filled = any(target.restore_id == self.restore_id + _DONE for target in self.topics)
+        if self.is_filled:
+            return
+        for target in self.topics:
+            if target.restore_id not in {"", self.restore_id} and not target.restore_id.endswith(_CHECKING):
+                raise BackupRefused(
+                    f"topic {target.name!r} belongs to an unfinished restore of backup "
+                    f"{target.restore_id.removesuffix(_DONE).rpartition('.')[0]} with other options",
+                    hint="repeat that restore with `--backup ID` and the same options, or delete its topics",
+                )
+        resumed = {target.name for target in self.topics if self.is_resumed(target)}
+        names = set(existing) if is_whole_cluster else set(existing) & {target.name for target in self.topics}
+        await self._require_empty(sorted(names - resumed), is_whole_cluster=is_whole_cluster, hint=hint)
+        await for_each(self.topics, self._validate, count_max=CALLS_MAX)
+        self._note_replication()
+
+    async def _require_empty(self, names: list[str], *, is_whole_cluster: bool, hint: str) -> None:
+        used: set[str] = set()
+
+        async def look(name: str) -> None:
+            starts = await self._admin.list_offsets(name, "earliest")
+            ends = await self._admin.list_offsets(name, "latest", isolation="read_uncommitted")
+            if starts != ends or any((await self._admin.schedules.count(name)).values()):
+                used.add(name)
+
+        await for_each(names, look, count_max=CALLS_MAX)
+        for target in [target for target in self.topics if target.is_optional and target.name in used]:
+            self.warnings.append(f"dead letters were not restored, because topic {target.name!r} already has records")
+            self.topics.remove(target)
+            used.remove(target.name)
+        if used:
+            first, *others = sorted(used)
+            problem = f"topic {first!r} and {len(others)} more have" if others else f"topic {first!r} has"
+            raise BackupRefused(
+                f"{'the cluster is not empty: ' if is_whole_cluster else ''}{problem} records", hint=hint
+            )
+
+    async def _validate(self, target: Target) -> None:
+        with suppress(TopicAlreadyExists):
+            await self._create(target, validate_only=True)
+
+    def _note_replication(self) -> None:
+        reduced = [target for target in self.topics if target.source.replication_factor > self._broker_count]
+        if reduced:
+            names = ", ".join(target.name for target in reduced[:3]) + (", ..." if len(reduced) > 3 else "")
+            self.warnings.append(
+                f"the replication factor and {_MIN_IN_SYNC} are limited to {self._broker_count}, the number of "
+                f"brokers: {names}"
+            )
+
+    async def _create(self, target: Target, *, validate_only: bool = False) -> TopicFacts:
+        source = target.source
+        replication_factor = min(source.replication_factor, self._broker_count)
+        config = dict(source.config)
+        if replication_factor < source.replication_factor and int(config.get(_MIN_IN_SYNC, 0)) > replication_factor:
+            config[_MIN_IN_SYNC] = str(replication_factor)
+        return await self._admin.create_topic(
+            target.name,
+            partitions=len(source.partitions),
+            replication_factor=replication_factor,
+            config={**config, **self._config, SETTING: self.restore_id},
+            validate_only=validate_only,
+            timeout_ms=self._timeout_ms,
+        )
+
+    async def create(self) -> None:
+        """Create the topics, closed to clients. An empty topic of the same name is replaced."""
+
+        async def create(target: Target) -> None:
+            if target.existing is not None and self.is_resumed(target):
+                target.topic_id = target.existing.topic_id
+                return
+            if target.existing is not None:
+                await self._delete_if_empty(target, target.existing)
+            target.topic_id = (await self._create(target)).topic_id
+
+        await for_each(self.topics, create, count_max=CALLS_MAX)
+        self._context.metadata.add_topics(*(target.name for target in self.topics))
+
+    async def _delete_if_empty(self, target: Target, existing: TopicFacts) -> None:
+        """A producer may have written to the topic since it was checked."""
+        restore_id, target.topic_id = self.restore_id + _CHECKING, existing.topic_id
+        await self._admin.alter_topic(target.name, {SETTING: restore_id})
+        try:
+            for partition in (await self._admin.describe_topic(target.name)).partitions:
+                found = await restored_range(self.leader(target, partition.partition), restore_id)
+                if found.log_start_offset < found.log_end_offset:
+                    raise BackupRefused(
+                        f"topic {target.name!r} has received records since the restore began",
+                        hint="stop its producers, delete the topic, and run the restore again",
+                    )
+            await self._admin.delete_topic(target.name)
+        except BaseException:
+            await self._admin.alter_topic(target.name, unset=[SETTING])
+            raise
+        self.warnings.append(f"the empty topic {target.name!r} was replaced")
+
+    async def open(self) -> None:
+        """Let clients use the topics."""
+        if not self.topics:
+            return
+        *others, last = self.topics
+        if self.is_filled:
+            others = [target for target in others if self.is_resumed(target)]
+        else:
+            await self._admin.alter_topic(last.name, {SETTING: self.restore_id + _DONE})
+        await for_each(
+            others, lambda target: self._admin.alter_topic(target.name, unset=[SETTING]), count_max=CALLS_MAX
+        )
+        await self._admin.alter_topic(last.name, unset=[SETTING])
