@@ -105,6 +105,7 @@ def routes_from_wire(response: metadata_pb2.GetMetadataResponse) -> Answer:
                 state=_STATES.get(broker.state, "unknown"),
                 is_disk_full=broker.disk_full,
                 machine=broker.machine,
+                is_decommissioning=broker.decommissioning,
             )
             for broker in response.brokers
         ),

@@ -249,6 +249,16 @@ CONTROLLER: Final = (
         "Partition moves that were started, completed or canceled while the node was the active controller.",
         "kind",
     ),
+    _gauge("logcluster_balance_decommissions", "Decommissions in progress. Active controller only."),
+    _gauge("logcluster_balance_moves_waiting", "Planned moves that have not started. Active controller only."),
+    _gauge(
+        "logcluster_balance_partitions_blocked",
+        "Replicas that cannot leave a decommissioning or dead broker. Active controller only.",
+    ),
+    _gauge(
+        "logcluster_balance_paused",
+        "Kinds of planned moves that are paused because an operator canceled one. Active controller only.",
+    ),
     _gauge("logcluster_controller_partitions_offline", "Partitions without a leader. Active controller only."),
     _gauge(
         "logcluster_controller_partitions_misplaced",
