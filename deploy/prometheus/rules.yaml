@@ -141,6 +141,13 @@ groups:
         annotations:
           summary: "{{ $value }} replicas on {{ $labels.instance }} are damaged and have not been restored"
           runbook: docs/reference/runbooks.md#logclusterreplicasdamaged
+      - alert: LogClusterScrubDamage
+        expr: logcluster_scrub_damaged_replicas > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The scrub found damage in {{ $value }} replicas on {{ $labels.instance }} that are not repaired yet"
+          runbook: docs/reference/runbooks.md#logclusterscrubdamage
       - alert: LogClusterFlushSlow
         expr: >-
           histogram_quantile(0.99, sum by (instance, le) (rate(logcluster_log_flush_duration_seconds_bucket[5m]))) > 1

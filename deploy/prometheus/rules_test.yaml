@@ -299,6 +299,20 @@ tests:
               summary: "3 replicas on a are damaged and have not been restored"
               runbook: docs/reference/runbooks.md#logclusterreplicasdamaged
 
+  - interval: 1m
+    input_series:
+      - {series: 'logcluster_scrub_damaged_replicas{instance="a"}', values: "0x2 2x20"}
+      - {series: 'logcluster_scrub_damaged_replicas{instance="b"}', values: "0x2 1x5 0x20"}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: LogClusterScrubDamage, exp_alerts: []}
+      - eval_time: 14m
+        alertname: LogClusterScrubDamage
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: "The scrub found damage in 2 replicas on a that are not repaired yet"
+              runbook: docs/reference/runbooks.md#logclusterscrubdamage
+
   # Of a's flushes a tenth takes over 2.5 s, of b's none over 0.1 s.
   - interval: 1m
     input_series:

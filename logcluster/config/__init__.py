@@ -44,6 +44,7 @@ from logcluster.config.sections import (
     QueuesSection,
     QuorumSection,
     SchedulesSection,
+    ScrubSection,
     SecuritySection,
     TlsSection,
     TransactionsSection,
@@ -65,6 +66,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     security: SecuritySection = SecuritySection()
     broker: BrokerSection = BrokerSection()
     balance: BalanceSection = BalanceSection()
+    scrub: ScrubSection = ScrubSection()
     groups: GroupsSection = GroupsSection()
     transactions: TransactionsSection = TransactionsSection()
     queues: QueuesSection = QueuesSection()

@@ -258,12 +258,23 @@ class BalanceSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     dead_broker_timeout_ms: ClusterWide[Annotated[int, Meta(ge=0)]] = 0
     """The replicas of a broker that has been offline for this long are replaced, unless more than a quarter of the
     brokers are offline. Records are never given up. Choose more than a restart takes. 0 disables it."""
-    automatic_throttle_bytes_per_second: ClusterWide[Annotated[int, Meta(ge=0, lt=2**63)]] = 50 * MIB
+    automatic_throttle_bytes_per_second: ClusterWide[Annotated[int, Meta(ge=0, le=2**62)]] = 50 * MIB
     """Throttle of the moves that the three settings above start. 0 means unlimited."""
     moves_per_broker_max: ClusterWide[Annotated[int, Meta(ge=1, le=100)]] = 8
     """Number of planned moves for which one broker sends or receives records at the same time."""
     disk_use_percent_max: ClusterWide[Annotated[int, Meta(ge=1, le=100)]] = 95
     """No planned move fills a disk beyond this, or leaves less than twice `data.reserve_bytes` free."""
+
+
+class ScrubSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The scrub, which reads all logs of a broker in the background to find and repair silent damage."""
+
+    enabled: Dynamic[bool] = True
+    """Whether the broker scrubs its logs. If false, it still verifies a log when another broker's repair needs that."""
+    interval_ms: Dynamic[Annotated[int, Meta(ge=1_000)]] = 7 * 24 * 60 * 60 * 1000
+    """Time from the start of one pass over all logs to the start of the next. Lower it to start a pass now."""
+    bytes_per_second_max: Dynamic[Annotated[int, Meta(ge=65_536)]] = 4 * MIB
+    """Limit for the read rate of the scrub. The default covers 1 TB in three days."""
 
 
 class GroupsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -168,6 +168,12 @@ LOGS: Final = (
     _counter("logcluster_compaction_read_bytes_total", "Bytes read by log compaction."),
     _counter("logcluster_compaction_removed_bytes_total", "Bytes removed by log compaction."),
     _counter("logcluster_compaction_removed_records_total", "Records removed by log compaction."),
+    _counter("logcluster_scrub_read_bytes_total", "Bytes verified by the scrub."),
+    _counter("logcluster_scrub_damage_found_total", "Damaged logs found by the scrub."),
+    _counter("logcluster_scrub_repairs_total", "Damaged logs that the scrub took out of service to be copied again."),
+    _counter("logcluster_scrub_rebuilt_indexes_total", "Damaged or missing index files rebuilt by the scrub."),
+    _gauge("logcluster_scrub_damaged_replicas", "Replicas that are damaged and still in service, awaiting a repair."),
+    _gauge("logcluster_scrub_completed_timestamp_seconds", "When the scrub last completed a pass; 0 if it has not."),
     _gauge("logcluster_producers", "Producer IDs tracked by the replicas on the broker."),
     _counter(
         "logcluster_producers_evicted_total", "Producer IDs evicted because the limit on tracked producers was reached."

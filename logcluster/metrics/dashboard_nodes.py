@@ -196,6 +196,21 @@ NODES: Final = Dashboard(
                     unit="bytes",
                 ),
                 graph(
+                    "Scrub rate", (rate("logcluster_scrub_read_bytes_total", "instance"), "{{instance}}"), unit="Bps"
+                ),
+                graph(
+                    "Scrub findings",
+                    ("logcluster_scrub_damaged_replicas{$nodes}", "unrepaired {{instance}}"),
+                    ("logcluster_scrub_damage_found_total{$nodes}", "found {{instance}}"),
+                    ("logcluster_scrub_repairs_total{$nodes}", "repaired {{instance}}"),
+                    ("logcluster_scrub_rebuilt_indexes_total{$nodes}", "indexes rebuilt {{instance}}"),
+                ),
+                graph(
+                    "Time since the last scrub",
+                    ("time() - (logcluster_scrub_completed_timestamp_seconds{$nodes} > 0)", "{{instance}}"),
+                    unit="s",
+                ),
+                graph(
                     "Free disk space",
                     (
                         "logcluster_log_directory_free_bytes{$nodes} / logcluster_log_directory_disk_bytes{$nodes}",

@@ -14,6 +14,7 @@ from logcluster.node.groups import Groups
 from logcluster.node.moves import Moves
 from logcluster.node.queues import Queues
 from logcluster.node.schedules import Schedules
+from logcluster.node.scrub import Scrub
 from logcluster.node.services import ClusterServices, DataServices, InternalServices
 from logcluster.node.transactions import Transactions
 
@@ -46,6 +47,7 @@ COMPONENTS: Final[tuple[ComponentFactory, ...]] = (
     on_brokers(Queues),
     on_brokers(Schedules),
     on_brokers(BackupState),
+    on_brokers(Scrub),
     on_brokers(_kafka),
 )
 """Built and started from top to bottom, and closed from bottom to top.

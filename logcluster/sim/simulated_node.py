@@ -239,6 +239,7 @@ class SimulatedNode:
             "node": {"id": self.node_id},
             "quorum": {"voters": voters},
             "data": {"dir": "/data"},
+            "scrub": {"enabled": False},  # its task would change what existing seeds do
             "listeners": {"host": self.name, "grpc_port": GRPC_PORT, "lane_port": LANE_PORT, "http_port": HTTP_PORT},
         }
         if options.machines:

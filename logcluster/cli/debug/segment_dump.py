@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
-from logcluster.cli.command import CommandFailed
+from logcluster.cli.command import CommandFailed, ExitCode
 from logcluster.cli.data.formats import put_bytes
 from logcluster.cli.debug.lines import Line, described, plain
 from logcluster.core.coordinators.machine import RecordCodec
@@ -46,7 +46,9 @@ def dump_lines(path: Path, *, with_records: bool, from_offset: int) -> Iterator[
     segments = sorted((base, one) for one in path.iterdir() if (base := base_offset_of(one.name)) is not None)
     if not segments:
         raise CommandFailed(
-            f"{path} contains no segments", hint="pass a partition directory, named TOPIC-PARTITION.TOPIC_ID"
+            f"{path} contains no segments",
+            exit_code=ExitCode.NOT_FOUND,
+            hint="pass a partition directory, named TOPIC-PARTITION.TOPIC_ID",
         )
     skipped = sum(base_offset <= from_offset for base_offset, _ in segments[1:])
     for _, segment in segments[skipped:]:

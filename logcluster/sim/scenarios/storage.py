@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from logcluster.broker.scrub.repairs import Repairs
 from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.faults.disk_map import DiskMap
 from logcluster.sim.retention import wait_for_retention
@@ -17,6 +18,8 @@ from logcluster.storage.checkpoints import LEADER_EPOCHS_FILE
 from logcluster.storage.recovery import LogRecovery
 
 RECORD_SIZE_BYTES: Final = 300
+SCRUB_REPAIR_MS: Final = 7_000
+SCRUBBING: Final = StageOptions(settings={"scrub.enabled": True, "scrub.interval_ms": 1_000})
 
 
 def _segment(stage: Stage, node: int, topic: str) -> str:
@@ -64,6 +67,32 @@ async def _rot_spreads(stage: Stage) -> None:
     await stage.wait_until(lambda: newcomer in stage.in_sync("orders"), "the new replica is in sync")
     copied = stage.machine(newcomer).disk.content(_segment(stage, newcomer, "orders"))
     stage.expect(damage not in copied, "script-damage-copied", "the new replica has stored the corrupt record")
+
+
+async def _rot_unread(stage: Stage) -> None:
+    replicas = stage.others()
+    await stage.create_topic("orders", replicas)
+    writer = await stage.writer(compression="none")
+    await stage.send(writer, "orders", 10, size_bytes=RECORD_SIZE_BYTES)
+    for record, node in enumerate(replicas):  # the leader first
+        damage = _flip_a_bit(stage, node, "orders", record=record + 3)
+        await stage.sleep(SCRUB_REPAIR_MS)
+        stored = stage.machine(node).disk.content(_segment(stage, node, "orders"))
+        stage.expect(damage not in stored, "script-damage-stays", f"node-{node} still has the corrupt record")
+
+
+async def _rot_in_every_copy(stage: Stage) -> None:
+    replicas = stage.others(stage.controller())
+    await stage.create_topic("orders", replicas, min_insync_replicas=1)
+    writer = await stage.writer(compression="none")
+    await stage.send(writer, "orders", 10, size_bytes=RECORD_SIZE_BYTES)
+    for record, node in enumerate(replicas):
+        _flip_a_bit(stage, node, "orders", record=record + 3)
+    await stage.sleep(SCRUB_REPAIR_MS)
+    is_serving = len(stage.in_sync("orders")) == len(replicas)
+    stage.expect(is_serving, "script-last-copy-dropped", "a replica was given up although no other is intact")
+    if is_serving:
+        _flip_a_bit(stage, replicas[0], "orders", record=3)  # restores the bit, so that every record can be read
 
 
 async def _absence_is_no_deletion(stage: Stage) -> None:
@@ -177,6 +206,28 @@ SCENARIOS: Final = (
         expected=frozenset({"script-damage-copied"}),
         play=_rot_spreads,
         options=StageOptions(settings={"data.tail_cache_bytes_max": 0}),
+    ),
+    Scenario(
+        name="rot-unread",
+        title="Records that nobody reads are corrupted on one replica after another, until no intact copy is left",
+        source="Bairavasundaram et al., FAST 2008 (silent data corruption)",
+        safeguard="a background scrub reads every log, and has a damaged replica copied again",
+        ablation="scrub",
+        expected=frozenset({"script-damage-stays"}),
+        play=_rot_unread,
+        options=SCRUBBING,
+        patch=Patch(Edit(Repairs.report, "if damage is None or", "if True or")),
+    ),
+    Scenario(
+        name="rot-in-every-copy",
+        title="Two replicas are corrupted in different records, and one discards its log to copy the other",
+        source="Alagappan et al., FAST 2018 (protocol-aware recovery)",
+        safeguard="the scrub gives up a replica only after another in-sync replica has verified its whole log",
+        ablation="scrub-verifies-peers",
+        expected=frozenset({"script-last-copy-dropped"}),
+        play=_rot_in_every_copy,
+        options=SCRUBBING,
+        patch=Patch(Edit(Repairs._repair, " or self._peer_obstacle(stored, intact)", "")),
     ),
     Scenario(
         name="absence-is-no-deletion",

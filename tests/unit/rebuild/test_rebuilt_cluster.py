@@ -85,10 +85,10 @@ class Cluster:
         node = self.nodes[node_id]
         return survey_node(node.disk, "/data", RaftStore(node.store).load)
 
-    def rebuild(self, node_id: int, *, reported=(), lost=(), **counts: int):
+    def rebuild(self, node_id: int, *, reported=(), lost=(), counts=None):
         survivor, image = self.survey(node_id)
         others = [self.survey(other)[0] for other in reported]
-        plan = plan_rebuild(image, survivor, others, lost=set(lost), partition_counts=counts)
+        plan = plan_rebuild(image, survivor, others, lost=set(lost), partition_counts=counts or {})
         install(
             RaftStore(self.nodes[node_id].store), plan.image, VoterId(node_id, bytes.fromhex(survivor.directory_id))
         )
@@ -201,7 +201,7 @@ def test_a_stale_survivor_loses_no_acknowledged_record() -> None:
         cluster.kill(1, 2, wipe=True)
         cluster.kill(4, 5, 6)
 
-        plan = cluster.rebuild(0, reported=(3, 4, 5, 6), lost=(1, 2), **{"__consumer_offsets": 2})
+        plan = cluster.rebuild(0, reported=(3, 4, 5, 6), lost=(1, 2), counts={"__consumer_offsets": 2})
         assert {one.outcome for one in plan.topics.partitions} == {"complete"}
         assert plan.topics.adopted == {"new": 2, "reused": 1, "__consumer_offsets": 2}
         assert plan.image.next_producer_id > before.next_producer_id

@@ -1,0 +1,1 @@
+"""Reads a live log again in steps, to find damage that no reader has found."""
