@@ -58,7 +58,7 @@ class GroupLags:
         self._find = find
         self._topic_name = topic_name
         self._clock = clock
-        self.series_max = series_max
+        self._series_max = series_max
         self._times = BatchTimes(disk)
         self.lags: dict[tuple[str, str], TopicLag] = {}
 
@@ -101,12 +101,16 @@ class GroupLags:
         lag.records += records
         return Unread((group, key), partition, first_unread)
 
+    def set_series_max(self, series_max: int) -> None:
+        """Use another limit from the next scrape on."""
+        self._series_max = series_max
+
     def collect(self, sink: Sink) -> None:
         """Put what the last look found; ages are of now."""
         now_ms = self._clock.now_ms()
         ranked = sorted(self.lags.items(), key=lambda item: (-item[1].records, item[0]))
-        sink.put("logcluster_series_left_out", max(0, len(ranked) - self.series_max), "group_topic")
-        for (group, topic), lag in ranked[: self.series_max]:
+        sink.put("logcluster_series_left_out", max(0, len(ranked) - self._series_max), "group_topic")
+        for (group, topic), lag in ranked[: self._series_max]:
             sink.put("logcluster_group_lag_records", lag.records, group, topic)
             sink.put("logcluster_group_lag_unknown", lag.unknown_count, group, topic)
             if lag.oldest_ms is not None:

@@ -151,7 +151,11 @@ class PartitionSource:
 
     def __init__(self, partitions: Callable[[], Iterable[Partition]], section: MetricsSection) -> None:
         self._partitions = partitions
-        self.section = section
+        self._section = section
+
+    def reconfigure(self, section: MetricsSection) -> None:
+        """Use other limits from the next scrape on."""
+        self._section = section
 
     def collect(self, sink: Sink) -> None:
         """Put them."""
@@ -164,9 +168,9 @@ class PartitionSource:
             _collect_partition(sink, partition)
 
     def _is_wanted(self, count: int) -> bool:
-        if self.section.per_partition == "auto":
-            return count <= self.section.per_partition_max
-        return self.section.per_partition == "always"
+        if self._section.per_partition == "auto":
+            return count <= self._section.per_partition_max
+        return self._section.per_partition == "always"
 
 
 def _collect_partition(sink: Sink, partition: Partition) -> None:

@@ -88,7 +88,7 @@ class QueueDepths:
         self._has_queues = has_queues
         self._clock = clock
         self._times = BatchTimes(disk)
-        self.series_max = series_max
+        self._series_max = series_max
         self._led: dict[Leadership, _Led] = {}
         self.depths: dict[tuple[str, str], QueueDepth] = {}
 
@@ -166,14 +166,18 @@ class QueueDepths:
                 depth.oldest_ms = time_ms if depth.oldest_ms is None else min(depth.oldest_ms, time_ms)
         self.depths = depths
 
+    def set_series_max(self, series_max: int) -> None:
+        """Use another limit from the next scrape on."""
+        self._series_max = series_max
+
     def collect(self, sink: Sink) -> None:
         """Put what the last look found, and what has happened until now; ages are of now."""
         counts = self._queues.counts.by_queue
         names = self.depths.keys() | counts.keys()
         nothing = QueueDepth()
         ranked = sorted(names, key=lambda name: (-self.depths.get(name, nothing).depth, name))
-        sink.put("logcluster_series_left_out", max(0, len(ranked) - self.series_max), "queue")
-        for name in ranked[: self.series_max]:
+        sink.put("logcluster_series_left_out", max(0, len(ranked) - self._series_max), "queue")
+        for name in ranked[: self._series_max]:
             if (depth := self.depths.get(name)) is not None:
                 self._collect_depth(sink, name, depth)
             if (count := counts.get(name)) is not None:

@@ -64,6 +64,9 @@ class BrokerCore:
             on_error.pop_all()  # From here on, the replica manager closes the log directory.
         stack.push_async_callback(lambda: self.replicas.close(clean=is_clean_shutdown()))
         stack.push_async_callback(self.client.close)
+        if config.is_broker:
+            environment.settings.watch(ReplicaSettings.from_config, self.replicas.reconfigure)
+            environment.settings.watch(lambda current: current.data.reserve_bytes, self.logs.space.set_reserve)
         self.quotas = Quotas(clock=environment.clock, processor=environment.processor)
         self.storage_quotas = StorageQuotas(lambda: self.replicas.partitions)
         for subscriber in (self.replicas, self.quotas, self.storage_quotas):

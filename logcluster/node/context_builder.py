@@ -94,6 +94,9 @@ class ContextBuilder:
             new_logs=broker.replicas.new_logs,
             end_turn=self._turn_end.run,
         )
+        budget = security.request_budget(access)
+        environment.settings.watch(lambda current: current.listeners.request_bytes_max, budget.resize)
+        environment.settings.watch(lambda current: current.broker.validate_records, produce.set_deep_check)
         return NodeContext(
             config=config,
             settings=environment.settings,
@@ -131,7 +134,7 @@ class ContextBuilder:
             access=access,
             quotas=broker.quotas,
             storage_quotas=broker.storage_quotas,
-            request_budget=security.request_budget(access),
+            request_budget=budget,
             produce=produce,
             fetch=self._fetch_handler(turns, access),
             offsets=OffsetRequests(broker.replicas, disk=disk, access=access),

@@ -33,6 +33,10 @@ class CoordinatorStore(Component):
         )
         context.loader.subscribe(self.store)
         self.loads = ShardLoads(context.clock)
+        context.settings.watch(lambda current: current.groups.cache_keys_max, self._set_cache_keys_max)
+
+    def _set_cache_keys_max(self, cache_keys_max: int) -> None:
+        self.store.cache_keys_max = cache_keys_max
 
     def runtime(self, coordinator: Coordinator[Any, Any], codec: RecordCodec[Any]) -> CoordinatorRuntime:
         """Create the runtime of a coordinator, subscribed to the metadata. The caller starts and closes it."""

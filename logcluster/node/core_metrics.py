@@ -44,7 +44,9 @@ class CoreMetrics(Component):
         logs = LogSource(context.replicas, context.clock)
         metrics.before_scrape(logs.look)
         metrics.add(logs.collect)
-        metrics.add(PartitionSource(lambda: context.replicas.partitions, context.config.metrics).collect)
+        partitions = PartitionSource(lambda: context.replicas.partitions, context.config.metrics)
+        context.settings.watch(lambda current: current.metrics, partitions.reconfigure)
+        metrics.add(partitions.collect)
         if quorum.controller is not None and quorum.raft is not None:
             controller = ControllerSource(quorum.controller)
             quorum.controller.on_change = controller.changes.on_change

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from logcluster.api.group_service import GroupServicer
 from logcluster.broker.coordinators.groups.classic import ClassicMembers
 from logcluster.broker.coordinators.groups.end_offsets import EndOffsets
@@ -65,14 +67,22 @@ class Groups(Component):
             sweep_interval_ms=section.offsets_retention_check_interval_ms,
         )
         self.forwarder = GroupForwarder(self.host, context.channels, broker_id=context.node_id, clock=clock)
+        shares = ShareGroups(session_timeout_ms=section.session_timeout_ms, members_max=section.members_max)
         self.share_members = LocalShareMembers(
-            ShareGroups(session_timeout_ms=section.session_timeout_ms, members_max=section.members_max),
+            shares,
             self.runtime,
             topics=topics,
             clock=clock,
             heartbeat_interval_ms=section.heartbeat_interval_ms,
         )
         self._scope = TaskScope("groups", on_fault=context.on_fault)
+        context.settings.watch(lambda current: current.groups, partial(self._reconfigure, coordinator, shares))
+
+    def _reconfigure(self, coordinator: GroupCoordinator, shares: ShareGroups, section: GroupsSection) -> None:
+        coordinator.settings = _settings(section)
+        shares.session_timeout_ms, shares.members_max = section.session_timeout_ms, section.members_max
+        self.share_members.heartbeat_interval_ms = section.heartbeat_interval_ms
+        self.host.sweep_interval.set_length(section.offsets_retention_check_interval_ms)
 
     def add_services(self, server: RpcServer) -> None:
         requests = GroupRequests(self.host, access=self._context.access)
@@ -93,6 +103,7 @@ class Groups(Component):
                 disk=context.disk,
                 series_max=context.config.metrics.group_series_max,
             )
+            context.settings.watch(lambda current: current.metrics.group_series_max, lags.set_series_max)
             metrics.add(lags.collect)
             metrics.add_task(lags.run, name="lags")
 

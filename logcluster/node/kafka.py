@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from functools import partial
 
 from logcluster.api.kafka.admin.acls import AclRequests
 from logcluster.api.kafka.admin.broker_settings import broker_settings
 from logcluster.api.kafka.admin.client_quotas import ClientQuotaRequests
 from logcluster.api.kafka.admin.cluster import ClusterRequests
+from logcluster.api.kafka.admin.config_entries import ConfigEntry
 from logcluster.api.kafka.admin.configs import ConfigRequests
 from logcluster.api.kafka.admin.partitions import PartitionRequests
 from logcluster.api.kafka.admin.quorum import KafkaQuorumRequests
@@ -41,7 +41,7 @@ from logcluster.broker.requests.producers import ProducerIdRequests, ProducerReq
 from logcluster.broker.requests.rights import RightsRequests
 from logcluster.broker.requests.share_groups import ShareGroupAdmin
 from logcluster.broker.requests.share_offsets import ShareOffsetAdmin
-from logcluster.config.sections import GroupsSection
+from logcluster.config.sections import GroupsSection, KafkaSection
 from logcluster.core.metadata.feature_levels import NEGATIVE_OFFSETS_LEVEL, TRANSACTIONS_LEVEL
 from logcluster.metrics.node_sources import kafka_source, server_source
 from logcluster.metrics.requests import RequestMeasures
@@ -79,6 +79,10 @@ class Kafka(Component):
             scope=scope,
             budget=context.request_budget,
         )
+        context.settings.watch(lambda current: current.listeners.connections_max, self._set_connections_max)
+
+    def _set_connections_max(self, connections_max: int) -> None:
+        self.listener.connections_max = connections_max
 
     def add_metrics(self, metrics: NodeMetrics) -> None:
         metrics.add(server_source({"kafka": self.listener}))
@@ -113,22 +117,46 @@ class Kafka(Component):
             scope=scope,
             partitions=config.kafka.num_partitions,
         )
+        topics = TopicRequests(changes, brokers, partitions=config.kafka.num_partitions)
+
+        def reconfigure(section: KafkaSection) -> None:
+            automatic.reconfigure(is_on=section.auto_create_topics_enable, partitions=section.num_partitions)
+            topics.partitions = section.num_partitions
+
+        context.settings.watch(lambda current: current.kafka, reconfigure)
         rights = RightsRequests(context.image, access=access)
         replicas = ReplicaRequests(context.hosted, access=access)
         reassignments = ReassignmentRequests(changes, replicas)
         for requests in (
             KafkaMetadataRequests(brokers, automatic=automatic, metadata=metadata, clock=clock, turns=context.turns),
-            TopicRequests(changes, brokers, partitions=config.kafka.num_partitions),
+            topics,
             PartitionRequests(changes, brokers, metadata),
             reassignments,
             ClusterRequests(brokers, replicas, metadata),
             KafkaQuorumRequests(context.quorum.requests(access), clock=clock),
-            ConfigRequests(changes, brokers, broker_settings=partial(broker_settings, config), metadata=metadata),
+            ConfigRequests(changes, brokers, broker_settings=self._broker_settings, metadata=metadata),
             AclRequests(changes, rights),
             ScramUserRequests(changes, rights),
             ClientQuotaRequests(changes, rights),
         ):
             yield from requests.served()
+
+    def _broker_settings(self) -> list[ConfigEntry]:
+        return broker_settings(self._context.settings, self._context.image())
+
+    def _consumer_groups(self, groups: GroupRequests) -> ConsumerGroupRequests:
+        context = self._context
+        requests = ConsumerGroupRequests(
+            groups,
+            new_member_id=lambda: str(to_uuid(context.entropy.random_id())),
+            session_timeout_ms=_session_timeout_ms(context.config.groups),
+        )
+
+        def reconfigure(section: GroupsSection) -> None:
+            requests.session_timeout_ms = _session_timeout_ms(section)
+
+        context.settings.watch(lambda current: current.groups, reconfigure)
+        return requests
 
     def _coordinator_apis(self) -> Iterator[Served]:
         """Consumer groups, share groups, producer IDs and transactions."""
@@ -148,11 +176,7 @@ class Kafka(Component):
             GroupOffsetRequests(groups, allows_negative=allows_negative),
             GroupAdminRequests(groups, shares),
             ClassicGroupRequests(groups),
-            ConsumerGroupRequests(
-                groups,
-                new_member_id=lambda: str(to_uuid(random_id())),
-                session_timeout_ms=_session_timeout_ms(context.config.groups),
-            ),
+            self._consumer_groups(groups),
             ShareGroupRequests(shares, brokers),
             ShareOffsetRequests(ShareOffsetAdmin(members, all_queues, image=context.image, access=access)),
             ShareFetchRequests(queues, brokers),

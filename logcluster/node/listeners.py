@@ -91,6 +91,7 @@ def _lane_server(context: NodeContext, metrics: NodeMetrics) -> LaneServer:
         certificates=security.certificates,
         budget=context.request_budget,
     )
+    context.settings.watch(lambda current: current.listeners.connections_max, lane.set_connections_max)
     metrics.add(server_source({"lane": lane}))
     metrics.add(lane_source(lane))
     if metrics.is_measuring:

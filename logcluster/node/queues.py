@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from logcluster.api.queue_service import QueueServicer
 from logcluster.api.queue_state_service import QueueStateServicer
 from logcluster.broker.coordinators.internal_topic import InternalTopic, InternalTopicSettings
@@ -14,6 +16,7 @@ from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.retention import RetentionGuard
 from logcluster.broker.requests.queues import QueueRequests
 from logcluster.broker.requests.typed_records import Unpacker
+from logcluster.config.sections import GroupsSection
 from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC, QueueCoordinator
 from logcluster.core.metadata.group_config import queue_policy
 from logcluster.metrics.queue_depths import QueueDepths
@@ -86,6 +89,12 @@ class Queues(Component):
             self.host, states=self.states, has_queues=self._has_queues, clock=clock, scope=self._scope
         )
         guard.on_release = context.replicas.watch_retention(guard.release)
+        context.settings.watch(lambda current: current.groups, partial(self._reconfigure, coordinator))
+
+    def _reconfigure(self, coordinator: QueueCoordinator, groups: GroupsSection) -> None:
+        coordinator.retention_ms = groups.offsets_retention_ms
+        self.host.set_idle_ms_max(groups.offsets_retention_ms)
+        self.local_states.sweep_interval.set_length(groups.offsets_retention_check_interval_ms)
 
     def requests(self) -> QueueRequests:
         """Create the entry point for the queue requests of one listener."""
@@ -115,6 +124,7 @@ class Queues(Component):
             disk=context.disk,
             series_max=context.config.metrics.group_series_max,
         )
+        context.settings.watch(lambda current: current.metrics.group_series_max, depths.set_series_max)
         metrics.add(depths.collect)
         metrics.add_task(depths.run, name="queues")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 from logcluster.api.transaction_participant_service import TransactionParticipantServicer
 from logcluster.api.transaction_service import TransactionCoordinatorServicer, TransactionServicer
@@ -92,6 +93,11 @@ class Transactions(Component):
         )
         self.add = AddBatcher(client, scope=self._scope)
         context.storage_quotas.waiting += (self.prepared.waiting_sizes,)
+        context.settings.watch(lambda current: current.transactions, partial(self._reconfigure, coordinator))
+
+    def _reconfigure(self, coordinator: TransactionCoordinator, section: TransactionsSection) -> None:
+        coordinator.settings = _settings(section)
+        self.host.sweep_interval.set_length(section.id_expiration_check_interval_ms)
 
     def requests(self) -> TransactionRequests:
         """Create the entry point for the transaction requests of one listener."""

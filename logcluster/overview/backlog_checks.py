@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from logcluster.overview.cluster_checks import Check, count, names, passed, warned
+from logcluster.overview.settings_checks import ask_settings, node_settings
 from logcluster.overview.text import span_text, stall_name
 
 if TYPE_CHECKING:
@@ -115,6 +116,7 @@ QUESTIONS: Final = (
     Question("transactions-undecided", _prepared, undecided, "logcluster txn ls --prepared"),
     Question("queues", _queues, queues, "logcluster queue ls"),
     Question("dead-letters", _dead_letters, dead_letters, "logcluster dlq ls"),
+    Question("settings", ask_settings, node_settings, "logcluster config show"),
 )
 
 

@@ -15,6 +15,8 @@ import msgspec
 from msgspec import inspect
 
 from logcluster.config import NodeConfig
+from logcluster.config.dynamic import all_settings
+from logcluster.config.sections import Scope
 from logcluster.config.values import section_types
 from logcluster.core.metadata.config_keys import INT64_MAX, ConfigKey
 from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS, GROUP_CONFIG_LEVEL
@@ -22,6 +24,11 @@ from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from scripts.reference import table
 
 HEADER = ("Setting", "Type", "Default", "Allowed values", "Description")
+_DYNAMIC = {
+    None: "",
+    Scope.BROKER: " [Dynamic](#dynamic-settings).",
+    Scope.CLUSTER: " [Dynamic](#dynamic-settings), cluster-wide only.",
+}
 _UNITS = {
     "_ms": ((86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute")),
     "bytes": ((1 << 30, "GiB"), (1 << 20, "MiB")),
@@ -48,7 +55,9 @@ def _node_table(name: str, section: type[msgspec.Struct]) -> str:
             raise ValueError(f"{key} needs a docstring below its field")
         type_name, allowed = _describe(field.type)
         default = "required" if field.required else _default(key, field.default)
-        rows.append((f"`{key}`", type_name, default, allowed, descriptions[field.name]))
+        rows.append(
+            (f"`{key}`", type_name, default, allowed, descriptions[field.name] + _DYNAMIC[all_settings()[key].scope])
+        )
     return f"{section.__doc__}\n\n{table(HEADER, rows)}"
 
 

@@ -33,6 +33,7 @@ from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.probes import probe
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
+from logcluster.runtime.interval import Interval
 from logcluster.runtime.scope import FaultHandler, TaskScope
 from logcluster.storage.shard_store import ShardStore
 
@@ -296,14 +297,14 @@ class CoordinatorRuntime:
                     found.extend(await list_shard(shard))
         return found, sorted(loading)
 
-    async def run_sweeps(self, sweep_shard: Callable[[Shard], Awaitable[None]], *, interval_ms: int) -> None:
+    async def run_sweeps(self, sweep_shard: Callable[[Shard], Awaitable[None]], *, interval: Interval) -> None:
         """Go through the shards that are served here from time to time, for ever; one that refuses is left for later.
 
         Raises:
             StorageFailure: the store cannot be read.
         """
         while True:
-            await self._clock.sleep_ms(interval_ms)
+            await interval.wait()
             for shard in list(self._shards.values()):
                 if shard.state != "active":
                     continue

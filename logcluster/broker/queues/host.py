@@ -103,6 +103,14 @@ class LocalQueues:
         self.end()
         await self._scope.close()
 
+    def set_idle_ms_max(self, idle_ms_max: int) -> None:
+        """Change the time after which a queue without workers is abandoned, also for the queues in memory."""
+        self._environment.idle_ms_max = idle_ms_max
+        for group in self._groups.values():
+            for queue in group.queues.values():
+                if queue.core is not None:
+                    queue.core.set_idle_ms_max(idle_ms_max)
+
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         """Leaders, partitions, topics or settings may have changed."""
         if not self._groups:

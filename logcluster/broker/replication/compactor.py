@@ -26,6 +26,7 @@ from logcluster.model.limits import MIB
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.event_log import get_logger
+from logcluster.runtime.interval import Interval
 from logcluster.runtime.processor import IdleProcessor, Processor
 from logcluster.storage.compaction import CompactionPass, CompactionProgress, Turn
 from logcluster.storage.log_manager import LogManager
@@ -93,7 +94,16 @@ class Compactor:
             bytes_per_second_max=settings.bytes_per_second_max, processor_percent=settings.processor_percent
         )
         self.is_postponed: Callable[[Partition], bool] = lambda _partition: False
+        self._interval = Interval(clock, settings.check_interval_ms)
         self._progress: CompactionProgress | None = None
+
+    def reconfigure(self, settings: CompactorSettings) -> None:
+        """Use other settings, also for the pass in progress."""
+        self._settings = settings
+        self._interval.set_length(settings.check_interval_ms)
+        self._pace.set_limits(
+            bytes_per_second_max=settings.bytes_per_second_max, processor_percent=settings.processor_percent
+        )
         self._running: tuple[Partition, int] | None = None
 
     @property
@@ -110,7 +120,7 @@ class Compactor:
     async def run(self) -> None:
         """Work until cancelled."""
         while True:
-            await self._clock.sleep_ms(self._settings.check_interval_ms)
+            await self._interval.wait()
             await self.compact_all()
 
     async def compact_all(self) -> None:

@@ -173,6 +173,14 @@ class ReplicaManager:
             on_taken=on_taken,
         )
 
+    def reconfigure(self, settings: ReplicaSettings) -> None:
+        """Use new values of the settings that are dynamic."""
+        before, self.settings = self.settings, settings
+        self._upkeep.settings = settings.upkeep
+        self.compactor.reconfigure(settings.compactor)
+        if settings.replica_lag_time_ms_max != before.replica_lag_time_ms_max:
+            self._roles.set_replica_lag_time_ms_max(settings.replica_lag_time_ms_max)
+
     # -- what streams, feeds and services ask --------------------------------------------------------------------
 
     @property

@@ -337,6 +337,13 @@ class RoleChanges:
         if registration is not None:
             self._damaged.note(registration, last_epoch=registration.leader_epoch if last_epoch is None else last_epoch)
 
+    def set_replica_lag_time_ms_max(self, lag_time_ms_max: int) -> None:
+        """Change the limit for current and future leaderships."""
+        self._replica_lag_time_ms_max = lag_time_ms_max
+        for partition in self._hosted:
+            if partition.leader is not None:
+                partition.leader.replica_lag_time_ms_max = lag_time_ms_max
+
     def on_sound(self, key: TopicIdPartition) -> None:
         """A damaged log turned out to be sound: take the role that is due, and let the controller know."""
         self._damaged.forget(key)

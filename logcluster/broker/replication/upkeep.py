@@ -74,7 +74,7 @@ class ReplicaUpkeep:
     ) -> None:
         self.release: Callable[[Partition, int], int] | None = None
         self._hosted = hosted
-        self._settings = settings
+        self.settings = settings
         self._log_manager = log_manager
         self._flusher = flusher
         self._isr_updates = isr_updates
@@ -107,15 +107,14 @@ class ReplicaUpkeep:
     async def run(self) -> None:
         """Work until cancelled."""
         clock = self._clock
-        settings = self._settings
+        settings = self.settings
         start_ms = clock.monotonic_ms()
         next_in_sync_ms = start_ms + settings.in_sync_check_interval_ms
-        next_checkpoint_ms = start_ms + settings.checkpoint_interval_ms
-        next_retention_ms = start_ms + settings.retention_check_interval_ms
+        last_checkpoint_ms = last_retention_ms = start_ms
         next_queues_ms = start_ms + QUEUES_CHECK_MS
         while True:
             await clock.sleep_ms(TURN_MS)
-            now_ms = clock.monotonic_ms()
+            now_ms, settings = clock.monotonic_ms(), self.settings
             self.expire_waiters(now_ms)
             if now_ms >= self._next_epochs_ms:
                 self._write_epochs()
@@ -124,8 +123,8 @@ class ReplicaUpkeep:
                 next_in_sync_ms = now_ms + settings.in_sync_check_interval_ms
                 self._unchecked = self._unchecked or list(self._hosted.led())
             self.check_in_sync(now_ms)
-            if now_ms >= next_checkpoint_ms:
-                next_checkpoint_ms = now_ms + settings.checkpoint_interval_ms
+            if now_ms >= last_checkpoint_ms + settings.checkpoint_interval_ms:
+                last_checkpoint_ms = now_ms
                 await self.checkpoint()
                 await self._empty_trash(now_ms)
                 await self._keep_ballast()
@@ -133,8 +132,8 @@ class ReplicaUpkeep:
                 next_queues_ms = now_ms + QUEUES_CHECK_MS
                 if SYNCER.has_idle_queues:
                     await self._disk.run(SYNCER.release_unused)
-            if now_ms >= next_retention_ms:
-                next_retention_ms = now_ms + settings.retention_check_interval_ms
+            if now_ms >= last_retention_ms + settings.retention_check_interval_ms:
+                last_retention_ms = now_ms
                 await self.apply_retention(now_ms)
 
     def expire_waiters(self, now_ms: int) -> None:
@@ -227,7 +226,7 @@ class ReplicaUpkeep:
         async for some in in_turns(list(self._hosted), self._clock):
             for partition in some:
                 if partition.log.failure is None:
-                    partition.producers.expire(now_ms, expiration_ms=self._settings.producer_expiration_ms)
+                    partition.producers.expire(now_ms, expiration_ms=self.settings.producer_expiration_ms)
                     self.apply_retention_to(partition, wall_ms=wall_ms)
         self._collect_trash(now_ms)
 

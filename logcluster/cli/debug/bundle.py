@@ -41,7 +41,14 @@ PACKAGES: Final = (
     "zstandard",
     "lz4",
 )
-OF_CLUSTER: Final = ("metadata.json", "quorum.json", "brokers.json", "replicas.json", "transactions.json")
+OF_CLUSTER: Final = (
+    "metadata.json",
+    "quorum.json",
+    "brokers.json",
+    "replicas.json",
+    "transactions.json",
+    "settings.json",
+)
 OF_GROUPS: Final = ("groups.json", "queues.json")
 
 
@@ -94,6 +101,7 @@ async def cluster_parts(client: Client, *, has_groups: bool) -> list[Part]:
         await _asked("brokers.json", "status of each broker", lambda: _brokers(client)),
         await _asked("replicas.json", "offsets and sizes of each broker's replicas", lambda: _replicas(client)),
         await _asked("transactions.json", "open and undecided transactions", lambda: _transactions(client)),
+        await _asked("settings.json", "settings in effect on each node", lambda: _settings(client)),
     ]
     if has_groups:
         parts.append(await _asked("groups.json", "groups, members, committed offsets", lambda: _groups(client)))
@@ -166,6 +174,14 @@ async def _transactions(client: Client) -> object:
         "open": [listing_json(listing) for listing in await client.admin.transactions.list(states=states)],
         "prepared": [prepared_json(facts) for facts in await client.admin.transactions.prepared()],
     }
+
+
+async def _settings(client: Client) -> object:
+    from logcluster.cli.admin.config import setting_json
+
+    found = await client.admin.describe_settings()
+    # Keyed by name, so that settings such as tls.key_file are redacted.
+    return {name: setting_json(facts, found) for name, facts in found.settings.items()}
 
 
 async def _queues(client: Client) -> object:

@@ -53,9 +53,9 @@ async def bundle(
     """Create an archive of diagnostics for a bug report.
 
     The archive is readable only by its owner. It contains `manifest.json`, `versions.json`, `metadata.json`,
-    `quorum.json`, `brokers.json`, `replicas.json`, `transactions.json` and the end of each log. If a request fails, its
-    error is stored instead, so the command also works on a broken cluster. --timeout applies to each request (default:
-    5s).
+    `quorum.json`, `brokers.json`, `replicas.json`, `transactions.json`, `settings.json` and the end of each log. If a
+    request fails, its error is stored instead, so the command also works on a broken cluster. --timeout applies to each
+    request (default: 5s).
 
     Records are never read. Private keys, bearer tokens, passwords in URLs, and values with names such as password,
     secret, token or key are replaced by `[redacted]`. Names of hosts, topics, groups and transactions are kept, so

@@ -18,6 +18,7 @@ from logcluster.cli.debug import bundle, commands
 from logcluster.cli.debug.redact import REDACTED, redact, redact_log, redact_text
 from logcluster.client.admin.descriptions import ClusterFacts, QuorumFacts, ReplicaFacts
 from logcluster.client.admin.group_descriptions import CommittedOffset, GroupFacts, GroupListing
+from logcluster.client.admin.node_settings import ClusterSettings, SettingFacts, SettingValue
 from logcluster.client.admin.queue_descriptions import QueueFacts, QueueListing
 from logcluster.client.metadata_cache import BrokerFacts, PartitionFacts, TopicFacts
 from logcluster.model.errors import BrokerNotAvailable
@@ -33,6 +34,11 @@ REPLICA = ReplicaFacts(
     log_end_offset=9, flushed_offset=9, high_watermark=9, size_bytes=700, state="online", producer_count=1,
     followers=((1, 9, 0, True),),
 )  # fmt: skip
+
+
+def setting(name: str, text: str) -> SettingFacts:
+    nodes = {0: SettingValue(value=text, source="file")}
+    return SettingFacts(name=name, default_value="", is_dynamic=False, is_per_broker=False, nodes=nodes)
 
 
 class FakeAdmin:
@@ -51,6 +57,11 @@ class FakeAdmin:
             describe=_answers(QueueFacts(group="workers", partitions=(), sessions=())),
         )
         self.describe_group_config = _answers({})
+        self.describe_settings = _answers(
+            ClusterSettings(
+                settings={name: setting(name, text) for name, text in (("log.level", "debug"), ("tls.key_file", "/k"))}
+            )
+        )
         self.list_brokers = _answers(list(BROKERS))
         self.describe_cluster = _answers(
             ClusterFacts(cluster_id="shop", controller_id=0, metadata_offset=3, brokers=BROKERS)
@@ -127,7 +138,7 @@ def test_the_bundle_holds_what_it_lists(admin: FakeAdmin, tmp_path: Path) -> Non
     assert list(files) == ["manifest.json", *(file["name"] for file in listed["files"])]
     assert list(files)[1:] == [
         "versions.json", "metadata.json", "quorum.json", "brokers.json", "replicas.json", "transactions.json",
-        "groups.json", "queues.json",
+        "settings.json", "groups.json", "queues.json",
         "logs/1-node.log", "logs/2-missing.log",
     ]  # fmt: skip
     assert all(len(files[file["name"]].encode()) == file["size_bytes"] for file in listed["files"])
@@ -135,6 +146,8 @@ def test_the_bundle_holds_what_it_lists(admin: FakeAdmin, tmp_path: Path) -> Non
     assert json.loads(files["versions.json"])["packages"]["logcluster"]
     assert json.loads(files["metadata.json"])["topics"][0]["topic_id"] == "ab"
     assert json.loads(files["quorum.json"])["term"] == 2
+    settings = json.loads(files["settings.json"])
+    assert (settings["log.level"]["value"], settings["tls.key_file"]) == ("debug", "[redacted]")
     assert json.loads(files["transactions.json"]) == {"open": [], "prepared": []}
     assert json.loads(files["queues.json"])[0]["depth"] == 0
     assert files["logs/1-node.log"] == "line 7\nline 8\nline 9\n"

@@ -22,6 +22,7 @@ from logcluster.cli.app import app
 from logcluster.cli.doctor import commands, examination, node
 from logcluster.cli.doctor.network import reason_of
 from logcluster.client.admin.descriptions import QuorumFacts, VoterFacts
+from logcluster.client.admin.node_settings import ClusterSettings
 from logcluster.client.admin.queue_descriptions import QueueFacts, QueueListing, QueuePartitionFacts, QueueSessionFacts
 from logcluster.client.admin.transactions import TransactionFacts
 from logcluster.client.dead_letters import DeadLetterListing
@@ -81,6 +82,7 @@ class Work:
         self.undecided: list[PreparedFacts] = []
         self.queues: dict[str, QueueFacts] = {}
         self.letters: list[DeadLetterListing] = []
+        self.settings = ClusterSettings(settings={})
         self.caller = SimpleNamespace(
             principal="alice",
             roles=("billing",),
@@ -94,12 +96,20 @@ class Work:
         self.rules_for_everybody: list[Acl] = []
         self.admin = SimpleNamespace(
             who_am_i=self._who_am_i,
+            list_brokers=self._brokers,
+            describe_settings=self._settings,
             check_acl=self._check_acl,
             acls=self._acls,
             transactions=SimpleNamespace(prepared=self._prepared),
             queues=SimpleNamespace(list=self._list, describe=self._describe),
         )
         self.dead_letters = SimpleNamespace(groups=self._letters)
+
+    async def _brokers(self) -> list[BrokerFacts]:
+        return list(map(broker, IDS))
+
+    async def _settings(self) -> ClusterSettings:
+        return self.settings
 
     async def _who_am_i(self) -> SimpleNamespace:
         return self.caller
@@ -260,7 +270,7 @@ def test_a_healthy_cluster_passes_every_check(network: FakeNetwork) -> None:
         "advertised-dns", "advertised-grpc", "advertised-lane", "cluster-id", "quorum-leader", "quorum-voter",
         "broker-state", "partitions-offline", "partitions-under-min-isr", "partitions-under-replicated",
         "transactions", "transactions-undecided", "queues-blocked", "queues-without-workers", "queues-stalled",
-        "dead-letters",
+        "dead-letters", "settings",
         "partitions-on-one-machine", "voters-on-one-machine",
     }  # fmt: skip
     assert network.is_closed
@@ -295,7 +305,7 @@ def test_the_table_shows_every_check_the_total_and_what_to_do(network: FakeNetwo
     finished = run()
     assert finished.exit_code == 0
     assert finished.stdout.splitlines()[0].split() == ["STATUS", "CHECK", "SUBJECT", "FOUND"]
-    assert "39 checks: 0 failed, 0 warnings" in finished.stdout
+    assert "40 checks: 0 failed, 0 warnings" in finished.stdout
     assert "next:" not in finished.stdout
     network.closed_ports[Endpoint("b1.example", 7071)] = ConnectionRefusedError()
     finished = run()
@@ -444,7 +454,7 @@ def test_without_any_answer_the_rest_is_not_checked_and_says_so(network: FakeNet
     assert len(bad(found)) == 3
     assert {name for name, _ in bad(found, "warning")} == {
         "advertised", "cluster-id", "quorum-leader", "broker-state", "partitions", "transactions",
-        "transactions-undecided", "queues", "dead-letters",
+        "transactions-undecided", "queues", "dead-letters", "settings",
     }  # fmt: skip
     assert found["cluster-id", ""]["found"] == "not checked: no broker responded"
 
@@ -714,7 +724,7 @@ def test_a_refusal_is_not_reported_as_silence(network: FakeNetwork, refusal: Log
 def test_checks_that_could_not_run_share_one_row(network):
     network.dead_calls.update(network.addresses)
     said = run().stdout
-    assert said.count("not checked") == 1 and "9 checks" in said
+    assert said.count("not checked") == 1 and "10 checks" in said
 
 
 def test_a_response_that_is_not_grpc_is_described_plainly():

@@ -1,16 +1,25 @@
-"""This broker's settings under Kafka's names. They are read-only; operators change them in `node.toml`."""
+"""Translates node settings to and from Kafka's broker configs.
+
+A dynamic setting that Kafka does not have keeps its own name, and is listed only while it has a dynamic value.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from contextlib import suppress
+from decimal import Decimal, DecimalException
 from typing import Any, Final
 
-import msgspec
-
+from logcluster.api.kafka.admin.config_changes import Change, ConfigChanges, Edit
 from logcluster.api.kafka.admin.config_entries import OF_TOPICS, ConfigEntry, ConfigSource, ConfigType
 from logcluster.broker.requests.admin import ConfigValue
 from logcluster.config import NodeConfig
+from logcluster.config.dynamic import Setting, all_settings, as_text, dynamic_setting, public_text
+from logcluster.config.live import LiveSettings
 from logcluster.core.controller.topics import REPLICATION_FACTOR_DEFAULT
+from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
+from logcluster.model.errors import InvalidConfig, InvalidRequest
 
 _OF_NODE: Final = {
     "auto.create.topics.enable": "kafka.auto_create_topics_enable",
@@ -18,27 +27,43 @@ _OF_NODE: Final = {
     "broker.id": "node.id",
     "broker.rack": "node.rack",
     "broker.session.timeout.ms": "broker.session_timeout_ms",
+    "group.initial.rebalance.delay.ms": "groups.initial_rebalance_delay_ms",
     "group.max.session.timeout.ms": "groups.session_timeout_max_ms",
     "group.max.size": "groups.members_max",
     "group.min.session.timeout.ms": "groups.session_timeout_min_ms",
+    "leader.imbalance.check.interval.seconds": "broker.leader_rebalance_interval_ms",
+    "log.cleaner.backoff.ms": "broker.compaction_check_interval_ms",
+    "log.cleaner.io.max.bytes.per.second": "broker.compaction_bytes_per_second_max",
     "log.dirs": "data.dir",
+    "log.flush.offset.checkpoint.interval.ms": "data.checkpoint_interval_ms",
     "log.retention.check.interval.ms": "broker.retention_check_interval_ms",
     "max.connections": "listeners.connections_max",
     "node.id": "node.id",
     "num.partitions": "kafka.num_partitions",
     "offset.metadata.max.bytes": "groups.offset_metadata_bytes_max",
     "offsets.retention.check.interval.ms": "groups.offsets_retention_check_interval_ms",
+    "offsets.retention.minutes": "groups.offsets_retention_ms",
     "offsets.topic.num.partitions": "groups.partitions",
     "offsets.topic.replication.factor": "groups.replication_factor",
     "process.roles": "node.roles",
     "producer.id.expiration.ms": "broker.producer_id_expiration_ms",
+    "queued.max.request.bytes": "listeners.request_bytes_max",
     "replica.lag.time.max.ms": "broker.replica_lag_time_max_ms",
     "transaction.max.timeout.ms": "transactions.timeout_max_ms",
+    "transaction.remove.expired.transaction.cleanup.interval.ms": "transactions.id_expiration_check_interval_ms",
     "transaction.state.log.num.partitions": "transactions.partitions",
     "transaction.state.log.replication.factor": "transactions.replication_factor",
     "transactional.id.expiration.ms": "transactions.id_expiration_ms",
 }
 """Our settings by Kafka's names."""
+_KAFKA_NAMES: Final = {setting: name for name, setting in _OF_NODE.items()}
+_MILLISECONDS_PER_UNIT: Final = {"leader.imbalance.check.interval.seconds": 1_000, "offsets.retention.minutes": 60_000}
+_DOUBLES: Final = frozenset({"log.cleaner.io.max.bytes.per.second"})
+_SOURCES: Final = {
+    "broker": ConfigSource.DYNAMIC_BROKER,
+    "cluster": ConfigSource.DYNAMIC_DEFAULT_BROKER,
+    "default": ConfigSource.DEFAULT,
+}
 _OF_TOPICS: Final = {
     "compression.type": "compression.type",
     "log.cleanup.policy": "cleanup.policy",
@@ -57,14 +82,87 @@ _FIXED: Final = {
     "delete.topic.enable": True,
 }
 _LONGS: Final = frozenset(
-    {"log.retention.check.interval.ms", "offsets.retention.check.interval.ms", "replica.lag.time.max.ms"}
+    {
+        "leader.imbalance.check.interval.seconds",
+        "log.cleaner.backoff.ms",
+        "queued.max.request.bytes",
+        "log.retention.check.interval.ms",
+        "offsets.retention.check.interval.ms",
+        "replica.lag.time.max.ms",
+    }
 )
 """The other numbers of a node have 32 bits in Kafka."""
 
 
-def broker_settings(config: NodeConfig) -> list[ConfigEntry]:
-    """All of them, by name."""
-    entries = [_of_node(name, setting, config) for name, setting in _OF_NODE.items()]
+def setting_name(name: str) -> str:
+    """Return our name for a broker config."""
+    return _OF_NODE.get(name, name)
+
+
+def broker_changes(edits: Iterable[Edit], image: MetadataImage, node_id: int | None) -> ConfigChanges:
+    """Translate operations on the configs of one broker, or on the cluster-wide defaults if `node_id` is None.
+
+    Raises:
+        InvalidRequest: a config is named twice, lacks its value, or the operation is unknown.
+        InvalidConfig: a config is unknown or not dynamic, or the operation needs a list.
+    """
+    set_values: dict[str, str] = {}
+    unset_keys: list[str] = []
+    seen: set[str] = set()
+    for edit in edits:
+        key = setting_name(edit.name)
+        if key in seen:
+            raise InvalidRequest(f"duplicate config key {edit.name} in the request")
+        seen.add(key)
+        if edit.change == Change.DELETE:
+            # Tools delete configs that they may never have set. This broker's metadata can lag, so it does not decide.
+            with suppress(InvalidConfig):
+                unset_keys.append(
+                    key if key in image.settings_of(node_id) else dynamic_setting(key, broker_id=node_id).name
+                )
+        else:
+            set_values[key] = _value_to_set(edit)
+            dynamic_setting(key, broker_id=node_id)
+    return ConfigChanges(set_values, tuple(unset_keys))
+
+
+def _value_to_set(edit: Edit) -> str:
+    name, text = edit.name, edit.value
+    if text is None:
+        raise InvalidRequest(f"null value not supported for config {name}")
+    if edit.change in (Change.APPEND, Change.SUBTRACT):
+        raise InvalidConfig(f"config {name} is not a list, so it does not support APPEND or SUBTRACT", key=name)
+    if edit.change != Change.SET:
+        raise InvalidRequest(f"unknown config operation {edit.change}")
+    if name in _OF_TOPICS:
+        raise InvalidConfig(f"{name} cannot be set for brokers; set {_OF_TOPICS[name]} on each topic", key=name)
+    if name in _FIXED or name in ("listeners", "advertised.listeners"):
+        raise InvalidConfig(f"{name} cannot be changed while a node is running", key=name)
+    if name in _MILLISECONDS_PER_UNIT or name in _DOUBLES:
+        with suppress(DecimalException):
+            number = Decimal(text) * _MILLISECONDS_PER_UNIT.get(name, 1)
+            if number.is_finite() and abs(number) < 2**63:
+                return str(int(number))
+    return text
+
+
+def cluster_defaults(image: MetadataImage) -> list[ConfigEntry]:
+    """Return the cluster-wide dynamic values. Like Kafka, this lists nothing else."""
+    known = all_settings()
+    return sorted(
+        _entry(_KAFKA_NAMES.get(key, key), known[key], [(ConfigSource.DYNAMIC_DEFAULT_BROKER, text)])
+        for key, text in image.settings_of(None).items()
+        if key in known
+    )
+
+
+def broker_settings(settings: LiveSettings, image: MetadataImage) -> list[ConfigEntry]:
+    """Return the configs of this broker, sorted by name."""
+    config, known = settings.static, all_settings()
+    dynamic = {*image.settings_of(None), *image.settings_of(config.node.id)}
+    names = {**{key: key for key in dynamic if key in known and key not in _KAFKA_NAMES}, **_OF_NODE}
+    of_node = [_entry(name, known[key], _synonyms(known[key], settings, image)) for name, key in names.items()]
+    entries: list[ConfigEntry] = []
     for name, key in _OF_TOPICS.items():
         known = CONFIG_KEYS[key]
         default = ConfigValue(key, known.default, True, known.default, known.description)
@@ -72,15 +170,15 @@ def broker_settings(config: NodeConfig) -> list[ConfigEntry]:
     entries += [
         ConfigEntry(
             name,
-            _text(value),
-            _text(value),
+            as_text(value),
+            as_text(value),
             ConfigSource.DEFAULT,
             _type(name, value),
             "This value is fixed and cannot be configured.",
         )
         for name, value in _FIXED.items()
     ]
-    return sorted([*entries, *_listeners(config)])
+    return sorted([*of_node, *(entry._replace(is_read_only=True) for entry in (*entries, *_listeners(config)))])
 
 
 def _listeners(config: NodeConfig) -> list[ConfigEntry]:
@@ -103,34 +201,44 @@ def _listeners(config: NodeConfig) -> list[ConfigEntry]:
     ]
 
 
-def _of_node(name: str, setting: str, config: NodeConfig) -> ConfigEntry:
-    section_name, _, key = setting.partition(".")
-    section = getattr(config, section_name)
-    value = getattr(section, key)
-    default = next(field.default for field in msgspec.structs.fields(section) if field.name == key)
-    is_default = value == default
+def _synonyms(setting: Setting, settings: LiveSettings, image: MetadataImage) -> list[tuple[ConfigSource, str]]:
+    """The values of a setting by precedence, starting with the one in effect."""
+    name, static = setting.name, setting.value_in(settings.static)
+    values = {
+        ConfigSource.DYNAMIC_BROKER: image.settings_of(settings.static.node.id).get(name),
+        ConfigSource.DYNAMIC_DEFAULT_BROKER: image.settings_of(None).get(name),
+        ConfigSource.STATIC_BROKER: None if settings.static_source_of(name) == "default" else public_text(static),
+        ConfigSource.DEFAULT: None if setting.default is None else as_text(setting.default),
+    }
+    in_effect = _SOURCES.get(settings.source_of(name), ConfigSource.STATIC_BROKER)
+    return [(source, text) for source, text in values.items() if text is not None and source >= in_effect]
+
+
+def _entry(name: str, setting: Setting, synonyms: list[tuple[ConfigSource, str]]) -> ConfigEntry:
+    if unit := _MILLISECONDS_PER_UNIT.get(name):
+        synonyms = [(source, str(-(-int(text) // unit)) if text.isdigit() else text) for source, text in synonyms]
+    source, value = synonyms[0]
+    where = "in the node's configuration" if setting.scope is None else "in the node's configuration or dynamically"
     return ConfigEntry(
         name=name,
-        value=_text(value),
-        default="" if default is msgspec.NODEFAULT else _text(default),
-        source=ConfigSource.DEFAULT if is_default else ConfigSource.STATIC_BROKER,
-        type=_type(name, value),
-        documentation=f"Set by {setting} in the node's configuration.",
+        value=value,
+        default=synonyms[-1][1],
+        source=source,
+        type=_type(name, 0 if setting.name == "node.id" else setting.default),
+        documentation=f"Set by {setting.name} {where}.",
+        is_read_only=setting.scope is None,
+        synonyms=tuple(synonyms),
     )
-
-
-def _text(value: Any) -> str:
-    if isinstance(value, bool):
-        return str(value).lower()
-    return ",".join(value) if isinstance(value, tuple) else str(value)
 
 
 def _type(name: str, value: Any) -> ConfigType:
     match value:
         case bool():
             return ConfigType.BOOLEAN
+        case int() if name in _DOUBLES:
+            return ConfigType.DOUBLE
         case int():
-            return ConfigType.LONG if name in _LONGS else ConfigType.INT
+            return ConfigType.LONG if name in _LONGS or name not in {*_OF_NODE, *_FIXED} else ConfigType.INT
         case tuple():
             return ConfigType.LIST
         case _:

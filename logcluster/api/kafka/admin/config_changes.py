@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from enum import IntEnum
 from typing import NamedTuple
 
@@ -82,9 +82,11 @@ def _changed_list(edit: Edit, value: str, names: SettingNames, overrides: Mappin
     return ",".join(part for part in present if part not in named)
 
 
-def replacing(values: Mapping[str, str | None], names: SettingNames, overrides: Mapping[str, str]) -> list[Edit]:
+def replacing(
+    values: Mapping[str, str | None], key_of: Callable[[str], str], overrides: Mapping[str, str]
+) -> list[Edit]:
     """The operations that leave these settings alone, and all others at their defaults."""
-    given = {names.key_of(name) for name in values}
+    given = {key_of(name) for name in values}
     return [
         *(Edit(name, Change.SET, value) for name, value in values.items()),
         *(Edit(key, Change.DELETE, None) for key in overrides if key not in given),

@@ -19,6 +19,8 @@ class ConfigSource(IntEnum):
     """Where the value of a setting comes from."""
 
     TOPIC = 1
+    DYNAMIC_BROKER = 2
+    DYNAMIC_DEFAULT_BROKER = 3
     STATIC_BROKER = 4
     DEFAULT = 5
     GROUP = 8
@@ -44,6 +46,9 @@ class ConfigEntry(NamedTuple):
     source: ConfigSource
     type: ConfigType
     documentation: str
+    is_read_only: bool = False
+    synonyms: tuple[tuple[ConfigSource, str], ...] | None = None
+    """The value from every source that has one, by precedence. None means `value` and `default`."""
 
 
 class SettingNames(NamedTuple):

@@ -8,7 +8,8 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import Any, Final
 
-from logcluster.api.kafka.admin.config_changes import Change, Edit, changes_of, replacing
+from logcluster.api.kafka.admin.broker_settings import broker_changes, cluster_defaults, setting_name
+from logcluster.api.kafka.admin.config_changes import Edit, changes_of, replacing
 from logcluster.api.kafka.admin.config_entries import OF_GROUPS, OF_TOPICS, ConfigEntry, ConfigSource
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi
@@ -16,9 +17,9 @@ from logcluster.api.kafka.errors import error_fields
 from logcluster.api.kafka.requests import Request, Served
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.broker.requests.metadata import MetadataRequests
-from logcluster.core.controller.requests import AlterGroupConfig, AlterTopicConfig
+from logcluster.core.controller.requests import AlterGroupConfig, AlterSettings, AlterTopicConfig
 from logcluster.model.caller import Caller
-from logcluster.model.errors import InvalidConfig, InvalidRequest, LogClusterError
+from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.names import check_topic_name
 
 DESCRIBE_CONFIGS: Final = MessageApi("DescribeConfigs", (1, 4))
@@ -88,12 +89,7 @@ class ConfigRequests:
                     resource_type=asked.resource_type,
                     resource_name=asked.resource_name,
                     configs=[
-                        _described(
-                            entry,
-                            message.include_synonyms,
-                            message.include_documentation,
-                            asked.resource_type == Resource.BROKER,
-                        )
+                        _described(entry, message.include_synonyms, message.include_documentation)
                         for entry in entries
                         if not keys or entry.name in keys
                     ],
@@ -110,14 +106,15 @@ class ConfigRequests:
             case Resource.GROUP:
                 return OF_GROUPS.entries(self._changes.group_config(caller, name))
             case Resource.BROKER:
-                return self._metadata.broker_config(
-                    caller, lambda: self._broker_settings() if self._is_this_broker(name) else []
-                )
+                return self._metadata.broker_config(caller, lambda: self._broker_entries(name))
             case _:
                 raise InvalidRequest(f"unsupported config resource type {kind}")
 
+    def _broker_entries(self, name: str) -> list[ConfigEntry]:
+        return self._broker_settings() if self._is_this_broker(name) else cluster_defaults(self._brokers.image)
+
     def _is_this_broker(self, name: str) -> bool:
-        """Or, if the name is empty, all brokers, which have no settings in common.
+        """An empty name stands for the cluster-wide defaults instead.
 
         Raises:
             InvalidRequest: it is another one.
@@ -161,10 +158,11 @@ class ConfigRequests:
 
         def edits(asked: Any, overrides: Mapping[str, str]) -> list[Edit]:
             names = OF_GROUPS if asked.resource_type == Resource.GROUP else OF_TOPICS
+            key_of = setting_name if asked.resource_type == Resource.BROKER else names.key_of
             values = {entry.name: entry.value for entry in asked.configs}
             if len(values) < len(asked.configs):
                 raise InvalidRequest("duplicate config keys in the request")
-            return replacing(values, names, overrides)
+            return replacing(values, key_of, overrides)
 
         answers = await self._alter(request, caller, edits, ALTER_CONFIGS.response.AlterConfigsResourceResponse)
         return ALTER_CONFIGS.response(responses=answers)
@@ -196,7 +194,7 @@ class ConfigRequests:
         asked: Any,
         *,
         validate_only: bool,
-    ) -> AlterTopicConfig | AlterGroupConfig | None:
+    ) -> AlterTopicConfig | AlterGroupConfig | AlterSettings | None:
         """Our request; None: there is nothing to change."""
         image = self._brokers.image
         match kind:
@@ -212,21 +210,25 @@ class ConfigRequests:
                 return AlterGroupConfig(group=name, validate_only=validate_only, **changes._asdict())
             case Resource.BROKER:
                 self._metadata.check_alter_broker_config(caller)
-                self._is_this_broker(name)
-                if any(edit.change != Change.DELETE for edit in edits(asked, {})):
-                    raise InvalidConfig(
-                        "broker configs cannot be updated dynamically; edit the broker's node.toml and restart it"
-                    )
-                return None
+                node_id = self._brokers.broker_id if self._is_this_broker(name) else None
+                changes = broker_changes(edits(asked, image.settings_of(node_id)), image, node_id)
+                if not changes.set_values and not changes.unset_keys:
+                    return None
+                return AlterSettings(node_id=node_id, validate_only=validate_only, **changes._asdict())
             case _:
                 raise InvalidRequest(f"unsupported config resource type {kind}")
 
 
 @lru_cache(maxsize=4096)  # most settings of most topics are the same
-def _described(entry: ConfigEntry, has_synonyms: bool, has_documentation: bool, is_read_only: bool) -> Any:
+def _described(entry: ConfigEntry, has_synonyms: bool, has_documentation: bool) -> Any:
     described = DESCRIBE_CONFIGS.response.DescribeConfigsResult.DescribeConfigsResourceResult
     synonyms: list[Any] = []
-    if has_synonyms:
+    if has_synonyms and entry.synonyms is not None:
+        synonyms = [
+            described.DescribeConfigsSynonym(name=entry.name, value=value, source=source)
+            for source, value in entry.synonyms
+        ]
+    elif has_synonyms:
         if entry.source is not ConfigSource.DEFAULT:
             synonyms.append(described.DescribeConfigsSynonym(name=entry.name, value=entry.value, source=entry.source))
         synonyms.append(
@@ -235,7 +237,7 @@ def _described(entry: ConfigEntry, has_synonyms: bool, has_documentation: bool, 
     return described(
         name=entry.name,
         value=entry.value,
-        read_only=is_read_only,
+        read_only=entry.is_read_only,
         config_source=entry.source,
         synonyms=synonyms,
         config_type=entry.type,

@@ -48,6 +48,7 @@ from logcluster.model.errors import LogClusterError, UnknownMemberId
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.transactions import AddToTransaction, Outcome, TransactionIdentity
 from logcluster.runtime.clock import Clock
+from logcluster.runtime.interval import Interval
 
 CONNECT_TIMEOUT_MS: Final = 5_000
 LIST_TIMEOUT_MS: Final = 10_000
@@ -85,7 +86,7 @@ class LocalGroupHost(Listener):
         self._topics = topics
         self._end_offsets = end_offsets
         self._clock = clock
-        self._sweep_interval_ms = sweep_interval_ms
+        self.sweep_interval = Interval(clock, sweep_interval_ms)
         self._classic = classic
         self._watchers = Watchers()
         self._transactions = GroupTransactions(coordinator, runtime, add_to_transaction=add_to_transaction, clock=clock)
@@ -303,7 +304,7 @@ class LocalGroupHost(Listener):
 
     async def run_sweeps(self) -> None:
         """Forget old offsets, from time to time, for ever."""
-        await self._runtime.run_sweeps(self._sweep_shard, interval_ms=self._sweep_interval_ms)
+        await self._runtime.run_sweeps(self._sweep_shard, interval=self.sweep_interval)
 
     async def _sweep_shard(self, shard: Shard) -> None:
         for key in await self._runtime.entities(shard):

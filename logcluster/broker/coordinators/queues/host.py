@@ -19,6 +19,7 @@ from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.names import check_group_id
 from logcluster.model.queues import QueuePartitionKey, QueueProgress, QueueRecordState, QueueStateChange, StoredQueue
 from logcluster.runtime.clock import Clock
+from logcluster.runtime.interval import Interval
 
 SWEEP_TIMEOUT_MS: Final = 10_000
 
@@ -58,7 +59,7 @@ class LocalQueueStates:
         self._image = image
         self._clock = clock
         self._stored = stored
-        self._sweep_interval_ms = sweep_interval_ms
+        self.sweep_interval = Interval(clock, sweep_interval_ms)
 
     # -- leaders of partitions -----------------------------------------------------------------------------------------
 
@@ -200,7 +201,7 @@ class LocalQueueStates:
 
     async def run_sweeps(self) -> None:
         """Periodically remove the queues of deleted topics, and those without progress, until cancelled."""
-        await self._runtime.run_sweeps(self._sweep, interval_ms=self._sweep_interval_ms)
+        await self._runtime.run_sweeps(self._sweep, interval=self.sweep_interval)
 
     async def _sweep(self, shard: Shard) -> None:
         decide = self._coordinator.forget_unused

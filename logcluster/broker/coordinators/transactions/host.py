@@ -47,6 +47,7 @@ from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
+from logcluster.runtime.interval import Interval
 from logcluster.runtime.scope import TaskScope
 
 log = get_logger("transactions")
@@ -90,7 +91,7 @@ class LocalTransactionHost(Listener):
         self._ids = ids
         self._clock = clock
         self._stored = stored
-        self._sweep_interval_ms = sweep_interval_ms
+        self.sweep_interval = Interval(clock, sweep_interval_ms)
         self.marker_sender = MarkerSender(
             participants, image=image, clock=clock, scope=scope, on_notified=self._on_notified
         )
@@ -392,7 +393,7 @@ class LocalTransactionHost(Listener):
 
     async def run_sweeps(self) -> None:
         """Forget ids that nobody has used for long, from time to time, for ever."""
-        await self._runtime.run_sweeps(self._sweep, interval_ms=self._sweep_interval_ms)
+        await self._runtime.run_sweeps(self._sweep, interval=self.sweep_interval)
 
     async def _sweep(self, shard: Shard) -> None:
         decide = self._coordinator.forget_unused

@@ -25,7 +25,10 @@ from logcluster.api.kafka.admin.configs import (
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.metadata import MetadataRequests
 from logcluster.config import load
+from logcluster.config.dynamic import resolve
+from logcluster.config.live import LiveSettings
 from logcluster.core.controller.requests import CreateTopics, NewTopic
+from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
 
 CONFIG = load(
@@ -52,9 +55,14 @@ class Configured:
         self.served = ConfigRequests(
             self.cluster.requests,
             self.cluster.brokers,
-            broker_settings=lambda: broker_settings(CONFIG),
+            broker_settings=self.broker_settings,
             metadata=MetadataRequests(access=Access()),
         ).served()
+
+    def broker_settings(self) -> Any:
+        image, settings = self.cluster.image, LiveSettings(CONFIG)
+        settings.update(resolve(CONFIG, cluster=image.settings_of(None), own=image.settings_of(1)))
+        return broker_settings(settings, image)
 
     @property
     def overrides(self) -> dict[str, str]:
@@ -266,7 +274,7 @@ async def test_groups_have_the_settings_of_share_groups_under_their_names() -> N
     assert configured.cluster.image.group_config("jobs") == {"queue.delivery.count.limit": "3"}
 
 
-async def test_a_broker_tells_its_own_settings_and_does_not_change_them() -> None:
+async def test_a_broker_tells_its_own_settings() -> None:
     configured = Configured()
     result = await configured.describe("1", Resource.BROKER)
     entries = {entry.name: (entry.value, entry.config_source, entry.read_only) for entry in result.configs}
@@ -278,7 +286,7 @@ async def test_a_broker_tells_its_own_settings_and_does_not_change_them() -> Non
     assert entries["min.insync.replicas"] == ("2", *default)
     assert entries["delete.topic.enable"] == ("true", *default)
     assert values(await configured.describe("", Resource.BROKER)) == {}
-    throttle: Any = "leader.replication.throttled.rate"
+    throttle: Any = "replica.alter.log.dirs.io.max.bytes.per.second"
     assert await configured.alter((throttle, Change.SET, "5"), kind=Resource.BROKER, name="1") == 40
     assert await configured.alter((throttle, Change.DELETE, None), kind=Resource.BROKER, name="1") == 0
 
@@ -300,7 +308,7 @@ async def test_what_has_settings_is_listed() -> None:
 def test_the_listener_and_the_partition_count_have_kafkas_names(host: str, shown: str) -> None:
     listeners = msgspec.structs.replace(CONFIG.listeners, host="0.0.0.0", advertised_host=host, kafka_port=9092)
     kafka = msgspec.structs.replace(CONFIG.kafka, num_partitions=4)
-    entries = broker_settings(msgspec.structs.replace(CONFIG, listeners=listeners, kafka=kafka))
+    entries = broker_settings(LiveSettings(msgspec.structs.replace(CONFIG, listeners=listeners, kafka=kafka)), EMPTY)
     values = {entry.name: entry.value for entry in entries}
     assert values["advertised.listeners"] == f"PLAINTEXT://{shown}:9092"
     assert (values["listeners"], values["num.partitions"]) == ("PLAINTEXT://0.0.0.0:9092", "4")

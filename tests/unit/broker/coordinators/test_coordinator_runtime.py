@@ -28,6 +28,7 @@ from logcluster.model.errors import (
     StorageFailure,
 )
 from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.runtime.interval import Interval
 
 # -- where a request goes ------------------------------------------------------------------------------------------
 
@@ -168,7 +169,7 @@ async def test_a_sweep_goes_on_with_the_other_shards_and_comes_again() -> None:
             if shard.index == 0:
                 raise failure
 
-        sweeping = asyncio.ensure_future(broker.runtime.run_sweeps(sweep, interval_ms=1_000))
+        sweeping = asyncio.ensure_future(broker.runtime.run_sweeps(sweep, interval=Interval(broker.clock, 1_000)))
         await broker.pass_time(2_500)
         assert swept == [0, 1, 0, 1]
         failure = StorageFailure("the store cannot be read")

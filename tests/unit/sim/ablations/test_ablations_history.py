@@ -328,7 +328,7 @@ class FakeQuorum:
 def raft_config_of_a_node() -> RaftConfig:
     config = SimpleNamespace(
         node=SimpleNamespace(id=1),
-        quorum=SimpleNamespace(election_timeout_ms=600, heartbeat_interval_ms=50, trailing_entries=1000),
+        quorum=SimpleNamespace(election_timeout_ms=600, heartbeat_interval_ms=50, trailing_entries=1000, standby=False),
         voter_endpoints=dict,
     )
     return raft_config(cast("Any", config), directory_id=DISK)
