@@ -109,10 +109,11 @@ class ListenersSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
     """Port for `/livez`, `/readyz`, `/startupz` and `/metrics`."""
     kafka_port: Annotated[int, Meta(ge=0, le=PORT_MAX)] = 0
     """Port for Kafka clients, usually 9092. 0 disables the Kafka listener."""
-    connections_max: Annotated[int, Meta(ge=1, le=100_000)] = CLIENT_CONNECTIONS_MAX
+    connections_max: Dynamic[Annotated[int, Meta(ge=1, le=100_000)]] = CLIENT_CONNECTIONS_MAX
     """Maximum number of client connections on each of the lane, gRPC and Kafka ports. Connections from other nodes do
-    not count. The node lowers the value if its open-file limit is too low."""
-    request_bytes_max: Annotated[int, Meta(ge=1 << 20)] = REQUEST_BYTES_DEFAULT
+    not count. The node lowers the value if its open-file limit is too low. A dynamic value does not apply to the gRPC
+    port."""
+    request_bytes_max: Dynamic[Annotated[int, Meta(ge=1 << 20)]] = REQUEST_BYTES_DEFAULT
     """Memory for large requests, shared by all clients of the lane, gRPC and Kafka ports."""
 
     @property
@@ -206,13 +207,13 @@ class DataSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     """Directory for logs and metadata. The running node locks it."""
     flush_threads: Annotated[int, Meta(ge=1, le=64)] = 4
     """Number of files that are synced concurrently. Values above the disk's queue depth do not help."""
-    checkpoint_interval_ms: Milliseconds = 5_000
+    checkpoint_interval_ms: Dynamic[Milliseconds] = 5_000
     """How often recovery points and high watermarks are written to disk."""
     segment_bytes_max: Annotated[int, Meta(ge=1_024)] = 2**31 - 1
     """Upper limit for the `segment.bytes` of every topic. Small values are intended for tests."""
     tail_cache_bytes_max: Annotated[int, Meta(ge=0)] = LOG_TAIL_CACHE_SIZE_BYTES_MAX
     """Amount of recently appended data that each log keeps in memory for readers."""
-    reserve_bytes: Annotated[int, Meta(ge=0)] = 0
+    reserve_bytes: Dynamic[Annotated[int, Meta(ge=0)]] = 0
     """Disk space that client records must leave free. 0 means one eighth of the disk, up to 1 GiB."""
 
 
@@ -226,19 +227,19 @@ class BrokerSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     twice `broker.heartbeat_interval_ms`."""
     disconnect_grace_ms: Milliseconds = 300
     """The controller fences a broker after this long if its connection is lost but it still responds to probes."""
-    replica_lag_time_max_ms: Milliseconds = 10_000
+    replica_lag_time_max_ms: Dynamic[Milliseconds] = 10_000
     """A follower that has not caught up for this long is removed from the in-sync replicas."""
-    retention_check_interval_ms: Milliseconds = 300_000
+    retention_check_interval_ms: Dynamic[Milliseconds] = 300_000
     """How often the broker checks for segments to delete."""
-    compaction_check_interval_ms: Milliseconds = 15_000
+    compaction_check_interval_ms: Dynamic[Milliseconds] = 15_000
     """How often the broker checks for logs to compact."""
-    compaction_bytes_per_second_max: Annotated[int, Meta(ge=65_536)] = 24 * 1024 * 1024
+    compaction_bytes_per_second_max: Dynamic[Annotated[int, Meta(ge=65_536)]] = 24 * 1024 * 1024
     """Limit for the combined read and write rate of compaction."""
-    compaction_processor_percent: Annotated[int, Meta(ge=1, le=100)] = 3
+    compaction_processor_percent: Dynamic[Annotated[int, Meta(ge=1, le=100)]] = 3
     """Share of one CPU core that compaction may use while other work needs the CPU."""
-    producer_id_expiration_ms: Milliseconds = 24 * 60 * 60 * 1000
+    producer_id_expiration_ms: Dynamic[Milliseconds] = 24 * 60 * 60 * 1000
     """How long a partition keeps the state of an idle producer."""
-    validate_records: bool = True
+    validate_records: Dynamic[bool] = True
     """Whether to validate every record before a batch is appended. If false, only the batch header and checksum are
     validated."""
     leader_rebalance_interval_ms: ClusterWide[Milliseconds] = 10_000
@@ -285,34 +286,36 @@ class GroupsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     replication_factor: Annotated[int, Meta(ge=1, le=REPLICATION_FACTOR_MAX)] = 3
     """Replication factor of `__consumer_offsets`, applied when the topic is created. It is reduced to the number of
     brokers in a smaller cluster."""
-    session_timeout_ms: Milliseconds = 10_000
+    session_timeout_ms: ClusterWide[Milliseconds] = 10_000
     """A member that sends no heartbeat for this long is removed from its group. Members may request another timeout.
     Must be between the minimum and the maximum below."""
-    session_timeout_min_ms: Annotated[int, Meta(ge=SESSION_TIMEOUT_MS_MIN)] = 1_000
+    session_timeout_min_ms: ClusterWide[Annotated[int, Meta(ge=SESSION_TIMEOUT_MS_MIN)]] = 1_000
     """Shortest session timeout that a member may request."""
-    session_timeout_max_ms: Annotated[int, Meta(le=SESSION_TIMEOUT_MS_MAX)] = 300_000
+    session_timeout_max_ms: ClusterWide[Annotated[int, Meta(le=SESSION_TIMEOUT_MS_MAX)]] = 300_000
     """Longest session timeout that a member may request."""
-    heartbeat_interval_ms: Milliseconds = 2_000
+    heartbeat_interval_ms: ClusterWide[Milliseconds] = 2_000
     """How often members send heartbeats. A rebalance does not wait for the next heartbeat. Must be at most half of
     `groups.session_timeout_ms`."""
-    rebalance_timeout_ms: Annotated[int, Meta(ge=1, le=REBALANCE_TIMEOUT_MS_MAX)] = 60_000
+    rebalance_timeout_ms: ClusterWide[Annotated[int, Meta(ge=1, le=REBALANCE_TIMEOUT_MS_MAX)]] = 60_000
     """How long a member may take to release its partitions in a rebalance."""
-    disconnect_grace_ms: Milliseconds = 500
+    disconnect_grace_ms: ClusterWide[Milliseconds] = 500
     """A member whose connection is lost is removed after this long without a request. Static members are exempt."""
-    initial_rebalance_delay_ms: Annotated[int, Meta(ge=0, le=REBALANCE_TIMEOUT_MS_MAX)] = 500
+    initial_rebalance_delay_ms: ClusterWide[Annotated[int, Meta(ge=0, le=REBALANCE_TIMEOUT_MS_MAX)]] = 500
     """How long an empty classic (Kafka) group waits for more members after each join."""
-    members_max: Annotated[int, Meta(ge=1, le=GROUP_MEMBERS_MAX)] = GROUP_MEMBERS_MAX
+    members_max: ClusterWide[Annotated[int, Meta(ge=1, le=GROUP_MEMBERS_MAX)]] = GROUP_MEMBERS_MAX
     """Maximum number of members in a group."""
-    offset_metadata_bytes_max: Annotated[int, Meta(ge=0, le=OFFSET_METADATA_BYTES_MAX)] = OFFSET_METADATA_BYTES_MAX
+    offset_metadata_bytes_max: ClusterWide[Annotated[int, Meta(ge=0, le=OFFSET_METADATA_BYTES_MAX)]] = (
+        OFFSET_METADATA_BYTES_MAX
+    )
     """Maximum size of the metadata that is committed with an offset."""
-    offsets_retention_ms: Annotated[int, Meta(ge=1)] = 7 * 24 * 60 * 60 * 1000
+    offsets_retention_ms: ClusterWide[Annotated[int, Meta(ge=1)]] = 7 * 24 * 60 * 60 * 1000
     """The committed offsets of a group without members are deleted after this long. A queue without workers keeps its
     progress, but then counts as abandoned."""
-    offsets_retention_check_interval_ms: Milliseconds = 600_000
+    offsets_retention_check_interval_ms: ClusterWide[Milliseconds] = 600_000
     """How often the broker checks for expired offsets and abandoned queues."""
-    cache_keys_max: Annotated[int, Meta(ge=0)] = COORDINATOR_CACHE_KEYS_MAX
+    cache_keys_max: ClusterWide[Annotated[int, Meta(ge=0)]] = COORDINATOR_CACHE_KEYS_MAX
     """Number of keys of idle groups that a broker keeps in memory. Other keys are read from disk on demand."""
-    rewrite_bytes_min: Annotated[int, Meta(ge=1_024)] = 4 * MIB
+    rewrite_bytes_min: ClusterWide[Annotated[int, Meta(ge=1_024)]] = 4 * MIB
     """A partition of an internal topic is compacted when it exceeds this size and more than half of it is obsolete."""
 
 
@@ -324,14 +327,14 @@ class TransactionsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unkn
     replication_factor: Annotated[int, Meta(ge=1, le=REPLICATION_FACTOR_MAX)] = 3
     """Replication factor of `__transaction_state`, applied when the topic is created. It is reduced to the number of
     brokers in a smaller cluster."""
-    timeout_default_ms: Annotated[int, Meta(ge=1, le=TRANSACTION_TIMEOUT_MS_MAX)] = 60_000
+    timeout_default_ms: ClusterWide[Annotated[int, Meta(ge=1, le=TRANSACTION_TIMEOUT_MS_MAX)]] = 60_000
     """A transaction that stays open for longer is aborted. Producers may request another timeout. Must be at most
     `transactions.timeout_max_ms`."""
-    timeout_max_ms: Annotated[int, Meta(ge=1, le=TRANSACTION_TIMEOUT_MS_MAX)] = 900_000
+    timeout_max_ms: ClusterWide[Annotated[int, Meta(ge=1, le=TRANSACTION_TIMEOUT_MS_MAX)]] = 900_000
     """Longest transaction timeout that a producer may request."""
-    id_expiration_ms: Annotated[int, Meta(ge=1)] = 7 * 24 * 60 * 60 * 1000
+    id_expiration_ms: ClusterWide[Annotated[int, Meta(ge=1)]] = 7 * 24 * 60 * 60 * 1000
     """A transactional ID that is unused for this long is deleted."""
-    id_expiration_check_interval_ms: Milliseconds = 3_600_000
+    id_expiration_check_interval_ms: ClusterWide[Milliseconds] = 3_600_000
     """How often the broker checks for expired transactional IDs."""
     check_back_delay_ms: Milliseconds = 6_000
     """Delay before the coordinator first asks a client for the outcome of a prepared transaction. The delay doubles
@@ -365,10 +368,10 @@ class SchedulesSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
 class KafkaSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Behavior that Kafka clients expect. Except for the throttles, these settings must be the same on every broker."""
 
-    auto_create_topics_enable: bool = True
+    auto_create_topics_enable: ClusterWide[bool] = True
     """Whether to create a missing topic when a Kafka client requests it, unless the client disables automatic
     creation."""
-    num_partitions: Annotated[int, Meta(ge=1, le=PARTITIONS_PER_TOPIC_MAX)] = 1
+    num_partitions: ClusterWide[Annotated[int, Meta(ge=1, le=PARTITIONS_PER_TOPIC_MAX)]] = 1
     """Number of partitions of a topic that is created automatically, or by a Kafka client that gives no count. Kafka's
     name is `num.partitions`."""
     leader_throttle_bytes_per_second: Dynamic[Annotated[int, Meta(ge=0)]] = 0
@@ -394,11 +397,11 @@ class MetricsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     enabled: bool = True
     """Whether to measure requests, flushes, the event loop, group lag and queue depth. If false, only values that are
     read during a scrape are exposed."""
-    per_partition: Literal["auto", "always", "never"] = "auto"
+    per_partition: Dynamic[Literal["auto", "always", "never"]] = "auto"
     """Whether to expose series for each replica. `auto` does so for up to `metrics.per_partition_max` replicas."""
-    per_partition_max: Annotated[int, Meta(ge=0)] = 100
+    per_partition_max: Dynamic[Annotated[int, Meta(ge=0)]] = 100
     """With `auto`, a node that hosts more replicas than this exposes no per-replica series. A scrape blocks the event
     loop for 0.1 ms per replica."""
-    group_series_max: Annotated[int, Meta(ge=0)] = 500
+    group_series_max: Dynamic[Annotated[int, Meta(ge=0)]] = 500
     """Maximum number of group and topic pairs whose lag is exposed; those with the highest lag are chosen. The same
     limit applies to queues."""

@@ -16,6 +16,7 @@ from pathlib import Path
 from random import Random
 from typing import Final, NamedTuple
 
+from logcluster.model.balance import DECOMMISSIONED_FILE
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.limits import VOTERS_MAX
 from logcluster.rpc.cluster_secret import make_secret_file
@@ -79,7 +80,7 @@ class NodePlan:
     @property
     def is_decommissioned(self) -> bool:
         """Whether the node has left the cluster for good. It then records this in its data directory, and exits."""
-        return (self.data_directory / "decommissioned").exists()
+        return (self.data_directory / DECOMMISSIONED_FILE).exists()
 
     @property
     def config_path(self) -> Path:

@@ -279,8 +279,8 @@ async def test_a_broker_tells_its_own_settings() -> None:
     result = await configured.describe("1", Resource.BROKER)
     entries = {entry.name: (entry.value, entry.config_source, entry.read_only) for entry in result.configs}
     static, default = (ConfigSource.STATIC_BROKER, True), (ConfigSource.DEFAULT, True)
-    assert entries["auto.create.topics.enable"] == ("false", *static)
-    assert entries["group.max.size"] == ("7", *static)
+    assert entries["auto.create.topics.enable"] == ("false", ConfigSource.STATIC_BROKER, False)
+    assert entries["group.max.size"] == ("7", ConfigSource.STATIC_BROKER, False)
     assert entries["node.id"] == ("1", *static)
     assert entries["process.roles"] == ("controller,broker", *default)
     assert entries["min.insync.replicas"] == ("2", *default)
