@@ -307,12 +307,16 @@ async def _phases(parts: _Parts, mode: Mode) -> None:
 
 
 def _unfinished_moves(parts: _Parts, excused: frozenset[str]) -> list[str]:
-    """The moves in progress, and the files that their removed replicas have left behind."""
+    """The moves and decommissions in progress, and the files that removed replicas have left behind."""
+    view = ClusterView(parts.world)
     moving = [
         f"{name} is still moving: {partition}"
-        for name, partition in ClusterView(parts.world).partitions()
+        for name, partition in view.partitions()
         if partition.move is not None and name.rpartition("-")[0] not in excused
     ]
+    if not excused:  # a broker cannot leave with the only copy of a partition that has lost its leader
+        brokers = view.image().brokers.values()
+        moving += [f"node {one.broker_id} is still leaving" for one in brokers if one.is_decommissioning]
     return moving + parts.invariants.moves.leftovers()
 
 
@@ -339,10 +343,11 @@ async def _converge(parts: _Parts, excused: frozenset[str]) -> None:
 
 
 def _not_converged(world: World, excused: frozenset[str]) -> list[str]:
-    inactive = [f"{node.name} is {node.state}" for node in world.nodes.values() if not node.is_active]
+    members = [world.nodes[node_id] for node_id in ClusterView(world).member_ids()]
+    inactive = [f"{node.name} is {node.state}" for node in members if not node.is_active]
     if inactive:
         return inactive
-    images = [node.node.loader.image for node in world.nodes.values() if node.node is not None]
+    images = [node.node.loader.image for node in members if node.node is not None]
     if len({image.offset for image in images}) > 1:
         return [f"metadata offsets differ: {[image.offset for image in images]}"]
     return [

@@ -57,6 +57,12 @@ class ClusterView:
     def partitions(self) -> Sequence[tuple[str, PartitionRegistration]]:
         return sorted(_partitions(self.image()), key=lambda item: item[0])
 
+    def member_ids(self) -> list[int]:
+        """The nodes that have not been decommissioned."""
+        image = self.image()
+        gone = [one for one in image.balance.decommissions if one not in image.brokers]
+        return [node_id for node_id in self.node_ids if node_id not in gone]
+
     def is_fully_in_sync(self) -> bool:
         """Every node runs unfenced, and every partition has all its replicas in sync under a leader."""
         return all(self.is_active(node_id) for node_id in self.node_ids) and all(

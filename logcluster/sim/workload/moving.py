@@ -1,6 +1,8 @@
 """Moves partitions of user and internal topics at random: new targets and replication factors, throttles,
 cancellations.
 
+It also rebalances the cluster and, if there are enough brokers, decommissions one of them.
+
 A partition never gets fewer replicas than it was created with, so that its topic keeps its guarantees under the faults
 that the plan allows. The calls are not part of the history, because a move must not be visible in it.
 """
@@ -11,6 +13,7 @@ import random
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from logcluster.client.admin.cluster import Admin
 from logcluster.client.client import Client
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.errors import LogClusterError
@@ -24,6 +27,7 @@ if TYPE_CHECKING:
 
 THROTTLES: Final = (0, 0, 0, 2_000, 20_000, 200_000)
 """In bytes per second. The lowest is below the write rate of most runs."""
+DECOMMISSION_BROKERS_MIN: Final = 5
 
 _Key = tuple[str, int]
 
@@ -41,6 +45,12 @@ class MovingActor(Actor):
             "cancel": rng.choice((0, 1, 3)),
             "throttle": rng.choice((0, 1, 2)),
         }
+        self._weights |= {"rebalance": rng.choice((0, 1)), "cancel_rebalance": rng.choice((0, 0, 1))}
+        self._leaving_id = rng.choice(self._view.node_ids)
+        self._replicas_max = len(world.nodes)
+        if len(world.nodes) >= DECOMMISSION_BROKERS_MIN:
+            self._weights |= {"decommission": rng.choice((1, 2)), "cancel_decommission": rng.choice((0, 1))}
+            self._replicas_max -= 1
         self._factors: dict[_Key, int] = {}
         self._earlier: dict[_Key, tuple[int, ...]] = {}
         """The replicas that each partition had when its last move was requested."""
@@ -51,16 +61,29 @@ class MovingActor(Actor):
             action = self.pick_weighted(self._weights)
             if not self.is_stopping:
                 try:
-                    await self._act(client, action)
+                    await self._act(client.admin, action)
                 except LogClusterError as error:
                     self.ledger.count(action, type(error).__name__)
 
-    async def _act(self, client: Client, action: str) -> None:
+    async def _act(self, admin: Admin, action: str) -> None:
+        throttle = self.rng.choice(THROTTLES)
+        match action:
+            case "rebalance":
+                await admin.rebalance_cluster(throttle_bytes_per_second=throttle)
+            case "cancel_rebalance":
+                await admin.cancel_rebalance()
+            case "decommission":
+                await admin.decommission_broker(self._leaving_id, throttle_bytes_per_second=throttle)
+            case "cancel_decommission":
+                await admin.cancel_decommission(self._leaving_id)
+            case _:
+                await self._change_moves(admin, action, throttle)
+
+    async def _change_moves(self, admin: Admin, action: str, throttle: int) -> None:
         partitions = self._partitions()
         keys = self._some([key for key, one in partitions.items() if _applies(action, one)])
         if not keys:
             return
-        admin, throttle = client.admin, self.rng.choice(THROTTLES)
         if action == "cancel":
             results = await admin.cancel_moves(keys)
         elif action == "throttle":
@@ -84,8 +107,8 @@ class MovingActor(Actor):
         factor = self._factors.setdefault(key, partition.replication_factor)
         if goes_back and earlier is not None:
             return earlier
-        brokers = list(self._view.node_ids)
-        return tuple(self.rng.sample(brokers, min(len(brokers), factor + self.rng.choice((0, 0, 0, 1, 2)))))
+        count = min(self._replicas_max, factor + self.rng.choice((0, 0, 0, 1, 2)))
+        return tuple(self.rng.sample(self._view.member_ids(), count))
 
 
 def _applies(action: str, partition: PartitionRegistration) -> bool:

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 from logcluster.check.history import Event, Recorder
 from logcluster.core.metadata.feature_levels import CLASSIC_GROUPS_LEVEL, TRANSACTIONS_LEVEL
 from logcluster.model.errors import LogClusterError
+from logcluster.sim.faults.cluster_view import ClusterView
 from logcluster.sim.findings import Finding
 from logcluster.sim.workload.actor import Actor
 from logcluster.sim.workload.administering import AdministeringActor, QuotaLiftingActor, create_topic
@@ -395,7 +396,8 @@ class Workload:
         if crowd is None:
             return []
         deadline_ms = self.world.now_ms + timeout_ms
-        while away := {node.name: str(node.state) for node in self.world.nodes.values() if not node.is_active}:
+        view, nodes = ClusterView(self.world), self.world.nodes
+        while away := {nodes[one].name: str(nodes[one].state) for one in view.member_ids() if not nodes[one].is_active}:
             if self.world.now_ms >= deadline_ms:
                 break
             await self.world.sleep_ms(WAIT_INTERVAL_MS)
