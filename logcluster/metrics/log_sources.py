@@ -65,6 +65,8 @@ class _Sums:
         self.at_min += in_sync == leader.effective_min_in_sync_replicas and replicas > in_sync
         self.uncommitted = max(self.uncommitted, leader.log_end_offset - leader.high_watermark)
         for remote in leader.remotes.values():
+            if remote.is_copying:
+                continue  # a move's copy is expected to lag
             broker_id, missing = remote.broker_id, _missing(leader, remote)
             lag_ms = 0 if not missing or remote.last_caught_up_ms is None else self._now_ms - remote.last_caught_up_ms
             self.missing_records[broker_id] = max(self.missing_records.get(broker_id, 0), missing)
@@ -124,6 +126,8 @@ class LogSource:
         sink.put("logcluster_log_flushes_waiting", self._replicas.flusher.dirty_count)
         sink.put_histogram("logcluster_log_flush_duration_seconds", self.flushes)
         sink.put("logcluster_producers", sums.producers)
+        sink.put("logcluster_move_sent_bytes_total", self._replicas.sent_copies.copied_bytes)
+        sink.put("logcluster_move_received_bytes_total", self._replicas.received_copies.copied_bytes)
         compactor = self._replicas.compactor
         sink.put("logcluster_compaction_remaining_bytes", compactor.remaining_bytes)
         sink.put("logcluster_compaction_logs_total", compactor.pass_count)

@@ -29,6 +29,7 @@ class CoordinatorStore(Component):
             broker_id=context.node_id,
             disk=context.disk,
             cache_keys_max=context.config.groups.cache_keys_max,
+            is_live=lambda: context.replicas.is_live,
             on_fault=context.on_fault,
         )
         context.loader.subscribe(self.store)

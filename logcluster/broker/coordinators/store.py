@@ -46,6 +46,7 @@ class StateStore:
     Args:
         shard_store: read immediately, which blocks. `close` closes it.
         cache_keys_max: the limit for the keys of entities in memory, across all coordinators.
+        is_live: returns False while a starting broker replays metadata that may precede a move to this broker.
         on_fault: called when the store has failed. The node should stop.
 
     Attributes:
@@ -59,12 +60,14 @@ class StateStore:
         broker_id: int,
         disk: DiskExecutor,
         cache_keys_max: int = COORDINATOR_CACHE_KEYS_MAX,
+        is_live: Callable[[], bool] = lambda: True,
         on_fault: FaultHandler | None = None,
     ) -> None:
         self.shard_store = shard_store
         self.cached_key_count = 0
         self.cache_keys_max = cache_keys_max
         self._broker_id = broker_id
+        self._is_live = is_live
         self._disk = disk
         self._present = dict.fromkeys(shard_store.shards())
         self._image: MetadataImage = EMPTY
@@ -157,7 +160,7 @@ class StateStore:
         registration = self._image.partition(*shard)
         if registration is None:
             return shard.topic_id in self._image.deleted_topic_ids
-        return self._broker_id not in registration.replicas
+        return self._broker_id not in registration.replicas and self._is_live()
 
     async def _forget(self, gone: list[TopicIdPartition]) -> None:
         for shard in gone:

@@ -69,6 +69,7 @@ class ReplicaRemovals:
         self._disk = disk
         self._scope = scope
         self._reserved: dict[TopicIdPartition, PartitionLog | None] = {}
+        self._strays: set[TopicIdPartition] = set()
         self._is_working = False
 
     def has_log(self, key: TopicIdPartition) -> bool:
@@ -83,13 +84,14 @@ class ReplicaRemovals:
                 only if the metadata is at least as new as the log.
         """
         key = TopicIdPartition(registration.topic_id, registration.partition)
-        if not self.has_log(key):
+        if not self.has_log(key) or (key in self._strays and not was_replica):
             return
         stored = self._log_manager.get(key)
         if not was_replica:
             probe("replication.removal.missed")
             if not succeeds(registration, 0 if stored is None else stored.leader_epochs.latest or 0):
                 probe("replication.removal.log_newer_than_metadata")
+                self._strays.add(key)
                 log.warning("stray_log_kept", partition=name, path=str(self._log_manager.directory))
                 return
         size_bytes = 0 if stored is None else stored.size_bytes

@@ -210,6 +210,11 @@ class ReplicaManager:
         return self._roles.taken
 
     @property
+    def is_live(self) -> bool:
+        """See `RoleChanges.is_live`."""
+        return self._roles.is_live
+
+    @property
     def partitions(self) -> Iterable[Partition]:
         """Every hosted replica."""
         return self.hosted.by_id.values()

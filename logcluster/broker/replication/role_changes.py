@@ -134,6 +134,11 @@ class RoleChanges:
         if self._has_work:
             self._wake()
 
+    @property
+    def is_live(self) -> bool:
+        """Whether the metadata contains this process's registration, and so is newer than the broker's files."""
+        return self._is_live
+
     def _note_due(self, registration: PartitionRegistration) -> None:
         key = TopicIdPartition(registration.topic_id, registration.partition)
         if self._broker_id in registration.replicas or self._removals.has_log(key):

@@ -59,6 +59,8 @@ def hosting(*partitions: Partition) -> Any:
         partitions=partitions,
         hosted=SimpleNamespace(led=lambda: [item.leadership for item in partitions if item.leadership]),
         failed_replicas={},
+        sent_copies=SimpleNamespace(copied_bytes=7),
+        received_copies=SimpleNamespace(copied_bytes=8),
         flusher=Flusher(InlineDisk(), on_failure=lambda error: None),
         compactor=SimpleNamespace(
             remaining_bytes=5, pass_count=1, read_bytes=9, removed_bytes=4, removed_record_count=3
