@@ -213,7 +213,7 @@ def test_a_stale_survivor_loses_no_acknowledged_record() -> None:
         await cluster.check_records()
         async with cluster.connect() as client:
             assert await client.admin.groups.offsets("billing") == offsets
-            assert {5, 6} <= set((await client.admin.describe_topic("moved")).partitions[0].replicas)
+            assert sorted((await client.admin.describe_topic("moved")).partitions[0].replicas) == [5, 6]
         await cluster.fail_over(3)
 
     cluster.run(script)
@@ -225,9 +225,13 @@ def test_a_running_broker_with_newer_metadata_accepts_the_new_history() -> None:
 
     async def script() -> None:
         await cluster.start(0, 1, 2, 3, 4)
+        async with cluster.connect() as client:
+            await client.admin.create_topic("moved", assignments=[[3]])
+        await cluster.write("moved")
         await cluster.world.sleep_ms(500)
         cluster.kill(0)
         async with cluster.connect() as client:
+            await client.admin.wait_for_moves(await client.admin.move_partitions({("moved", 0): [4]}))
             await client.admin.create_topic("unknown", assignments=[[4]])
         await cluster.write("unknown")
         cluster.kill(1, 2, wipe=True)
@@ -240,7 +244,11 @@ def test_a_running_broker_with_newer_metadata_accepts_the_new_history() -> None:
             await client.admin.create_topic("orders", assignments=[[4, 3]])
         await cluster.write("orders")
         await cluster.world.sleep_ms(2_000)
-        assert [log.end_offset for log in cluster.survey(4)[0].brokers[0].logs if log.topic == "unknown"] == [4]
+        assert {log.topic: log.end_offset for log in cluster.survey(4)[0].brokers[0].logs} == {
+            "moved": 4,
+            "orders": 4,
+            "unknown": 4,
+        }
 
     cluster.run(script)
 

@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 import tarfile
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -15,20 +16,29 @@ from support.authentication.authentication_world import user
 from support.broker.stored_logs import BATCH_SIZE_BYTES, append, append_batch, open_directory, segment_path
 from typer.testing import CliRunner
 
-from logcluster.cli.app import app
+from logcluster.broker.rebuild.stored_metadata import stored_voters
 from logcluster.cli.debug.lines import described
+from logcluster.cli.root import build
 from logcluster.core.metadata.records import UserRecord
+from logcluster.core.raft.effects import Persist
+from logcluster.core.raft.messages import Entry, EntryKind, Voter
+from logcluster.core.raft.quorum import encode_voters
 from logcluster.record.builder import build_batch
 from logcluster.record.control import ControlType, build_control_batch
 from logcluster.storage.inspection.files import ReadOnlyFiles
 from logcluster.storage.inspection.log_check import Checkpoints, check_log
+from logcluster.storage.kv_store import RocksKeyValueStore
+from logcluster.storage.log_manager import LogManager
 from logcluster.storage.posix_filesystem import PosixFilesystem
+from logcluster.storage.raft_store import RaftStore
 
 RELEASED = Path(__file__).resolve().parents[3] / "compatibility" / "released"
 
 
 def run(*arguments: object, code: int = 0):
-    result = CliRunner().invoke(app, [str(argument) for argument in arguments], catch_exceptions=False)
+    result = CliRunner().invoke(
+        build(str(arguments[0])), [str(argument) for argument in arguments], catch_exceptions=False
+    )
     assert result.exit_code == code, result.output
     return result
 
@@ -215,12 +225,24 @@ def test_a_running_node_is_refused(running, tmp_path: Path, command: str) -> Non
 
 
 def test_a_rebuild_needs_confirmation_and_keeps_a_copy(tmp_path: Path) -> None:
-    directory, second, _ = released(tmp_path)
-    for path in (second / "quorum").iterdir():
-        path.unlink()
+    (directory,) = released(tmp_path)
+    with closing(RocksKeyValueStore(directory / "quorum")) as store:
+        state = RaftStore(store).load()
+        (own,), last = stored_voters(state), state.entries[-1]
+        voters = encode_voters([own, Voter(7, b"7" * 16), Voter(8, b"8" * 16)])
+        entry = Entry(index=last.index + 1, term=last.term, kind=EntryKind.VOTERS, payload=voters)
+        write = Persist(write_id=1, hard_state=None, truncate_from=None, base=None, snapshot=None, entries=(entry,))
+        RaftStore(store).save([write])
+    second, cluster_id = (
+        tmp_path / "second",
+        json.loads(run("cluster", "quorum", "inspect", directory, "-o", "json").stdout)["cluster_id"],
+    )
+    LogManager.open(
+        PosixFilesystem(), str(second), cluster_id=cluster_id, node_id=7, new_directory_id=lambda: b"n" * 16
+    ).close(clean=False)
     report = tmp_path / "report.json"
     report.write_text(run("cluster", "quorum", "inspect", second, "-o", "json").stdout)
-    rebuild = ("cluster", "quorum", "rebuild", directory, "--lost", 2, "--report", report)
+    rebuild = ("cluster", "quorum", "rebuild", directory, "--lost", 8, "--report", report)
     before, dumped = contents(tmp_path), lines("dump-metadata", directory)
 
     assert "--force" in run(*rebuild, code=2).stderr
@@ -229,7 +251,11 @@ def test_a_rebuild_needs_confirmation_and_keeps_a_copy(tmp_path: Path) -> None:
     assert contents(tmp_path) == before
 
     result = json.loads(run(*rebuild, "--force", "-o", "json").stdout)
-    assert (result["rebuilt"], result["removed_voters"]) == (True, [1, 2])
+    assert (result["rebuilt"], result["removed_voters"]) == (True, [7, 8])
     assert lines("dump-metadata", result["copy"]) == dumped
-    assert [voter["node_id"] for voter in lines("dump-metadata", directory)[0]["voters"]] == [0]
+    rebuilt = lines("dump-metadata", directory)
+    assert [voter["node_id"] for voter in rebuilt[0]["voters"]] == [own.node_id]
+    rights = [line for line in dumped if line["type"] == "state" and line["record"] in {"UserRecord", "AclRecord"}]
+    assert rights
+    assert all(line in rebuilt for line in rights)
     assert "no rebuild is needed" in run(*rebuild, "--force", code=1).stderr
