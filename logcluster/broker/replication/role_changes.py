@@ -24,7 +24,7 @@ from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.hosted import DELETION_COST, HostedPartitions
 from logcluster.broker.replication.isr_updates import IsrUpdates
 from logcluster.broker.replication.partition import Partition
-from logcluster.broker.replication.removals import ReplicaRemovals
+from logcluster.broker.replication.removals import ReplicaRemovals, succeeds
 from logcluster.broker.replication.role_events import RoleEvents
 from logcluster.broker.replication.streams import LeaderStreams
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage
@@ -221,7 +221,9 @@ class RoleChanges:
         key = TopicIdPartition(registration.topic_id, registration.partition)
         partition = self._hosted.by_id.get(key)
         if self._broker_id not in registration.replicas:
-            was_replica = partition is not None or key in self._damaged.reports
+            # A rebuilt quorum may lack the move that made this broker a replica.
+            last_epoch = self._damaged.reports.get(key) if partition is None else partition.role.leader_epoch
+            was_replica = last_epoch is not None and succeeds(registration, last_epoch)
             self._damaged.forget(key)
             self._stop_hosting(partition, registration)
             self._removals.remove(f"{topic.name}-{key.partition}", registration, was_replica=was_replica)
