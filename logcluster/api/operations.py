@@ -88,6 +88,9 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
     "logcluster.internal.v1.NodeService": {
         "Probe": Operation.ACT_AS_NODE,
     },
+    "logcluster.internal.v1.UsageService": {
+        "ReportUsage": Operation.ACT_AS_NODE,
+    },
     "logcluster.internal.v1.ReplicationService": {
         "Replicate": Operation.ACT_AS_NODE,
     },

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from logcluster.node.backup_state import BackupState
+from logcluster.node.balance import Balance, KnownVoters
 from logcluster.node.component import Component
 from logcluster.node.context import NodeContext
 from logcluster.node.coordinator_store import CoordinatorStore
@@ -41,6 +42,8 @@ COMPONENTS: Final[tuple[ComponentFactory, ...]] = (
     ClusterServices,
     InternalServices,
     Moves,
+    Balance,
+    on_brokers(KnownVoters),
     on_brokers(CoordinatorStore),
     on_brokers(Groups),
     on_brokers(Transactions),
