@@ -371,6 +371,22 @@ def test_a_follower_that_has_lost_the_controller_serves_nobody():
     scene.play(script)
 
 
+def test_a_follower_without_a_stream_to_its_leader_serves_nobody():
+    scene = Scene()
+
+    async def script():
+        await scene.send()
+        await scene.world.sleep_ms(100)
+        stream = scene.replica(scene.follower).role._stream
+        stream._open_channel = lambda _: None
+        stream._call.cancel()
+        await scene.world.sleep_ms(100)
+        assert (await scene.fetch(scene.follower, 0)).error.code == NotLeaderOrFollower.code
+        assert (await scene.fetch(scene.leader, 0)).batches
+
+    scene.play(script)
+
+
 def test_a_follower_that_leaves_the_isr_ends_the_fetches_that_wait():
     scene = Scene(settings={"broker.replica_lag_time_max_ms": 500})
 
