@@ -126,7 +126,7 @@ class Kafka(Component):
         context.settings.watch(lambda current: current.kafka, reconfigure)
         rights = RightsRequests(context.image, access=access)
         replicas = ReplicaRequests(context.hosted, access=access)
-        reassignments = ReassignmentRequests(changes, replicas)
+        reassignments = ReassignmentRequests(changes, brokers, replicas)
         for requests in (
             KafkaMetadataRequests(brokers, automatic=automatic, metadata=metadata, clock=clock, turns=context.turns),
             topics,
@@ -134,7 +134,13 @@ class Kafka(Component):
             reassignments,
             ClusterRequests(brokers, replicas, metadata),
             KafkaQuorumRequests(context.quorum.requests(access), clock=clock),
-            ConfigRequests(changes, brokers, broker_settings=self._broker_settings, metadata=metadata),
+            ConfigRequests(
+                changes,
+                brokers,
+                broker_settings=self._broker_settings,
+                metadata=metadata,
+                on_settings_changed=reassignments.apply_throttle_settings,
+            ),
             AclRequests(changes, rights),
             ScramUserRequests(changes, rights),
             ClientQuotaRequests(changes, rights),

@@ -16,6 +16,7 @@ from logcluster.broker.requests.admin import ConfigValue
 from logcluster.config import NodeConfig
 from logcluster.config.dynamic import Setting, all_settings, as_text, dynamic_setting, public_text
 from logcluster.config.live import LiveSettings
+from logcluster.core.controller.throttle_settings import FOLLOWER_RATE_SETTING, LEADER_RATE_SETTING
 from logcluster.core.controller.topics import REPLICATION_FACTOR_DEFAULT
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
@@ -27,11 +28,13 @@ _OF_NODE: Final = {
     "broker.id": "node.id",
     "broker.rack": "node.rack",
     "broker.session.timeout.ms": "broker.session_timeout_ms",
+    "follower.replication.throttled.rate": FOLLOWER_RATE_SETTING,
     "group.initial.rebalance.delay.ms": "groups.initial_rebalance_delay_ms",
     "group.max.session.timeout.ms": "groups.session_timeout_max_ms",
     "group.max.size": "groups.members_max",
     "group.min.session.timeout.ms": "groups.session_timeout_min_ms",
     "leader.imbalance.check.interval.seconds": "broker.leader_rebalance_interval_ms",
+    "leader.replication.throttled.rate": LEADER_RATE_SETTING,
     "log.cleaner.backoff.ms": "broker.compaction_check_interval_ms",
     "log.cleaner.io.max.bytes.per.second": "broker.compaction_bytes_per_second_max",
     "log.dirs": "data.dir",
@@ -84,6 +87,8 @@ _FIXED: Final = {
 _LONGS: Final = frozenset(
     {
         "leader.imbalance.check.interval.seconds",
+        "follower.replication.throttled.rate",
+        "leader.replication.throttled.rate",
         "log.cleaner.backoff.ms",
         "queued.max.request.bytes",
         "log.retention.check.interval.ms",

@@ -66,6 +66,8 @@ def changes_of(edits: Iterable[Edit], names: SettingNames, overrides: Mapping[st
         taken = names.take(edit.name, value)
         if taken is not None:
             set_values[taken[0]] = taken[1]
+        elif key in overrides:  # the value means the default
+            unset_keys.append(key)
     return ConfigChanges(set_values, tuple(unset_keys))
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from enum import IntEnum
 from functools import lru_cache
 from typing import Any, Final
@@ -45,6 +45,7 @@ class ConfigRequests:
     Args:
         changes: sends changes to the active controller.
         broker_settings: the settings of this broker.
+        on_settings_changed: called after a change of broker configs, before the response.
     """
 
     def __init__(
@@ -54,7 +55,9 @@ class ConfigRequests:
         *,
         broker_settings: Callable[[], list[ConfigEntry]],
         metadata: MetadataRequests,
+        on_settings_changed: Callable[[Caller, AlterSettings], Awaitable[None]] | None = None,
     ) -> None:
+        self._on_settings_changed = on_settings_changed
         self._changes = changes
         self._brokers = brokers
         self._broker_settings = broker_settings
@@ -180,6 +183,8 @@ class ConfigRequests:
                 change = self._change(caller, kind, name, edits, asked, validate_only=request.validate_only)
                 if change is not None:
                     await self._changes.change(caller, change)
+                if isinstance(change, AlterSettings) and self._on_settings_changed is not None:
+                    await self._on_settings_changed(caller, change)
             except LogClusterError as refusal:
                 error = refusal
             answers.append(answer(resource_type=kind, resource_name=name, **error_fields(error)))

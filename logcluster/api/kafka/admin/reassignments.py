@@ -6,9 +6,11 @@ The controller takes the throttle of these moves from Kafka's throttle settings 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
 from itertools import groupby
 from typing import Any, Final, cast
 
+from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.errors import NONE, error_code, error_fields
 from logcluster.api.kafka.requests import Request, Served
@@ -16,9 +18,16 @@ from logcluster.broker.requests.admin import AdminRequests
 from logcluster.broker.requests.metadata import ReplicaRequests
 from logcluster.broker.requests.partitions import in_turns
 from logcluster.core.controller.move_requests import AlterReassignments, Reassignment, ReassignmentResult
-from logcluster.core.controller.requests import UnregisterBroker
+from logcluster.core.controller.requests import AlterSettings, UnregisterBroker
+from logcluster.core.controller.throttle_settings import FOLLOWER_RATE_SETTING, LEADER_RATE_SETTING
 from logcluster.model.caller import Caller
-from logcluster.model.errors import BrokerIdNotRegistered, LogClusterError, NotFound
+from logcluster.model.errors import (
+    BrokerIdNotRegistered,
+    ClusterAuthorizationFailed,
+    LogClusterError,
+    NotFound,
+    UnknownTopicOrPartition,
+)
 from logcluster.wire.move_messages import read_move
 
 ALTER_PARTITION_REASSIGNMENTS: Final = MessageApi("AlterPartitionReassignments", (0, 1))
@@ -36,7 +45,8 @@ class ReassignmentRequests:
         changes: sends changes to the active controller.
     """
 
-    def __init__(self, changes: AdminRequests, replicas: ReplicaRequests) -> None:
+    def __init__(self, changes: AdminRequests, brokers: KafkaBrokers, replicas: ReplicaRequests) -> None:
+        self._brokers = brokers
         self._changes = changes
         self._replicas = replicas
 
@@ -85,17 +95,22 @@ class ReassignmentRequests:
             **error_fields(refusal),
         )
 
-    async def apply_throttle_settings(self, caller: Caller) -> None:
-        """Apply changed rates to the moves in progress whose replicas are listed as throttled.
+    async def apply_throttle_settings(self, caller: Caller, change: AlterSettings) -> None:
+        """Apply changed rates to the listed moves in progress, if the caller may change moves.
 
         Raises:
-            LogClusterError: the caller may not change moves, or the controller is unavailable.
+            LogClusterError: the controller is unavailable. The rates are stored, and a retry applies them.
         """
-        moves = await self._replicas.moves(caller, (), led_only=False)
-        if moves:
-            partitions = tuple(Reassignment(one.topic, one.partition, None) for one in moves)
-            change = AlterReassignments(partitions=partitions, throttle_only=True, uses_throttle_settings=True)
-            await self._changes.change(caller, change)
+        if change.validate_only or not {LEADER_RATE_SETTING, FOLLOWER_RATE_SETTING} & {
+            *change.set_values,
+            *change.unset_keys,
+        }:
+            return
+        with suppress(ClusterAuthorizationFailed):
+            if moves := await self._replicas.moves(caller, (), led_only=False):
+                partitions = tuple(Reassignment(one.topic, one.partition, None) for one in moves)
+                throttles = AlterReassignments(partitions=partitions, throttle_only=True, uses_throttle_settings=True)
+                await self._changes.change(caller, throttles)
 
     async def list_ongoing(self, message: Any, request: Request) -> Any:
         """List the moves of the given partitions, or of all. As in Kafka, an unknown partition is not an error."""
@@ -134,7 +149,11 @@ class ReassignmentRequests:
             def code(path: str, topic: str, partition: int) -> int:
                 if path != directory.path:
                     return LOG_DIR_NOT_FOUND
-                return NONE if (topic, partition) in hosted else REPLICA_NOT_AVAILABLE
+                if (topic, partition) in hosted:
+                    return NONE
+                known = self._brokers.image.topic_by_name(topic)
+                exists = known is not None and 0 <= partition < len(known.partitions)
+                return REPLICA_NOT_AVAILABLE if exists else UnknownTopicOrPartition.code
 
             codes = [[code(path, topic.name, index) for index in topic.partitions] for path, topic in wanted]
         topic_result = ALTER_REPLICA_LOG_DIRS.response.AlterReplicaLogDirTopicResult

@@ -6,8 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 from kafka_cluster import Cluster
-from kafka_messages import CALLER, ask
+from kafka_messages import ask
 
+from logcluster.api.kafka.admin.configs import INCREMENTAL_ALTER_CONFIGS, ConfigRequests, Resource
 from logcluster.api.kafka.admin.reassignments import (
     ALTER_PARTITION_REASSIGNMENTS,
     ALTER_REPLICA_LOG_DIRS,
@@ -16,7 +17,7 @@ from logcluster.api.kafka.admin.reassignments import (
     ReassignmentRequests,
 )
 from logcluster.broker.requests.access import Access
-from logcluster.broker.requests.metadata import ReplicaRequests
+from logcluster.broker.requests.metadata import MetadataRequests, ReplicaRequests
 from logcluster.core.controller.move_requests import AlterReassignments, Reassignment
 from logcluster.core.controller.requests import AlterSettings, AlterTopicConfig
 from logcluster.core.controller.throttle_settings import FOLLOWER_RATE_SETTING, LEADER_RATE_SETTING
@@ -32,7 +33,9 @@ class Tool:
         self.cluster = Cluster()
         self.bench = self.cluster.bench
         self.bench.topic("t", assignments=((0, 1), (0, 1)))
-        self.requests = ReassignmentRequests(self.cluster.requests, ReplicaRequests(self, access=Access()))
+        self.requests = ReassignmentRequests(
+            self.cluster.requests, self.cluster.brokers, ReplicaRequests(self, access=Access())
+        )
 
     async def describe_moves(self, topics, *, led_only):
         moves = [(index, self.bench.part("t", index).move) for index in range(2)]
@@ -65,6 +68,21 @@ class Tool:
             for topic in answer.topics
             for one in topic.partitions
         }
+
+    async def configure(self, kind, name, values):
+        """Set configs, or delete those whose value is None."""
+        configs = ConfigRequests(
+            SimpleNamespace(change=lambda _caller, change: self.cluster.submit(change)),
+            self.cluster.brokers,
+            broker_settings=list,
+            metadata=MetadataRequests(access=Access()),
+            on_settings_changed=self.requests.apply_throttle_settings,
+        )
+        resource = INCREMENTAL_ALTER_CONFIGS.request.AlterConfigsResource
+        edits = [resource.AlterableConfig(key, int(value is None), value) for key, value in values.items()]
+        resources = [resource(int(kind), name, edits)]
+        answer = await ask(INCREMENTAL_ALTER_CONFIGS, configs.served(), 1, resources=resources)
+        assert answer.responses[0].error_code == 0
 
     def set_lists(self, leaders, followers):
         values = {LEADER_REPLICAS_KEY: leaders, FOLLOWER_REPLICAS_KEY: followers}
@@ -135,10 +153,9 @@ async def test_a_new_rate_applies_to_listed_moves_in_progress(tool):
     tool.set_rate(9_000)
     await tool.alter({0: [2, 1]})  # --additional
     assert tool.throttles() == [9_000, 7]
-    for rate in (2_000, 0):
-        tool.set_rate(rate)
-        await tool.requests.apply_throttle_settings(CALLER)
-        assert tool.throttles() == [rate, 7]
+    for rate, throttle in (("2000", 2_000), (None, 9_000)):
+        await tool.configure(Resource.BROKER, "1", {"leader.replication.throttled.rate": rate})
+        assert tool.throttles() == [throttle, 7]
 
 
 async def test_settings_that_were_left_behind_slow_down_no_other_move(tool):
@@ -153,9 +170,14 @@ async def test_settings_that_were_left_behind_slow_down_no_other_move(tool):
 async def test_a_new_rate_leaves_a_decommission_alone(tool):
     tool.set_lists("*", "*")
     tool.bench.do(AlterReassignments(partitions=(Reassignment("t", 0, (2, 1)),), origin=MoveOrigin.DECOMMISSION))
-    tool.set_rate(5_000)
-    await tool.requests.apply_throttle_settings(CALLER)
+    await tool.configure(Resource.BROKER, "1", {"leader.replication.throttled.rate": "5000"})
     assert tool.throttles() == [0, None]
+
+
+async def test_an_empty_list_removes_the_stored_one(tool):
+    await tool.configure(Resource.TOPIC, "t", {LEADER_REPLICAS_KEY: "0:0", FOLLOWER_REPLICAS_KEY: "0:2"})
+    await tool.configure(Resource.TOPIC, "t", {FOLLOWER_REPLICAS_KEY: ""})
+    assert dict(tool.cluster.image.topic_by_name("t").config) == {LEADER_REPLICAS_KEY: "0:0"}
 
 
 @pytest.mark.parametrize("text", ["0", "0:a", "*,0:1", "0:1:2", "-1:0"])
@@ -166,9 +188,9 @@ def test_a_malformed_list_is_refused(tool, text):
 
 async def test_only_the_brokers_own_directory_is_accepted(tool):
     kind = ALTER_REPLICA_LOG_DIRS.request.AlterReplicaLogDir
-    wanted = [kind(path, [kind.AlterReplicaLogDirTopic("t", [0, 1])]) for path in ("/data", "/other")]
+    wanted = [kind(path, [kind.AlterReplicaLogDirTopic("t", [0, 1, 2])]) for path in ("/data", "/other")]
     answer = await ask(ALTER_REPLICA_LOG_DIRS, tool.requests.served(), 2, dirs=wanted)
-    assert [[one.error_code for one in topic.partitions] for topic in answer.results] == [[0, 9], [57, 57]]
+    assert [[one.error_code for one in topic.partitions] for topic in answer.results] == [[0, 9, 3], [57, 57, 57]]
 
 
 async def test_only_a_stopped_broker_without_replicas_is_unregistered(tool):
