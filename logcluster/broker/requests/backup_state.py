@@ -6,8 +6,8 @@ the permission that can also create super users.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from logcluster.broker.backup.attempt import MarkedPartition, Marks, StatePage
@@ -18,6 +18,7 @@ from logcluster.broker.requests.audit import UNKNOWN, AuditRecord, log_change
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.ids import TopicIdPartition
+from logcluster.runtime.scope import TaskScope
 
 __all__ = ["AttemptId", "BackupStateRequests", "MarkedPartition"]
 
@@ -95,9 +96,10 @@ class BackupStateRequests:
         if len(entities) > ENTITIES_PER_REQUEST_MAX:
             raise InvalidRequest(f"the request has {len(entities)} entities; the limit is {ENTITIES_PER_REQUEST_MAX}")
         await self._imports.ensure(topic)
-        results = await asyncio.gather(
-            *(self._imports.store(topic, pairs, timeout_ms=timeout_ms) for pairs in entities)
-        )
+        async with TaskScope("import") as scope:
+            store = partial(self._imports.store, topic, timeout_ms=timeout_ms)
+            tasks = [scope.spawn(store(pairs), name="entity") for pairs in entities]
+            results: list[ImportResult] = [await task for task in tasks]
         if stored := [result.entity for result in results if result.error is None]:
             log_change(caller, AuditRecord("import_state", stored, {"topic": topic}))
         if unknown := [result for result in results if result.error is not None and not result.error.definite]:

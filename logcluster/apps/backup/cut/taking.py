@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from logcluster.apps.backup.cut.assembly import CutAssembly, CutTopic, Report
 from logcluster.apps.backup.state.export import StateExport, find_dead_letter_topics, is_exported
 from logcluster.apps.backup.state.sections import Pair, WriteSection
+from logcluster.apps.backup.tasks import for_each
 from logcluster.client.connections import call
 from logcluster.client.context import Context
 from logcluster.client.retry import RetryPolicy, retry
@@ -57,14 +57,16 @@ class _Lease:
         self, broker_ids: Iterable[int], method: str, request: object, timeout_ms: int = CALL_MS
     ) -> dict[int, Any]:
         """The response or the error of each broker."""
+        responses: dict[int, Any] = dict.fromkeys(broker_ids)
 
-        async def one(broker_id: int) -> tuple[int, Any]:
+        async def one(broker_id: int) -> None:
             try:
-                return broker_id, await self.call(broker_id, method, request, timeout_ms)
+                responses[broker_id] = await self.call(broker_id, method, request, timeout_ms)
             except LogClusterError as error:
-                return broker_id, error
+                responses[broker_id] = error
 
-        return dict(await asyncio.gather(*map(one, broker_ids)))
+        await for_each(list(responses), one, count_max=len(responses) or 1)
+        return responses
 
     async def call_all(
         self, broker_ids: Iterable[int], method: str, request: object, timeout_ms: int = CALL_MS

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from typing import Final
 
 from logcluster.apps.backup.state.sections import Pair
+from logcluster.apps.backup.tasks import for_each
 from logcluster.client.connections import call
 from logcluster.client.context import Context
 from logcluster.client.retry import retry
@@ -77,8 +77,13 @@ class Importer:
         routes: dict[int | None, list[str]] = {}
         for name in self._entities:
             routes.setdefault(self._coordinators.get(name), []).append(name)
-        results = await asyncio.gather(*(self._send(broker_id, names) for broker_id, names in routes.items()))
-        return [error for errors in results for error in errors]
+        errors: list[LogClusterError] = []
+
+        async def send(broker_id: int | None) -> None:
+            errors.extend(await self._send(broker_id, routes[broker_id]))
+
+        await for_each(routes, send, count_max=len(routes) or 1)
+        return errors
 
     async def _send(self, broker_id: int | None, names: Sequence[str]) -> list[LogClusterError]:
         entities = [
