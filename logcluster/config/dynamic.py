@@ -174,15 +174,17 @@ def resolve(
     Args:
         conflicts: finds the values that the node cannot use.
     """
-    values, sources, ignored = _parse_all(cluster, own, node_id=static.node.id)
+    usable = {CLUSTER_SOURCE: dict(cluster), BROKER_SOURCE: dict(own)}
+    conflicting: dict[str, str] = {}
     while True:
+        values, sources, invalid = _parse_all(usable[CLUSTER_SOURCE], usable[BROKER_SOURCE], node_id=static.node.id)
         config = with_values(static, values)
         conflict = next(((keys, error) for keys, error in conflicts(config) if keys & values.keys()), None)
         if conflict is None:
-            return Resolved(config, sources, ignored)
+            return Resolved(config, sources, {**invalid, **conflicting})
         for name in sorted(conflict[0] & values.keys()):
-            del values[name], sources[name]
-            ignored[name] = conflict[1].message
+            del usable[sources[name]][name]  # an override gives way to the cluster-wide value, which is tried next
+            conflicting[name] = conflict[1].message
 
 
 def _parse_all(

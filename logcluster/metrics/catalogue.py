@@ -69,6 +69,7 @@ NODE: Final = (
     _gauge("logcluster_log_directory_free_bytes", "Free space on the disk of the log directory."),
     _gauge("logcluster_log_directory_disk_bytes", "Total size of the disk of the log directory."),
     _gauge("logcluster_log_directory_failed", "1 if the log directory has failed, 0 otherwise."),
+    _gauge("logcluster_settings_ignored", "Number of dynamic settings whose value this node cannot use."),
     _gauge(
         "logcluster_log_directory_full", "1 if produce requests are rejected because the disk is full, 0 otherwise."
     ),

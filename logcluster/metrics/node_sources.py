@@ -11,6 +11,7 @@ import psutil
 from logcluster.broker.replication.follower_reads import FollowerReads
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.config import NodeConfig
+from logcluster.config.live import LiveSettings
 from logcluster.metrics.exposition import Sink, Source
 from logcluster.model.rights import QUOTA_NAMES, STORAGE_BYTES
 from logcluster.rpc.lane.server import LaneServer
@@ -164,6 +165,11 @@ class Certificate(Protocol):
     def reload_failures(self) -> int:
         """Looks at its files that found something which cannot be used."""
         ...
+
+
+def settings_source(settings: LiveSettings) -> Source:
+    """Dynamic values that are not in effect."""
+    return lambda sink: sink.put("logcluster_settings_ignored", len(settings.ignored))
 
 
 def tls_source(certificate: Certificate) -> Source:

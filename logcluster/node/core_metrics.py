@@ -15,6 +15,7 @@ from logcluster.metrics.node_sources import (
     follower_read_source,
     node_source,
     quota_source,
+    settings_source,
     tls_source,
 )
 from logcluster.metrics.quorum_sources import ControllerSource, collect_raft
@@ -33,6 +34,7 @@ class CoreMetrics(Component):
     def add_metrics(self, metrics: NodeMetrics) -> None:
         context, quorum = self._context, self._context.quorum
         metrics.add(node_source(context.config, VERSION, self._view))
+        metrics.add(settings_source(context.settings))
         metrics.add(disk_source(context.config.data.dir))
         metrics.add(error_source({"Produce": context.produce.errors, "Fetch": context.fetch.errors}))
         if context.fetch.follower_reads is not None:
