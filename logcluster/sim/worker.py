@@ -15,6 +15,7 @@ import sys
 import traceback
 from collections.abc import Callable
 from dataclasses import fields
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -84,6 +85,8 @@ def run_cluster(job: dict[str, Any]) -> dict[str, Any]:
 def run_core(job: dict[str, Any]) -> dict[str, Any]:
     """One seed of the Raft core or of the replication core; a failure runs again for its transcript."""
     run = _core_function(job["kind"])
+    if job["options"].get("moves") and job["kind"] == "replication":
+        run = partial(run, moves=True)
     ablation = job["options"].get("ablation")
     ablations = frozenset() if ablation is None else frozenset({ablation})
     result = run(job["seed"], ablations=ablations)

@@ -70,6 +70,20 @@ def test_replication_keeps_its_promises(chunk: int) -> None:
         require_passed(run_replication_seed(seed))
 
 
+@pytest.mark.parametrize(
+    "seeds", [range(15), pytest.param(range(15, 300), marks=pytest.mark.long)], ids=["few", "many"]
+)
+def test_replication_keeps_its_promises_during_moves(seeds: range) -> None:
+    reached: Counter[str] = Counter()
+    for seed in seeds:
+        result = run_replication_seed(seed, moves=True)
+        require_passed(result)
+        reached.update(result.probes)
+    assert all(
+        reached[f"controller.move.{what}"] for what in ("completed", "canceled", "drop_refused", "leader_removed")
+    )
+
+
 @pytest.mark.parametrize("seed", REGRESSIONS_RAFT)
 def test_raft_seeds_that_once_failed(seed: int) -> None:
     require_passed(run_raft_seed(seed))
@@ -175,6 +189,11 @@ def test_findings_have_names_from_the_vocabulary() -> None:
     for ablation in ("truncation-by-epoch", "flush-before-ack", "sequence-check", "doubt-until-newer-epoch"):
         for seed in range(25):
             options = ABLATION_WEATHER.get(ablation)
+            result = run_replication_seed(seed, ablations=frozenset({ablation}), options=options)
+            found |= {name for name, _ in result.findings}
+    for ablation in ("move-waits-for-minimum", "min-in-sync-freeze"):
+        for seed in range(3):
+            options = ABLATION_WEATHER["cancel-keeps-eligible"]
             result = run_replication_seed(seed, ablations=frozenset({ablation}), options=options)
             found |= {name for name, _ in result.findings}
     assert found <= set(REPLICATION_FINDINGS)

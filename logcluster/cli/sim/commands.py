@@ -431,6 +431,9 @@ def cores(
         str | None,
         typer.Option("--ablate", metavar="NAME", help="Disable this safeguard of the core that --kind selects."),
     ] = None,
+    moves: Annotated[
+        bool, typer.Option("--moves", help="Also move the partition between brokers in replication runs.")
+    ] = False,
     jobs: JobsOption = None,
     keep_going: KeepGoingOption = False,
     save: SaveOption = SAVE_DEFAULT,
@@ -447,7 +450,7 @@ def cores(
         _check_names(f"{kind.value}-ablations", [ablate])
     from logcluster.sim.campaign import Job
 
-    options = _options(ablation=ablate)
+    options = _options(ablation=ablate, moves=moves or None)
     kinds = [Core.RAFT, Core.REPLICATION] if kind is Core.BOTH else [kind]
     many = [Job(kind=core.value, seed=number, options=options) for number in numbers for core in kinds]
     _run_many(settings, many, workers=jobs, keep_going=keep_going, shrink=False, save=save)

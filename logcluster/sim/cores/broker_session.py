@@ -11,6 +11,7 @@ from logcluster.core.controller.requests import (
     RegisterBrokerResult,
     Response,
 )
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.model.errors import LogClusterError, StaleBrokerEpoch
 from logcluster.sim.cores.controller_host import CLUSTER_ID, HEARTBEAT_MS
 
@@ -47,6 +48,7 @@ class BrokerSession:
             lane_port=2,
             http_port=3,
             previous_broker_epoch=self._previous_broker_epoch,
+            feature_level_max=FEATURE_LEVEL_MAX,
         )
         self._broker.world.call_controller(self._broker, request, self._on_registered)
 
@@ -72,6 +74,7 @@ class BrokerSession:
             broker_epoch=self.broker_epoch,
             metadata_offset=self._broker.image.offset,
             want_shutdown=self._broker.is_stopping,
+            feature_level_max=FEATURE_LEVEL_MAX,
         )
         self._broker.world.call_controller(self._broker, request, self._on_heartbeat)
 

@@ -14,7 +14,7 @@ from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.stream import ReplicaStream
-from logcluster.core.controller import alter_partitions, partitions
+from logcluster.core.controller import alter_partitions, partitions, reassignments
 from logcluster.core.replication.follower import FollowerState
 from logcluster.core.replication.leader import LeaderState
 from logcluster.core.replication.producer_state import ProducerStates
@@ -34,6 +34,10 @@ REPLICATION_ABLATIONS: Final = {
     "shrink-after-commit": "high-watermark-above-in-sync",
     "partition-epoch-check": "in-sync-outside-maximal",
     "doubt-until-newer-epoch": "in-sync-outside-maximal",
+    "move-waits-for-minimum": "move-lost-copies",
+    "cancel-keeps-in-sync": "move-lost-copies",
+    "cancel-keeps-eligible": "move-lost-copies",
+    "leader-epoch-on-drop": "in-sync-lacks-exposed",
 }
 """The finding that each ablation must produce. `_PATCHES` explains each safeguard."""
 
@@ -46,7 +50,23 @@ _LATE_CHANGES: Final = replace(
     delay_ms_max=25,
     slow_message=0.1,
 )
+_MOVES: Final = ReplicationOptions(
+    mood="moves",
+    broker_count=5,
+    replication_factor=2,
+    move_interval_ms=40,
+    move_replicas_max=3,
+    cancel=0.8,
+    crash=0.15,
+    cut=0.1,
+    lag_time_ms_max=60,
+    produce_interval_ms=10,
+)
 ABLATION_WEATHER: Final = {
+    "move-waits-for-minimum": _MOVES,
+    "cancel-keeps-in-sync": _MOVES,
+    "cancel-keeps-eligible": replace(_MOVES, crash=0.05, cut=0.25, lag_time_ms_max=20, move_interval_ms=80),
+    "leader-epoch-on-drop": replace(_MOVES, broker_count=3, move_interval_ms=8, crash=0.0, cut=0.0, drop=0.4),
     "epoch-in-reply": replace(
         SHORT_MEMORY,
         min_in_sync=1,
@@ -154,5 +174,20 @@ _PATCHES: Final = {
     # KIP-497: one rejection counts for every copy of a proposal, even after an unknown outcome.
     "doubt-until-newer-epoch": Patch(
         Edit(LeaderState._on_ineligible, "if newcomers and self._has_unknown_outcome:", "if False:")
+    ),
+    # KIP-455: a move completes when its adding replicas are in sync, however few target replicas are.
+    "move-waits-for-minimum": Patch(
+        Edit(partitions.can_complete_move, "min(rules.min_in_sync, len(move.target))", "1")
+    ),
+    # A cancellation drops in-sync replicas as long as one is left.
+    "cancel-keeps-in-sync": Patch(
+        Edit(reassignments._check_may_drop, "in_sync and len(staying) < needed", "in_sync and not staying")
+    ),
+    # A cancellation drops eligible leader replicas as long as there is a leader.
+    "cancel-keeps-eligible": Patch(Edit(reassignments._check_may_drop, "copies < needed", "False")),
+    # The progress of a removed replica still counts when the replica is added again, with an empty log.
+    "leader-epoch-on-drop": Patch(
+        Edit(reassignments._reassign, "if drops_replica else", "if False else"),
+        Edit(partitions._complete_move, "if move.removing or", "if leader_id != before.leader_id or"),
     ),
 }

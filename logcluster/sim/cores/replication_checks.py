@@ -11,6 +11,8 @@ A record is exposed when it is below a leader's high watermark, so that it may h
 | high-watermark-above-in-sync | a leader exposed a record that a member of the committed ISR does not store durably |
 | in-sync-outside-maximal | the committed ISR has a member that the leader does not wait for |
 | in-sync-lacks-exposed | a replica joined the committed ISR without all exposed records |
+| move-lost-copies | a move or its cancellation left exposed records on fewer replicas than the minimum |
+| eligible-lacks-exposed | during moves, a leader exposed a record that an eligible leader replica lacks |
 | two-leaders | two brokers led in one leader epoch |
 | high-watermark-regressed | the high watermark decreased within a leader epoch |
 | latest-regressed | a leader reported a latest offset below what an earlier leader had exposed |
@@ -50,6 +52,8 @@ REPLICATION_FINDINGS: Final = (
     "high-watermark-above-in-sync",
     "in-sync-outside-maximal",
     "in-sync-lacks-exposed",
+    "move-lost-copies",
+    "eligible-lacks-exposed",
     "two-leaders",
     "high-watermark-regressed",
     "latest-regressed",
@@ -101,6 +105,8 @@ class ReplicationChecks:
         registration = self._world.controller.partition
         if registration is not None and registration.leader_epoch == leader.leader_epoch:
             self._check_held(broker, registration, high_watermark)
+            if self._world.options.move_interval_ms:
+                self._check_eligible(registration, high_watermark)
         try:
             latest = leader.latest_offset()
         except OffsetNotAvailable:
@@ -170,6 +176,23 @@ class ReplicationChecks:
                     f"{broker.log.flushed_offset}/{broker.log.log_end_offset}; {registration}",
                 )
 
+    def _check_eligible(self, registration: PartitionRegistration, high_watermark: int) -> None:
+        """A move changes the effective minimum, on which the guarantee of eligible leader replicas rests."""
+        for member in registration.eligible_leader_replicas:
+            broker = self._world.brokers[member]
+            if self._is_known(broker, self._world.controller.committed) and not self._holds(broker, high_watermark):
+                self._book.find("eligible-lacks-exposed", f"{member} of {registration}, {high_watermark} exposed")
+
+    def _check_copies(self, before: PartitionRegistration, after: PartitionRegistration) -> None:
+        """If the partition relied on a replica that it dropped, enough of the others must hold everything."""
+        world = self._world
+        relied_on = {*before.in_sync_replicas, *before.eligible_leader_replicas}
+        if relied_on.issubset(after.replicas) or world.copies_lost or not world.options.is_synced:
+            return
+        holders = [member for member in after.replicas if self._holds(world.brokers[member], self.exposed_end)]
+        if len(holders) < min(world.options.min_in_sync, after.replication_factor):
+            self._book.find("move-lost-copies", f"only {holders} of {after} hold {self.exposed_end}; before: {before}")
+
     # -- the controller ------------------------------------------------------------------------------------------
 
     def on_image(self, before: MetadataImage, image: MetadataImage) -> None:
@@ -178,6 +201,8 @@ class ReplicationChecks:
         earlier = partition_of(before)
         if registration is None or registration == earlier:
             return
+        if earlier is not None:
+            self._check_copies(earlier, registration)
         if registration.eligible_leader_replicas:
             self._book.probe("core.controller.eligible_leader_replicas")
         for member in registration.in_sync_replicas:

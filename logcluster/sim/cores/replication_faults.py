@@ -11,6 +11,7 @@ from __future__ import annotations
 from logcluster.core.controller.requests import DrainBroker, ElectLeaders
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.sim.cores.controller_host import partition_of
+from logcluster.sim.cores.replication_moves import Mover
 from logcluster.sim.cores.replication_world import CONTROLLER_ID, ReplicationWorld
 from logcluster.sim.cores.sim_broker import SimBroker
 
@@ -42,6 +43,8 @@ class ReplicationStorm:
         world.is_calm = False
         world.at(1, self._produce)
         world.at(1, self._act)
+        if world.options.move_interval_ms:
+            Mover(world).start()
         world.run_until(world.now_ms + world.options.duration_ms)
         self._heal()
         self._converge()
@@ -116,7 +119,8 @@ class ReplicationStorm:
         return world.brokers[1 + world.below(len(world.brokers) - 1)]
 
     def _may_lose_a_copy(self) -> bool:
-        return self._world.options.min_in_sync >= 2 and not self._world.copies_lost
+        options = self._world.options
+        return min(options.min_in_sync, options.move_replicas_min) >= 2 and not self._world.copies_lost
 
     def _crash(self) -> None:
         self._kill(self._target())
@@ -315,6 +319,12 @@ class ReplicationStorm:
             return f"unacknowledged writes: {waiting}; {leader.leader.describe()}"
         if len(partition.in_sync_replicas) < len(partition.replicas):
             return f"not all replicas are in sync: {partition}; {leader.leader.describe()}"
+        if partition.move is not None:
+            return f"the move has not completed: {partition}"
+        if kept := [
+            one.broker_id for one in world.brokers.values() if one.partition and one.broker_id not in partition.replicas
+        ]:
+            return f"brokers {kept} still host a removed replica"
         if leader.high_watermark != leader.log.log_end_offset:
             return f"uncommitted records: {leader.leader.describe()}"
         for broker_id in partition.replicas:

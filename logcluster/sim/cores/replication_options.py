@@ -18,6 +18,9 @@ class ReplicationOptions:
         fence_on_expand: the controller briefly fences a replica just as the leader proposes it for the ISR.
         disk_lost: a broker restarts with an empty disk; one broker at a time.
         uncommitted_lost: the share of controller failovers that drop uncommitted entries.
+        move_interval_ms: the average time between requests to move the partition; 0 disables moves.
+        cancel: the share of these requests that cancel a move in progress, instead of redirecting it.
+        move_replicas_min: the smallest target of a move. If it is 1, no broker loses its copy.
     """
 
     mood: str = "swarm"
@@ -54,6 +57,10 @@ class ReplicationOptions:
     lag_time_ms_max: int = 120
     duration_ms: int = 1_600
     action_ms_max: int = 50
+    move_interval_ms: int = 0
+    cancel: float = 0.5
+    move_replicas_min: int = 2
+    move_replicas_max: int = 4
 
 
 SHORT_MEMORY = ReplicationOptions(
@@ -126,4 +133,15 @@ def draw_replication_options(rng: Random) -> ReplicationOptions:
         crash_on_expand=some(0.3, 0.1, 0.6),
         delete_records=some(0.25, 0.02, 0.05),
         lag_time_ms_max=rng.choice((60, 120, 250)),
+    )
+
+
+def with_moves(options: ReplicationOptions, rng: Random) -> ReplicationOptions:
+    """Add moves, and brokers to move to."""
+    return replace(
+        options,
+        broker_count=rng.choice((4, 5, 6)),
+        move_interval_ms=rng.choice((15, 60, 200)),
+        cancel=rng.random(),
+        move_replicas_min=rng.choice((1, 2, 2)),
     )

@@ -9,7 +9,7 @@ from logcluster.model.probes import observe
 from logcluster.sim.cores.process_loop import contained
 from logcluster.sim.cores.replication_ablations import patched
 from logcluster.sim.cores.replication_faults import ReplicationStorm
-from logcluster.sim.cores.replication_options import ReplicationOptions, draw_replication_options
+from logcluster.sim.cores.replication_options import ReplicationOptions, draw_replication_options, with_moves
 from logcluster.sim.cores.replication_world import ReplicationWorld
 from logcluster.sim.cores.result import CoreResult, RunRecorder
 
@@ -61,6 +61,7 @@ def run_replication_seed(
     ablations: frozenset[str] = frozenset(),
     options: ReplicationOptions | None = None,
     transcript: list[str] | None = None,
+    moves: bool = False,
 ) -> CoreResult:
     """Run one seed; a pure function of its arguments.
 
@@ -68,6 +69,7 @@ def run_replication_seed(
         ablations: safeguards to take away; see `replication_ablations`.
         options: instead of what the seed would draw.
         transcript: filled with a line per step.
+        moves: also move the partition between brokers during the faults.
 
     Raises:
         ValueError: an ablation is unknown.
@@ -75,6 +77,8 @@ def run_replication_seed(
     rng = Random(f"replication-{seed}")
     drawn = draw_replication_options(rng)
     options = drawn if options is None else options
+    if moves:
+        options = with_moves(options, Random(f"replication-moves-{seed}"))
     book = RunRecorder(transcript)
     world = ReplicationWorld(rng, options, book)
     with patched(ablations), contained():

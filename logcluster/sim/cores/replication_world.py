@@ -137,13 +137,19 @@ class ReplicationWorld(Schedule):
                 self.at(self.delay_ms(), broker.deliver, broker.incarnation, broker.on_image, image)
 
     def _is_back(self, broker: SimBroker, image: MetadataImage) -> bool:
-        """Whether a broker that lost its copy is in sync again, with the disk and the process it has now."""
+        """Whether a broker that lost its copy is in sync again or was replaced, with its current disk and process."""
         partition = partition_of(image)
         registered = image.brokers.get(broker.broker_id)
+        if partition is None:
+            return False
+        is_replaced = (
+            self.options.move_interval_ms > 0
+            and broker.broker_id not in partition.replicas
+            and not partition.is_under_replicated
+        )
         return (
-            partition is not None
-            and registered is not None
-            and broker.broker_id in partition.in_sync_replicas
+            registered is not None
+            and (broker.broker_id in partition.in_sync_replicas or is_replaced)
             and registered.directory_id == broker.directory_id
             and registered.broker_epoch == broker.broker_epoch
         )

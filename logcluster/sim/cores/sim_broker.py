@@ -248,13 +248,23 @@ class SimBroker:
         partition = self.partition
         return None if partition is None else partition.leader
 
+    def _notice_move(self) -> None:
+        """Start a new view of the log if a move has removed the replica or added it again."""
+        partition = next(iter(self.manager.partitions), None)
+        is_closed = partition is None and self.is_stopping
+        if partition is not self._partition and not is_closed:
+            self._partition, self.log = partition, LogView(None if partition is None else partition.log)
+            self.high_watermark = min(self.high_watermark, self.log.log_end_offset)
+
     def _look(self) -> None:
         """Something ran in the process: tell the checks what has become of the replica."""
+        if self.world.options.move_interval_ms:
+            self._notice_move()
+        elif self._partition is None:
+            self._partition = next(iter(self.manager.partitions), None)
         partition = self._partition
         if partition is None:
-            partition = self._partition = next(iter(self.manager.partitions), None)
-            if partition is None:
-                return
+            return
         replica, role = partition.replica, partition.role
         log, high_watermark = replica.log, replica.high_watermark
         state = (role, log.log_start_offset, log.flushed_offset, log.log_end_offset, high_watermark)
