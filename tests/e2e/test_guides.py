@@ -27,6 +27,7 @@ PAGES = {
     "docs/operations.md": "fresh",
     "docs/recovery.md": "fresh",
     "docs/queues.md": "fresh",
+    "docs/scaling.md": "fresh",
     "docs/security.md": "fresh",
     "docs/tokens.md": "test_deployment_guide.py",
     "docs/tracing.md": "shared",
