@@ -58,7 +58,10 @@ from logcluster.model.group_errors import (
     UnreleasedInstanceId as UnreleasedInstanceId,
     UnsupportedAssignor as UnsupportedAssignor,
 )
-from logcluster.model.move_errors import NoReassignmentInProgress as NoReassignmentInProgress
+from logcluster.model.move_errors import (
+    InvalidReplicaAssignment as InvalidReplicaAssignment,
+    NoReassignmentInProgress as NoReassignmentInProgress,
+)
 from logcluster.model.queue_errors import (
     FencedQueueState as FencedQueueState,
     InconsistentQueueOrder as InconsistentQueueOrder,
@@ -147,15 +150,6 @@ class InvalidReplicationFactor(RequestError):
     retriable = False
     definite = True
     default_hint = "use a replication factor from 1 to the number of brokers that `logcluster broker ls` shows"
-
-
-class InvalidReplicaAssignment(RequestError):
-    """The replica assignment contains an unknown or duplicate broker."""
-
-    code = 39
-    retriable = False
-    definite = True
-    default_hint = "list each broker at most once per partition; `logcluster broker ls` shows the broker ids"
 
 
 class InvalidConfig(RequestError):

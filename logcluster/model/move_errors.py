@@ -1,8 +1,17 @@
-"""Errors of partition moves. Import them from `errors`, which describes the whole tree."""
+"""Errors of replica assignments and moves. Import them from `errors`, which describes the whole tree."""
 
 from __future__ import annotations
 
 from logcluster.model.error_families import RequestError
+
+
+class InvalidReplicaAssignment(RequestError):
+    """The replica assignment contains an unknown or duplicate broker."""
+
+    code = 39
+    retriable = False
+    definite = True
+    default_hint = "list each broker at most once per partition; `logcluster broker ls` shows the broker ids"
 
 
 class NoReassignmentInProgress(RequestError):

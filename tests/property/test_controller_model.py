@@ -13,6 +13,8 @@ from hypothesis import HealthCheck, settings, strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from logcluster.core.controller.controller import Controller, ControllerConfig
+from logcluster.core.controller.move_requests import AlterReassignments, Reassignment
+from logcluster.core.controller.partitions import LiveBrokers, PartitionRules, can_complete_move
 from logcluster.core.controller.requests import (
     AlterGroupConfig,
     AlterPartition,
@@ -30,7 +32,7 @@ from logcluster.core.controller.requests import (
     NewTopic,
     RegisterBroker,
 )
-from logcluster.core.metadata.feature_levels import UNFINISHED_CHANGES_LEVEL
+from logcluster.core.metadata.feature_levels import MOVES_LEVEL, UNFINISHED_CHANGES_LEVEL
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.records import FeatureLevelRecord
 from logcluster.model.errors import LogClusterError
@@ -41,6 +43,8 @@ NAMES = st.sampled_from(["a", "b", "c"])
 
 
 class ControllerModel(RuleBasedStateMachine):
+    feature_level = UNFINISHED_CHANGES_LEVEL
+
     @initialize(seed=st.integers(0, 2**32), trust=st.booleans(), changes_max=st.sampled_from([1, 2, 500]))
     def start(self, seed, trust, changes_max):
         self.random = Random(seed)
@@ -60,7 +64,7 @@ class ControllerModel(RuleBasedStateMachine):
         self.committed_image = EMPTY
         self.controller = Controller(EMPTY, config=self.config, random=self.random, now_ms=0)
         self.index += 1
-        level = (FeatureLevelRecord(feature_level=UNFINISHED_CHANGES_LEVEL),)
+        level = (FeatureLevelRecord(feature_level=self.feature_level),)
         self.controller.replay(level, index=self.index, term=1)
         self.log.append((self.index, level))
         for broker_id in range(3):
@@ -75,7 +79,7 @@ class ControllerModel(RuleBasedStateMachine):
             return None
         if result.records:
             self.index += 1
-            payload = encode_batch(result.records, feature_level=UNFINISHED_CHANGES_LEVEL)
+            payload = encode_batch(result.records, feature_level=self.feature_level)
             assert decode_batch(payload) == result.records
             delta = self.controller.replay(result.records, index=self.index, term=1)
             self.log.append((self.index, result.records))
@@ -140,7 +144,7 @@ class ControllerModel(RuleBasedStateMachine):
                 http_port=3,
                 rack=f"r{broker_id % 2}",
                 previous_broker_epoch=before.broker_epoch if clean and before is not None else None,
-                feature_level_max=UNFINISHED_CHANGES_LEVEL,
+                feature_level_max=self.feature_level,
             )
         )
 
@@ -296,7 +300,7 @@ class ControllerModel(RuleBasedStateMachine):
         key = (part.topic_id, part.partition)
         held = self.held[key]
         held[part.leader_id] = held.get(part.leader_id, 0) + 1
-        minimum = min(self.controller.state.config_of(part.topic_id).min_insync_replicas, len(part.replicas))
+        minimum = min(self.controller.state.config_of(part.topic_id).min_insync_replicas, part.replication_factor)
         if len(part.in_sync_replicas) >= minimum:
             for member in part.in_sync_replicas:
                 held[member] = held[part.leader_id]
@@ -345,7 +349,66 @@ class ControllerModel(RuleBasedStateMachine):
         assert whole == image
 
 
+class MovingControllerModel(ControllerModel):
+    """The same with moves. A removed replica loses its records, so the check of elections covers the moves too."""
+
+    feature_level = MOVES_LEVEL
+
+    def __init__(self):
+        super().__init__()
+        self.seen = {}
+
+    @precondition(lambda self: self.controller.image.topics)
+    @rule(data=st.data(), catch_up=st.booleans())
+    def move(self, data, catch_up):
+        part = data.draw(st.sampled_from(self.parts()))
+        brokers = st.sampled_from(sorted(self.controller.image.brokers))
+        self.reassign(part, tuple(data.draw(st.lists(brokers, min_size=1, max_size=4, unique=True))))
+        if catch_up:
+            self.write(data)
+            self.alter_in_sync(data)
+
+    @precondition(lambda self: self.controller.state.moving_count)
+    @rule(data=st.data())
+    def cancel(self, data):
+        part = data.draw(st.sampled_from([part for part in self.parts() if part.move]))
+        result, after = self.reassign(part, None)
+        assert after == part if result.error else (after.replicas, after.move) == (part.move.original, None)
+
+    def reassign(self, part, target):
+        item = Reassignment(self.controller.state.topic_name(part.topic_id), part.partition, target)
+        (result,) = self.do(AlterReassignments(partitions=(item,)))
+        return result, self.controller.image.partition(part.topic_id, part.partition)
+
+    def note(self, part):
+        key = (part.topic_id, part.partition)
+        before, self.seen[key] = self.seen.get(key, part), part
+        dropped = set(before.replicas) - set(part.replicas)
+        if dropped:
+            assert part.leader_epoch > before.leader_epoch
+            assert dropped.isdisjoint(part.last_known_leaders)
+        if not dropped.isdisjoint(before.in_sync_replicas):
+            minimum = self.controller.state.config_of(part.topic_id).min_insync_replicas
+            assert len(part.in_sync_replicas) >= min(minimum, part.replication_factor)
+        if part.move is not None and part.leader_id in part.move.adding:
+            assert part.leader_id in self.held[key], "a replica that never had a copy leads"
+        for member in dropped:
+            self.held[key].pop(member, None)
+            self.damaged.pop((member, key), None)
+        super().note(part)
+
+    def finish_what_was_begun(self):
+        super().finish_what_was_begun()
+        live = LiveBrokers.of(self.controller.image.brokers)
+        for part in self.parts():
+            if part.move is not None and not part.is_recovering:
+                rules = PartitionRules.of(self.controller.state.config_of(part.topic_id))
+                assert not can_complete_move(part.move, part.in_sync_replicas, live, rules)
+
+
 TestControllerModel = ControllerModel.TestCase
 TestControllerModel.settings = settings(
     max_examples=60, stateful_step_count=50, deadline=None, suppress_health_check=list(HealthCheck)
 )
+TestMovingControllerModel = MovingControllerModel.TestCase
+TestMovingControllerModel.settings = settings(TestControllerModel.settings, max_examples=30)

@@ -43,7 +43,7 @@ class _Chooser:
     ) -> None:
         self._replication_factor = replication_factor
         self._brokers = {broker.broker_id: broker for broker in brokers}
-        self._available = [b.broker_id for b in brokers if not b.is_disk_full]
+        self._available = [b.broker_id for b in brokers if not b.is_disk_full and not b.is_decommissioning]
         self._other_load = _replica_counts(other for other in topics if other.name != topic.name)
         # A partition that shrinks is counted once its replicas are chosen.
         self._topic_load = Counter(
@@ -77,7 +77,7 @@ class _Chooser:
             return (
                 member not in partition.in_sync_replicas,
                 member not in partition.eligible_leader_replicas,
-                not broker.is_active,
+                not broker.is_active or broker.is_decommissioning,
                 sum(other.rack == broker.rack for other in others) if broker.rack else 0,
                 sum(other.machine == broker.machine for other in others),
                 member != partition.target_replicas[0],
