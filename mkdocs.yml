@@ -106,6 +106,7 @@ nav:
       - reference/metrics.md
       - reference/events.md
       - reference/runbooks.md
+      - reference/balancing.md
       - reference/benchmarks.md
       - reference/dependencies.md
       - reference/glossary.md

@@ -111,6 +111,14 @@ if TYPE_CHECKING:
         PreparedTransaction as PreparedTransaction,
     )
     from logcluster.client.transactions.transaction import Transaction as Transaction
+    from logcluster.model.balance import (
+        BalancePlan as BalancePlan,
+        BalanceStatus as BalanceStatus,
+        BlockCause as BlockCause,
+        BlockedPartition as BlockedPartition,
+        BrokerLoad as BrokerLoad,
+        DecommissionStatus as DecommissionStatus,
+    )
     from logcluster.model.errors import *  # noqa: F403
     from logcluster.model.ids import Endpoint as Endpoint, TopicPartition as TopicPartition
     from logcluster.model.moves import MoveOrigin as MoveOrigin, PartitionMove as PartitionMove
@@ -133,7 +141,12 @@ _NAMES = {
     "AclDecision": "logcluster.client.admin.rights",
     "AclOperation": "logcluster.model.rights",
     "Admin": "logcluster.client.admin.cluster",
+    "BalancePlan": "logcluster.model.balance",
+    "BalanceStatus": "logcluster.model.balance",
+    "BlockCause": "logcluster.model.balance",
+    "BlockedPartition": "logcluster.model.balance",
     "BrokerFacts": "logcluster.client.metadata_cache",
+    "BrokerLoad": "logcluster.model.balance",
     "CallerFacts": "logcluster.client.admin.rights",
     "CheckBack": "logcluster.client.transactions.check_back",
     "Client": "logcluster.client.client",
@@ -148,6 +161,7 @@ _NAMES = {
     "DeadLetterListing": "logcluster.client.dead_letters",
     "DeadLetterReceipt": "logcluster.client.dead_letters",
     "DeadLetters": "logcluster.client.dead_letters",
+    "DecommissionStatus": "logcluster.model.balance",
     "Delivery": "logcluster.client.queue.delivery",
     "ElectionResult": "logcluster.client.admin.descriptions",
     "Endpoint": "logcluster.model.ids",

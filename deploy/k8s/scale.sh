@@ -8,13 +8,13 @@ name=${3:-logcluster}
 now=$(kubectl --namespace "$namespace" get statefulset "$name" -o 'jsonpath={.spec.replicas}')
 case $count in '' | *[!0-9]*) echo "scale: $count is not a number" >&2; exit 2 ;; esac
 if [ "$name" = logcluster-controller ]; then
-  echo "scale: this script does not change the voters; see docs/operations.md, Voters" >&2
+  echo "scale: this script does not change the voters; see docs/scaling.md, Voters" >&2
   exit 1
 fi
 if [ "$count" -lt "$now" ]; then
   last=$((now - 1))
   echo "scale: refused: cannot scale down from $now to $count brokers. Broker $last may hold replicas, and partitions" >&2
-  echo "       cannot be reassigned yet. Nothing was changed." >&2
+  echo "       must be moved first; see docs/scaling.md. Nothing was changed." >&2
   exit 1
 fi
 if [ "$count" -eq "$now" ]; then

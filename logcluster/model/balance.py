@@ -122,3 +122,9 @@ class BalanceStatus:
     """The partitions that cannot move; at most 1,000."""
     blocked_count: int = 0
     """The number of partitions that cannot move, including those that `blocked` omits."""
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether nothing is in progress, blocked or paused."""
+        is_leaving = any(not one.is_complete for one in self.decommissions)
+        return not (is_leaving or self.is_rebalancing or self.moves_running or self.blocked_count or self.paused)

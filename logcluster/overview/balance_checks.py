@@ -66,4 +66,4 @@ def balance(status: BalanceStatus) -> Check:
         return warned(name, "", found, "see `logcluster cluster quorum describe` and `logcluster partition moves`")
     work = [f"decommissioning broker {one.broker_id} ({count(one.replicas, 'replica')} left)" for one in leaving]
     work += ["rebalancing"] * status.is_rebalancing
-    return passed(name, "", ", ".join(work) or "no decommission or rebalance in progress")
+    return passed(name, "", ", ".join(work) or f"{count(status.moves_running, 'automatic move')} in progress")

@@ -31,6 +31,7 @@ from logcluster.cli.doctor.network import Carrier, Network, reason_of
 from logcluster.model.errors import LogClusterError, UnsupportedVersion
 from logcluster.model.ids import Endpoint
 from logcluster.overview.backlog_checks import QUESTIONS, Question, not_answered
+from logcluster.overview.balance_checks import balance
 from logcluster.overview.cluster_checks import (
     Check,
     Status,
@@ -120,6 +121,7 @@ class Examination:
         visible.append(machines(brokers, newest.topics))
         if any(partition.move for topic in newest.topics for partition in topic.partitions):
             visible.append(await self._moves(asked[0]))
+        visible += await self._balancing(asked[0])
         visible.append(await self._transactions(brokers))
         visible += await self._all([self._work(asked[0], question) for question in QUESTIONS])
         return results + [self._qualified(check) for check in visible]
@@ -257,6 +259,11 @@ class Examination:
     async def _moves(self, endpoint: Endpoint) -> Check:
         found, problem = await self._try(self._network.ask(endpoint, lambda client: client.admin.list_moves()))
         return not_checked("partition-moves", problem) if found is None else moves(found)
+
+    async def _balancing(self, endpoint: Endpoint) -> list[Check]:
+        """Report only work in progress. If there is no answer, the cluster is too old or other checks fail."""
+        status, _ = await self._try(self._network.ask(endpoint, lambda client: client.admin.describe_balance()))
+        return [] if status is None or status.is_idle else [balance(status)]
 
     async def _transactions(self, brokers: Sequence[BrokerFacts]) -> Check:
         """Check the open transactions. Every broker is queried, because each knows only those that it coordinates."""

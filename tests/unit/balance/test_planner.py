@@ -45,7 +45,9 @@ def plan(brokers, topics, options=PlanOptions()):  # noqa: B008
 def applied(brokers, topics, result):
     """Return the brokers and topics after the moves."""
     targets = {(move.topic_id, move.partition): move.target for move in result.moves}
-    gained = {new.broker_id: new.size_bytes - old.size_bytes for old, new in zip(result.before, result.after, strict=True)}
+    gained = {
+        new.broker_id: new.size_bytes - old.size_bytes for old, new in zip(result.before, result.after, strict=True)
+    }
     return [replace(one, used_bytes=one.used_bytes + gained[one.broker_id]) for one in brokers], [
         one._replace(
             partitions=[
@@ -173,7 +175,8 @@ def test_live_writes_do_not_move_replicas_back_and_forth(seed):
         grown = [
             one._replace(
                 partitions=[
-                    part._replace(size_bytes=int(part.size_bytes * random.uniform(0.97, 1.03))) for part in one.partitions
+                    part._replace(size_bytes=int(part.size_bytes * random.uniform(0.97, 1.03)))
+                    for part in one.partitions
                 ]
             )
             for one in topics
