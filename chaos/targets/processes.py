@@ -155,7 +155,7 @@ class ProcessTarget:
             try:
                 await control.wait_up(timeout_ms=CONTROL_UP_TIMEOUT_MS, is_alive=partial(self.is_running, broker_id))
             except ControlError as error:
-                if broker_id in self._retired:
+                if self._plan(broker_id).is_decommissioned or broker_id in self._retired:
                     continue
                 tail = log_tail(self.log_path(broker_id))
                 raise FaultFailed(f"broker {broker_id} did not become ready: {error}\n{tail}") from error
@@ -232,9 +232,8 @@ class ProcessTarget:
             raise FaultFailed(f"broker {broker_id} did not exit within {STOP_TIMEOUT_MS} ms of SIGTERM, and was killed")
 
     async def start_broker(self, broker_id: int, *, wait: bool = True) -> None:
-        self._plan(broker_id)
-        if broker_id in self._retired:  # a fault that began before the decommission ended is being undone
-            return
+        if self._plan(broker_id).is_decommissioned or broker_id in self._retired:
+            return  # a fault that began before the decommission ended is being undone
         try:
             self._running.spawn(broker_id)
         except LogClusterError as error:
