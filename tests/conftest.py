@@ -5,9 +5,12 @@ With `--reruns 1` (as `scripts/test` calls them) tests get a second try where `s
 
 from __future__ import annotations
 
+import functools
+import gc
 import signal
 
 import pytest
+import typer.testing
 from hypothesis import HealthCheck, settings
 from second_try import FOLDERS, came_too_late, may_run_again
 
@@ -16,9 +19,19 @@ pytest.register_assert_rewrite("support")
 settings.register_profile("shared-machine", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("shared-machine")
 
+# Typer's runner builds every command again for each call, which takes longer than most tests of commands.
+typer.testing._get_command = functools.cache(typer.testing._get_command)
+
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A shell without job control starts what runs in the background so, and every process under test would inherit it.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _frozen_heap() -> None:
+    """Exclude the collected tests and all earlier modules from garbage collection, which otherwise takes seconds."""
+    gc.collect()
+    gc.freeze()
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

@@ -387,15 +387,7 @@ async def test_clients_of_other_makes_say_it_with_each_call(authorization, calle
         await end()
 
 
-@pytest.fixture
-def frozen_heap():
-    """Exclude what earlier tests left from garbage collection, which otherwise takes seconds each time."""
-    gc.freeze()
-    yield
-    gc.unfreeze()
-
-
-async def test_a_proof_leaves_nothing_behind_whose_end_fails(frozen_heap, cluster):
+async def test_a_proof_leaves_nothing_behind_whose_end_fails(cluster):
     """Once the garbage collector finds it, asyncio would tell the application."""
     told = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: told.append(context))
