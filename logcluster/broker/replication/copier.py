@@ -84,7 +84,10 @@ class Copier:
             if copy is not None:
                 self._hand_over(subscription)
             return
-        probe("replication.move.copy_started" if copy is None else "replication.move.throttle_changed")
+        if copy is None:
+            probe("replication.move.copy_started")
+        else:
+            probe("replication.move.throttle_changed")
         queue = self._queues.get(bytes_per_second)
         if queue is None:
             queue = self._queues[bytes_per_second] = _CopyQueue(bytes_per_second)

@@ -69,6 +69,7 @@ class ReplicaRemovals:
         self._disk = disk
         self._scope = scope
         self._reserved: dict[TopicIdPartition, PartitionLog | None] = {}
+        self._paths: list[str] = []
         self._strays: set[TopicIdPartition] = set()
         self._is_working = False
 
@@ -103,6 +104,7 @@ class ReplicaRemovals:
         probe("replication.removal.deleted")
         stored = self._log_manager.get(key)
         self._hosted.delete(key)
+        self._paths += self._log_manager.take_deleted()  # `upkeep` would keep the files for another minute
         self._reserve(key, stored)
 
     def must_wait(self, topic: str, key: TopicIdPartition) -> bool:
@@ -127,7 +129,8 @@ class ReplicaRemovals:
             while self._reserved and manager.failure is None:
                 # A flush in progress writes small files by their path, which a new log would share.
                 keys = [key for key, old in self._reserved.items() if old is None or old.files.in_flight is None]
-                await self._disk.run(partial(manager.remove_paths, manager.take_deleted()))
+                paths, self._paths = self._paths, []
+                await self._disk.run(partial(manager.remove_paths, paths))
                 await self._write_checkpoint()
                 for key in keys:
                     topic = self._hosted.image.topics.get(key.topic_id)

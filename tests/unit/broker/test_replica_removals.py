@@ -14,6 +14,7 @@ async def test_a_removed_replica_leaves_nothing_and_names_the_leader() -> None:
     with pytest.raises(NotLeaderOrFollower) as refused:
         host.manager.partition("orders", 0)
     assert refused.value.facts["leader_id"] == 2
+    host.manager.log_manager.collect_trash()  # the periodic collection must not delay the deletion
     await host.settle()
     assert host.directories == []
     assert not host.manager.log_manager.is_checkpointed("orders", KEY)
