@@ -83,7 +83,7 @@ def test_clients_retention_and_compaction_wait_for_the_end_of_the_restore(policy
         with pytest.raises(errors.TopicBeingRestored):
             await client.admin.delete_records({("t", 0): 2})
         await world.sleep_ms(15_000)
-        assert world.nodes[0].node.context.replicas.partition("t", 0).log.size_bytes > 3_000_000
+        assert world.nodes[0].node.replicas.partition("t", 0).log.size_bytes > 3_000_000
         await open_topic(world, client)
         await world.sleep_ms(15_000)
         assert len((await log_of(client, "t"))[2]) < 5
