@@ -26,7 +26,7 @@ MANIFEST_SIZE_BYTES_MAX: Final = 1 << 30
 
 
 class CompactSet:
-    """A set that keeps only the 64-bit hashes of its members, so that a terabyte of chunks takes 2 MB."""
+    """A set that keeps only the 64-bit hashes of its members, so that a terabyte of chunks takes 4 MB."""
 
     def __init__(self) -> None:
         self._buckets: dict[int, array[int]] = defaultdict(partial(array, "q"))

@@ -25,10 +25,17 @@ from logcluster.apps.backup.manifest import (
 from logcluster.apps.backup.progress import Meter, OnProgress
 from logcluster.apps.backup.selection import topic_names
 from logcluster.apps.backup.stores import Location, open_store
+from logcluster.apps.backup.targets import SETTING
 from logcluster.apps.backup.tasks import Window, for_each
 from logcluster.apps.backup.writing import FileWriter
 from logcluster.client.client import Client
-from logcluster.model.errors import BackupDamaged, BackupRefused, BackupStoreFailed, LogClusterError
+from logcluster.model.errors import (
+    BackupDamaged,
+    BackupRefused,
+    BackupStoreFailed,
+    LogClusterError,
+    UnknownTopicOrPartition,
+)
 
 COPIES_MAX: Final = 4
 LOOKUPS_MAX: Final = 32
@@ -61,11 +68,13 @@ async def create_backup(
     Raises:
         BackupRefused: The location holds backups of another cluster, or a topic was deleted or truncated meanwhile.
         BackupStoreFailed: The location cannot be read or written.
+        UnknownTopicOrPartition: One of `topics` does not exist.
         RequestTimedOut: A partition was unavailable.
     """
     selected = topic_names(topics)
     context = client._open()
     async with open_store(location, endpoint=endpoint) as store:
+        await for_each(selected or (), client.admin.describe_topic, count_max=LOOKUPS_MAX)
         archive = Archive(store)
         ids = await archive.backup_ids()
         await _check_cluster(archive, ids, client.cluster_id)
@@ -134,8 +143,19 @@ class _Backup:
             # Brokers postpone compaction until the cut is confirmed.
             await self._copy([copy for topic in cut.topics if topic.is_compacted for copy in copies[topic.name]], meter)
             await cut.confirm()
+        if selected is None:
+            await self._note_left_out(cut)
         await self._copy([copy for topic in cut.topics if not topic.is_compacted for copy in copies[topic.name]], meter)
         return self._manifest(cut, selected)
+
+    async def _note_left_out(self, cut: Cut) -> None:
+        async def look(name: str) -> None:
+            with suppress(UnknownTopicOrPartition):
+                if (await self._client.admin.describe_config(name))[SETTING].value:
+                    self._warnings.append(f"topic {name!r} is not in the backup, because it is being restored")
+
+        others = (await self._client.admin.list_topics()).keys() - {topic.name for topic in cut.topics}
+        await for_each(sorted(others), look, count_max=LOOKUPS_MAX)
 
     async def _write_section(self, name: str, parts: AsyncIterable[bytes]) -> None:
         self._sections[name] = await self._files.write_section(parts)

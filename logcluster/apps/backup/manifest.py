@@ -26,7 +26,7 @@ MANIFESTS: Final = "backups"
 DATA: Final = "data"
 RUNNING: Final = "running"
 BACKUP_ID: Final = re.compile(r"[0-9]{8}-[0-9]{6}\.[0-9]{3}-[0-9a-f]{8}")
-CHUNK_SIZE_BYTES: Final = 4 << 20
+CHUNK_SIZE_BYTES: Final = 2 << 20
 """A chunk is closed at about this size. Its last batch may take it further."""
 FILE_SIZE_BYTES_MAX: Final = 32 << 20
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)

@@ -28,7 +28,7 @@ from logcluster.record.header import read_header
 
 PARTITIONS_MAX: Final = 4
 REQUESTS_MAX: Final = 32
-REQUESTS_SIZE_BYTES_MAX: Final = 12 << 20
+REQUESTS_SIZE_BYTES_MAX: Final = 8 << 20
 _RIGHTS_HINT: Final = "`logcluster backup restore LOCATION --rights-only` restores only the users, ACLs and quotas"
 
 

@@ -18,12 +18,14 @@ from logcluster.apps.backup.appending import restored_range
 from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.apps.backup.manifest import StoredTopic
 from logcluster.apps.backup.tasks import for_each
+from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.client import Client
 from logcluster.client.metadata_cache import TopicFacts
 from logcluster.model.errors import BackupRefused, TopicAlreadyExists
 
 SETTING: Final = "restore.id"
 CALLS_MAX: Final = 16
+UPGRADE_WAIT_MS: Final = 5_000
 _CHECKING: Final = ".check"
 _DONE: Final = ".done"
 _MIN_IN_SYNC: Final = "min.insync.replicas"
@@ -129,7 +131,12 @@ class Targets:
 
     async def _validate(self, target: Target) -> None:
         with suppress(TopicAlreadyExists):
-            await self._create(target, validate_only=True)
+            # A cluster that has just started raises its feature level within moments.
+            await AdminCalls(self._context).retry(
+                lambda _left_ms: self._create(target, validate_only=True),
+                timeout_ms=UPGRADE_WAIT_MS,
+                is_worth_it=lambda error: "feature_level" in error.facts,
+            )
 
     def _note_replication(self) -> None:
         reduced = [target for target in self.topics if target.source.replication_factor > self._broker_count]

@@ -18,7 +18,7 @@ from logcluster.model.errors import BackupDamaged, BackupRefused, InvalidRequest
 from logcluster.runtime.clock import Clock, SystemClock
 
 READS_MAX: Final = 16
-READS_SIZE_BYTES_MAX: Final = 16 << 20
+READS_SIZE_BYTES_MAX: Final = 12 << 20
 PROBLEMS_MAX: Final = 20
 _DATA_FILE: Final = re.compile(rf"{DATA}/({BACKUP_ID.pattern})/[0-9]+(\.part)?")
 

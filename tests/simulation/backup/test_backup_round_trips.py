@@ -252,6 +252,7 @@ def test_an_interrupted_restore_can_be_run_again_but_a_complete_one_cannot(tmp_p
             await restore_backup(client, folder(tmp_path), on_progress=interrupt)
         with pytest.raises(errors.TopicBeingRestored):
             await client.admin.delete_records({("a", 0): 0})
+        assert "'a' is not in the backup" in (await create_backup(client, folder(tmp_path / "other"))).warnings[0]
         with pytest.raises(errors.BackupRefused, match="unfinished restore"):
             await restore_backup(client, folder(tmp_path), until_ms=5)
         alter_topic = client.admin.alter_topic
@@ -369,6 +370,8 @@ def test_deletions_during_a_backup_are_reported(tmp_path):
         await send(client, "a", VALUES)
         with pytest.raises(errors.BackupRefused, match="was deleted"):
             await create_backup(client, **meddling(lambda: client.admin.delete_topic("a")))
+        with pytest.raises(errors.UnknownTopicOrPartition):
+            await create_backup(client, folder(tmp_path), topics=["a"])
         assert len(await list_backups(folder(tmp_path))) == 1
         return expected
 
