@@ -39,6 +39,13 @@ groups:
         annotations:
           summary: "{{ $value }} partitions are under-replicated"
           runbook: docs/reference/runbooks.md#logclusterpartitionsunderreplicated
+      - alert: LogClusterRestoreUnfinished
+        expr: sum by (cluster, namespace) (logcluster_partitions_restoring) > 0
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions are closed to clients by an unfinished restore"
+          runbook: docs/reference/runbooks.md#logclusterrestoreunfinished
       - alert: LogClusterMoveStalled
         expr: sum by (cluster, namespace) (logcluster_moves_stalled) > 0
         for: 10m

@@ -74,6 +74,19 @@ tests:
               summary: "2 partition moves make no progress"
               runbook: docs/reference/runbooks.md#logclustermovestalled
 
+  - interval: 5m
+    input_series:
+      - {series: 'logcluster_partitions_restoring{instance="a"}', values: "0 4x90"}
+    alert_rule_test:
+      - {eval_time: 5h, alertname: LogClusterRestoreUnfinished, exp_alerts: []}
+      - eval_time: 7h
+        alertname: LogClusterRestoreUnfinished
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "4 partitions are closed to clients by an unfinished restore"
+              runbook: docs/reference/runbooks.md#logclusterrestoreunfinished
+
   # A rolling restart takes a few minutes.
   - interval: 1m
     input_series:

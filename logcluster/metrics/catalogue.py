@@ -194,6 +194,9 @@ REPLICATION: Final = (
     _gauge("logcluster_moves_remaining_bytes", "Bytes left to copy for the moves of partitions that the broker leads."),
     _gauge("logcluster_moves_stalled", "Moves of partitions led by the broker that have been stalled for 30 seconds."),
     _gauge(
+        "logcluster_partitions_restoring", "Partitions led by the broker that are closed for an unfinished restore."
+    ),
+    _gauge(
         "logcluster_partitions_under_min_in_sync",
         "Partitions with fewer in-sync replicas than the minimum. They cannot commit records.",
     ),

@@ -88,11 +88,11 @@ def succeeding(*arguments):
 
 
 def test_a_topic_is_backed_up_pruned_and_restored():
-    location, values = "s3://backups/a prefix/prod", [os.urandom(500_000) for _ in range(24)]
+    location, values = "s3://backups/a prefix/prod", [os.urandom(250_000) for _ in range(48)]
     with Cluster.sync(brokers=1) as cluster, logcluster.sync.connect(cluster.bootstrap) as client:
         client.admin.create_topic("orders", partitions=1)
         with client.producer() as producer:
-            for part in (values[:20], values[20:]):
+            for part in (values[:44], values[44:]):
                 for value in part:
                     producer.send("orders", value)
                 facts = succeeding("create", location, "--bootstrap", cluster.bootstrap)

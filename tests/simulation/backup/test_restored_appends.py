@@ -6,6 +6,7 @@ from support.sim.backups import EAGER, log_of, play, send
 from logcluster.apps.backup.appending import PartitionAppender
 from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.apps.backup.tasks import Window
+from logcluster.broker.replication.transactions import TransactionEnd
 from logcluster.client.connections import call
 from logcluster.model import errors
 from logcluster.record.builder import BatchBuilder
@@ -82,8 +83,11 @@ def test_clients_retention_and_compaction_wait_for_the_end_of_the_restore(policy
                 await producer.send("t", b"x")
         with pytest.raises(errors.TopicBeingRestored):
             await client.admin.delete_records({("t", 0): 2})
+        partition = world.nodes[0].node.replicas.partition("t", 0)
+        with pytest.raises(errors.TopicBeingRestored):
+            partition.require_leader().transactions.end(TransactionEnd(1, 0, 0, "abort"))
         await world.sleep_ms(15_000)
-        assert world.nodes[0].node.replicas.partition("t", 0).log.size_bytes > 3_000_000
+        assert partition.log.size_bytes > 3_000_000
         await open_topic(world, client)
         await world.sleep_ms(15_000)
         assert len((await log_of(client, "t"))[2]) < 5
