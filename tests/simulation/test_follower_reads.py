@@ -23,7 +23,6 @@ from logcluster.model.errors import (
     OffsetOutOfRange,
     TopicAuthorizationFailed,
 )
-from logcluster.sim import ablations
 from logcluster.sim.run import RunOptions, run_seed
 from logcluster.sim.workload.kafka.cluster import AGES, Cluster
 from logcluster.sim.world import World, WorldOptions
@@ -196,11 +195,6 @@ def test_a_follower_serves_no_uncommitted_record():
         assert scene.found == [*scene.sent, b"uncommitted"]
 
     scene.play(script)
-
-
-def test_a_follower_serves_uncommitted_records_without_its_safeguard():
-    with ablations.apply("follower-reads-below-high-watermark"), pytest.raises(AssertionError, match="uncommitted"):
-        test_a_follower_serves_no_uncommitted_record()
 
 
 @pytest.mark.parametrize("seed", [2, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(100, 110))])

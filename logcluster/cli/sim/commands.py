@@ -163,6 +163,9 @@ def run(  # noqa: PLR0913  (one per option)
     moves: Annotated[
         bool | None, typer.Option("--moves", help="Move partitions between brokers, of which there are at least 4.")
     ] = None,
+    racks: Annotated[
+        bool | None, typer.Option("--racks", help="Put nodes and clients into racks, so consumers read from followers.")
+    ] = None,
     shrink: Annotated[
         bool, typer.Option("--shrink", help="Reduce a failed run to the fewest faults that reproduce it.")
     ] = False,
@@ -185,6 +188,7 @@ def run(  # noqa: PLR0913  (one per option)
         queues=queues,
         kafka=kafka,
         moves=moves,
+        racks=racks,
     )
     if sum(given is not None for given in (seed, seeds, replay)) != 1:
         raise typer.BadParameter("specify exactly one of --seed N, --seeds A..B and --replay FILE")

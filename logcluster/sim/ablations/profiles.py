@@ -296,16 +296,6 @@ PROFILES: Final[Mapping[str, Profile]] = MappingProxyType(
             ],
             faults_per_s=(1, 4),
         ),
-        "follower-reads": Profile(
-            [
-                Ingredient(_K.CRASH, 3, _LEADER, (20, 800)),
-                Ingredient(_K.PAUSE, 3, ("follower",), (300, 2_500)),
-                Ingredient(_K.ISOLATE, 2, ("leader", "follower"), (300, 2_500), {"clients": False}),
-                Ingredient(_K.DELAY, 3, _ANY, (200, 2_000)),
-            ],
-            faults_per_s=(1, 4),
-            racks=True,
-        ),
         "kafka": Profile(
             [
                 Ingredient(_K.CRASH, 3, ("random", "leader"), (20, 1_500)),

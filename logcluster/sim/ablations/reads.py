@@ -26,7 +26,10 @@ ABLATIONS: Final = (
         promise="P3",
         source="KIP-392",
         expected=frozenset({"G1a", "G1c-realtime", "nonmonotonic-poll", "phantom"}) | LOSS,
-        profile="follower-reads",
+        dormant=(
+            "a leader must fail while only the consumer's follower has its last records, and another follower must "
+            "succeed it; the scenario `seen-on-one-follower` forces this"
+        ),
         patch=Patch(
             Edit(
                 FetchHandler._read_as_follower,

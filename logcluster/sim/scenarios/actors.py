@@ -7,7 +7,7 @@ scenario like any other run. The script runs in the driver's process and outlive
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
 
 from logcluster.check.payload import encode
@@ -62,6 +62,7 @@ class Actor:
         self.ledger = ledger
         self.process: Process = world.process(f"client-{name}")
         self.voice = Speaker(ledger, name)
+        self.rack = ""
         self._leave: asyncio.Event = asyncio.Event()
         self._is_open = False
         self._failure: BaseException | None = None
@@ -95,7 +96,7 @@ class Actor:
         self.voice.abandon("the client was killed")
 
     async def _live(self) -> None:
-        async with self.world.connect(self.process, options=CLIENT_OPTIONS) as client:
+        async with self.world.connect(self.process, options=replace(CLIENT_OPTIONS, rack=self.rack)) as client:
             await self._use(client)
 
     async def _use(self, client: Client) -> None:

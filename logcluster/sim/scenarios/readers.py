@@ -28,6 +28,25 @@ async def _seen_before_replicated(stage: Stage) -> None:
     await stage.running(leader)
 
 
+async def _seen_on_one_follower(stage: Stage) -> None:
+    leader, behind, near = stage.others(stage.controller())
+    await stage.create_topic("orders", [leader, behind, near])
+    hasty = await stage.writer("hasty", acks=1)
+    writer = await stage.writer("writer")
+    await stage.send(writer, "orders")
+    early = await stage.reader("early", "orders", rack=stage.world.rack_of(near))
+    await early.poll()
+    stage.cut(leader, behind)
+    await stage.send(hasty, "orders", 3)
+    await early.poll(timeout_ms=800)
+    early.kill()
+    stage.crash(leader)
+    await stage.wait_until(lambda: stage.leader_of("orders") == behind, "the follower that is behind is the leader")
+    await stage.send(writer, "orders", 3)
+    stage.join(leader, behind)
+    await stage.running(leader)
+
+
 async def _end_forgotten(stage: Stage) -> None:
     first, second, third = stage.others(stage.controller())
     await stage.create_topic("orders", [first, second, third])
@@ -78,6 +97,16 @@ SCENARIOS: Final = (
         ablation="reads-below-high-watermark",
         expected=frozenset({"inconsistent-offsets"}),
         play=_seen_before_replicated,
+    ),
+    Scenario(
+        name="seen-on-one-follower",
+        title="A consumer reads records that only its follower has; the leader fails, and the follower truncates them",
+        source="KIP-392",
+        safeguard="a follower serves consumers only the records that it knows to be committed",
+        ablation="follower-reads-below-high-watermark",
+        expected=frozenset({"inconsistent-offsets"}),
+        play=_seen_on_one_follower,
+        options=StageOptions(brokers=4, racks=4),
     ),
     Scenario(
         name="end-forgotten",

@@ -58,13 +58,14 @@ class StageOptions:
 
     Args:
         brokers: the number of nodes. Each is both broker and controller.
-        machines: as in `WorldOptions`.
+        machines, racks: as in `WorldOptions`.
         settings: configuration keys that override the stage's defaults.
         feature_level_max, work_factor: as in `WorldOptions`.
     """
 
     brokers: int = 3
     machines: int = 0
+    racks: int = 0
     settings: Mapping[str, Any] = field(default_factory=dict)
     feature_level_max: int = FEATURE_LEVEL_MAX
     work_factor: float = 0.0
@@ -83,6 +84,7 @@ class Stage:
             WorldOptions(
                 brokers=options.brokers,
                 machines=options.machines,
+                racks=options.racks,
                 settings={**SETTINGS, **options.settings},
                 link_delay_ms=(0.1, 0.5),
                 disk_latency_ms=(0.1, 0.5),
@@ -334,9 +336,12 @@ class Stage:
         start: Point = "earliest",
         partition: int = 0,
         isolation: Isolation = "read_uncommitted",
+        *,
+        rack: str = "",
     ) -> Reader:
         """A consumer of one partition that is connected."""
         reader = Reader(self.world, self.ledger, name, topic, partition, start, isolation)
+        reader.rack = rack
         await reader.open()
         return reader
 
