@@ -191,8 +191,8 @@ def test_findings_have_names_from_the_vocabulary() -> None:
             options = ABLATION_WEATHER.get(ablation)
             result = run_replication_seed(seed, ablations=frozenset({ablation}), options=options)
             found |= {name for name, _ in result.findings}
-    for ablation in ("move-waits-for-minimum", "min-in-sync-freeze"):
-        for seed in range(3):
+    for ablation in ("cancel-keeps-eligible", "min-in-sync-freeze"):
+        for seed in range(6):
             options = ABLATION_WEATHER["cancel-keeps-eligible"]
             result = run_replication_seed(seed, ablations=frozenset({ablation}), options=options)
             found |= {name for name, _ in result.findings}

@@ -6,19 +6,24 @@ import asyncio
 import json
 from contextlib import nullcontext
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 import typer
 
+from logcluster.api.kafka.admin.reassignments import _parts
 from logcluster.api.node_health import partitions_behind
 from logcluster.broker.metadata import move_watch
+from logcluster.broker.requests.admin.moves import ALTER_REASSIGNMENTS, PARTITIONS_PER_MESSAGE_MAX
 from logcluster.cli.admin import moves as commands
 from logcluster.cli.admin.drain import drain_blockers
 from logcluster.cli.command import CommandFailed, Settings
 from logcluster.cli.connection import partition_row, topic_row
+from logcluster.client.admin import moves as move_calls
 from logcluster.client.admin.moves import _updated
 from logcluster.client.admin.replica_choice import choose_replicas
 from logcluster.client.metadata_cache import BrokerFacts, PartitionFacts, TopicFacts
+from logcluster.core.controller.move_requests import AlterReassignments
 from logcluster.model.errors import (
     InvalidReplicaAssignment,
     InvalidReplicationFactor,
@@ -28,6 +33,7 @@ from logcluster.model.errors import (
 )
 from logcluster.overview import cluster_checks
 from logcluster.sim.world import World, WorldOptions
+from logcluster.wire.gen.logcluster.v1 import admin_pb2
 
 VALUE = b"v" * 5_000
 SLOW = "10KiB/s"
@@ -253,3 +259,20 @@ def test_the_leader_and_the_in_sync_replicas_are_removed_last():
     assert choose(1, ((0, 1, 2), (2, 0, 1))) == [(2,)]
     assert choose(2, ((0, 1, 2), (0, 1))) == [(0, 1)]
     assert choose(2, ((0, 1, 2), (0, 1, 2))) == [(0, 2)]
+
+
+def test_a_large_change_is_sent_in_parts_that_a_broker_accepts():
+    count, sent = PARTITIONS_PER_MESSAGE_MAX + 1, []
+
+    async def ask(_method, request):
+        sent.extend(ALTER_REASSIGNMENTS.codec.read_request(request).partitions)
+        return admin_pb2.AlterReassignmentsResponse()
+
+    targets = {("t", index): [1] for index in range(count)}
+    asyncio.run(move_calls.move(SimpleNamespace(ask=ask), targets, None, validate_only=False))
+    assert [item.partition for item in sent] == list(range(count))
+    whole = AlterReassignments(partitions=tuple(sent))
+    assert [item for part in _parts(whole) for item in part.partitions] == sent
+    assert max(len(part.partitions) for part in _parts(whole)) <= PARTITIONS_PER_MESSAGE_MAX
+    with pytest.raises(InvalidRequest, match="at most 10000"):
+        ALTER_REASSIGNMENTS.codec.read_request(ALTER_REASSIGNMENTS.codec.write_request(whole))

@@ -5,8 +5,9 @@ The controller takes the throttle of these moves from Kafka's throttle settings 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from itertools import groupby
 from typing import Any, Final, cast
 
@@ -36,6 +37,13 @@ ALTER_REPLICA_LOG_DIRS: Final = MessageApi("AlterReplicaLogDirs", (1, 2))
 UNREGISTER_BROKER: Final = MessageApi("UnregisterBroker", (0, 0))
 REPLICA_NOT_AVAILABLE: Final = 9
 LOG_DIR_NOT_FOUND: Final = 57
+PARTITIONS_PER_CHANGE: Final = 1_000
+
+
+def _parts(change: AlterReassignments) -> Iterator[AlterReassignments]:
+    """Split a change, so that forwarding it to the controller never blocks the event loop for long."""
+    for start in range(0, max(1, len(change.partitions)), PARTITIONS_PER_CHANGE):
+        yield replace(change, partitions=change.partitions[start : start + PARTITIONS_PER_CHANGE])
 
 
 class ReassignmentRequests:
@@ -72,11 +80,14 @@ class ReassignmentRequests:
             keeps_replication_factor=not message.allow_replication_factor_change,
         )
         refusal: LogClusterError | None = None
+        results: list[ReassignmentResult] = []
         try:
-            results = cast(tuple[ReassignmentResult, ...], await self._changes.change(caller, change))
+            for part in _parts(change):
+                results += cast(tuple[ReassignmentResult, ...], await self._changes.change(caller, part))
         except LogClusterError as error:
             # The Java client reports an error of the whole request only for the partitions that the response lists.
-            refusal, results = error, tuple(ReassignmentResult(one.topic, one.partition, error) for one in partitions)
+            refusal = None if results else error
+            results += [ReassignmentResult(one.topic, one.partition, error) for one in partitions[len(results) :]]
         topic_result = ALTER_PARTITION_REASSIGNMENTS.response.ReassignableTopicResponse
         return ALTER_PARTITION_REASSIGNMENTS.response(
             allow_replication_factor_change=message.allow_replication_factor_change,
@@ -110,7 +121,8 @@ class ReassignmentRequests:
             if moves := await self._replicas.moves(caller, (), led_only=False):
                 partitions = tuple(Reassignment(one.topic, one.partition, None) for one in moves)
                 throttles = AlterReassignments(partitions=partitions, throttle_only=True, uses_throttle_settings=True)
-                await self._changes.change(caller, throttles)
+                for part in _parts(throttles):
+                    await self._changes.change(caller, part)
 
     async def list_ongoing(self, message: Any, request: Request) -> Any:
         """List the moves of the given partitions, or of all. As in Kafka, an unknown partition is not an error."""

@@ -25,14 +25,23 @@ from logcluster.broker.requests.admin.retries import RESEND
 from logcluster.broker.requests.audit import AuditRecord
 from logcluster.core.controller.move_requests import AlterReassignments, Reassignment, ReassignmentResult
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.model.errors import InvalidRequest
 from logcluster.model.ids import TopicId
 from logcluster.wire.gen.logcluster.v1 import admin_pb2 as pb
 from logcluster.wire.move_messages import read_move, write_move
 
 Results = tuple[ReassignmentResult, ...]
 
+PARTITIONS_PER_MESSAGE_MAX: Final = 10_000
+"""A message is converted in one turn of the event loop, and a larger one would delay the controller's heartbeats."""
+
 
 def _read_request(message: pb.AlterReassignmentsRequest) -> AlterReassignments:
+    if len(message.partitions) > PARTITIONS_PER_MESSAGE_MAX:
+        raise InvalidRequest(
+            f"a request may move at most {PARTITIONS_PER_MESSAGE_MAX} partitions, not {len(message.partitions)}",
+            hint="split it into several requests",
+        )
     has_throttle = message.HasField("throttle_bytes_per_second")
     return AlterReassignments(
         partitions=tuple(

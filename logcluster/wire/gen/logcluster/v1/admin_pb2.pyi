@@ -1030,7 +1030,9 @@ class AlterReassignmentsRequest(_message.Message):
     keeps_replication_factor: _builtins.bool
     """Refuses a target with a different number of replicas."""
     @_builtins.property
-    def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Reassignment]: ...
+    def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Reassignment]:
+        """At most 10,000."""
+
     def __init__(
         self,
         *,
