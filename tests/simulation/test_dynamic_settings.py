@@ -274,6 +274,9 @@ def test_a_standby_is_ready_and_can_become_the_only_voter():
         await client.admin.remove_voter(0)
         await client.admin.create_topic("orders", partitions=1)
         assert (await client.admin.describe_quorum()).leader_id == 1
+        # Only its own copy of the log can tell node 0 where the new controller listens.
+        await world.sleep_ms(3_000)
+        assert is_ready(world.nodes[0])
 
     alone = {"quorum.voters": ("0@node-0:7071",)}
     play(script, brokers=2, own={0: alone, 1: {"quorum.standby": True}})

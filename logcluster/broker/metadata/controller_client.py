@@ -155,10 +155,12 @@ class ControllerClient:
 
     def _learn_voters(self, response: controller_pb2.ProbeResponse) -> None:
         """Note where voters listen that are not configured here; one that left still knows who leads."""
+        learned = {voter.node_id: Endpoint(voter.host, voter.port) for voter in response.voters.voters if voter.host}
         if response.term < self._voters_term or not response.voters.voters:
+            # A removed voter reports term 0, and may be the only node that can name its successors.
+            self._voters = {**learned, **self._voters}
             return
         self._voters_term = response.term
-        learned = {voter.node_id: Endpoint(voter.host, voter.port) for voter in response.voters.voters if voter.host}
         self._reported = learned
         self.add_voters(learned)
 
