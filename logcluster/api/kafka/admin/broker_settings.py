@@ -163,10 +163,10 @@ def cluster_defaults(image: MetadataImage) -> list[ConfigEntry]:
 
 def broker_settings(settings: LiveSettings, image: MetadataImage) -> list[ConfigEntry]:
     """Return the configs of this broker, sorted by name."""
-    config, known = settings.static, all_settings()
+    config, defined = settings.static, all_settings()
     dynamic = {*image.settings_of(None), *image.settings_of(config.node.id)}
-    names = {**{key: key for key in dynamic if key in known and key not in _KAFKA_NAMES}, **_OF_NODE}
-    of_node = [_entry(name, known[key], _synonyms(known[key], settings, image)) for name, key in names.items()]
+    names = {**{key: key for key in dynamic if key in defined and key not in _KAFKA_NAMES}, **_OF_NODE}
+    of_node = [_entry(name, defined[key], _synonyms(defined[key], settings, image)) for name, key in names.items()]
     entries: list[ConfigEntry] = []
     for name, key in _OF_TOPICS.items():
         known = CONFIG_KEYS[key]
