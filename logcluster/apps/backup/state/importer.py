@@ -20,6 +20,8 @@ SIZE_BYTES_MAX: Final = 512 * KIB
 RECORDS_MAX: Final = 1_000
 ATTEMPT_MS: Final = 10_000
 TIMEOUT_MS: Final = 120_000
+METADATA_SPREAD_MS: Final = 5_000
+"""For this long, a broker that refuses a topic may not have learned of its `restore.id` yet."""
 
 
 class Importer:
@@ -56,12 +58,18 @@ class Importer:
         if not self._entities:
             return
         last = next(reversed(self._entities))
+        spread_ms = context.clock.monotonic_ms() + METADATA_SPREAD_MS
+
+        def is_worth_it(error: LogClusterError) -> bool:
+            return error.retriable or ("topic" in error.facts and context.clock.monotonic_ms() < spread_ms)
+
         await retry(
             self._attempt,
             clock=context.clock,
             generator=context.generator,
             policy=context.policy,
             timeout_ms=TIMEOUT_MS,
+            is_worth_it=is_worth_it,
         )
         self._size_bytes = self._record_count = 0
         self._coordinators = {name: broker_id for name, broker_id in self._coordinators.items() if name == last}
