@@ -34,7 +34,7 @@ class Taken(NamedTuple):
 
 async def disturb(world, generator):
     while True:
-        await world.sleep_ms(generator.randrange(300, 1_500))
+        await world.sleep_ms(generator.randrange(600))
         node = generator.choice(list(world.nodes.values()))
         if generator.random() < 0.3:
             node.pause()
@@ -45,6 +45,7 @@ async def disturb(world, generator):
             await world.sleep_ms(generator.randrange(1_000))
             node.start()
         await world.wait(lambda: all(node.is_active for node in world.nodes.values()), timeout_ms=60_000, what="nodes")
+        await world.sleep_ms(generator.randrange(1_000))
 
 
 def take_backups(seed, *, count, has_faults):
