@@ -37,6 +37,7 @@ ABLATIONS: Final = (
         source="KIP-455",
         expected=frozenset({"move-below-min-isr", "durability-gap"}) | LOSS,
         profile="moves",
+        dormant="few runs cancel a move while an adding replica is in sync and too few original replicas are",
         patch=Patch(Edit(reassignments._check_may_drop, "    staying = [", "    return\n    staying = [")),
     ),
     Ablation(
