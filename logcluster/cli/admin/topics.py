@@ -154,7 +154,7 @@ async def alter(
     throttle: ThrottleOption = None,
     wait: WaitOption = False,
 ) -> None:
-    """Change a topic's settings or replication factor, or add partitions.
+    """Change a topic's settings, replicas or partition count.
 
     Adding partitions changes which partition a key maps to.
 
