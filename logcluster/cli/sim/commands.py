@@ -76,6 +76,12 @@ SaveOption = Annotated[
     Path,
     typer.Option("--save", metavar="DIR", help="Directory for the replay files and client histories of failed runs."),
 ]
+MovesOption = Annotated[
+    bool | None, typer.Option("--moves", help="Move partitions between brokers, of which there are at least 4.")
+]
+RacksOption = Annotated[
+    bool | None, typer.Option("--racks", help="Put nodes and clients into racks, so consumers read from followers.")
+]
 KeepGoingOption = Annotated[bool, typer.Option("--keep-going", help="Continue after a seed fails.")]
 
 
@@ -160,12 +166,8 @@ def run(  # noqa: PLR0913  (one per option)
     ] = None,
     queues: Annotated[bool | None, typer.Option("--queues", help="Include queue workers in every run.")] = None,
     kafka: Annotated[bool | None, typer.Option("--kafka", help="Include Kafka clients in every run.")] = None,
-    moves: Annotated[
-        bool | None, typer.Option("--moves", help="Move partitions between brokers, of which there are at least 4.")
-    ] = None,
-    racks: Annotated[
-        bool | None, typer.Option("--racks", help="Put nodes and clients into racks, so consumers read from followers.")
-    ] = None,
+    moves: MovesOption = None,
+    racks: RacksOption = None,
     shrink: Annotated[
         bool, typer.Option("--shrink", help="Reduce a failed run to the fewest faults that reproduce it.")
     ] = False,
