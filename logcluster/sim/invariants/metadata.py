@@ -120,11 +120,11 @@ class Metadata:
             and leader_id in before.last_known_leaders
             and TopicConfig.from_overrides(image.topics[after.topic_id].config).flush_mode == "sync"
         )
-        # The record that adds the last replica to the ISR also completes its move; `_check_members` checks its log.
+        # The record that adds a target replica to the ISR may complete the move; `_check_members` checks its log.
         has_just_joined = (
             before.move is not None
             and after.move is None
-            and leader_id in before.move.adding
+            and leader_id in before.move.target
             and before.leader_id is not None
         )
         if (
