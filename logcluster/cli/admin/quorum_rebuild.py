@@ -95,9 +95,10 @@ def quorum_rebuild(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the outcome without changing anything.")] = False,
     force: Annotated[bool, typer.Option("--force", help="Confirm that the lost disks cannot be recovered.")] = False,
 ) -> None:
-    """Make a stopped voter the only voter, after a majority of the voters has lost its disks.
+    """Rebuild a lost quorum from one stopped voter.
 
-    This is a last resort: metadata changes that this voter lacks are lost. Stop all nodes, then run it once, on the
+    The voter becomes the only one. This is a last resort, for when a majority of the voters has lost its disks:
+    metadata changes that this voter lacks are lost. Stop all nodes, then run it once, on the
     voter with the newest metadata. Every other node needs either a --report or --lost. The reports determine which
     replica of each partition leads, and restore topics and replicas that the metadata lacks.
 

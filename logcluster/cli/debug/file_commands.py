@@ -76,7 +76,7 @@ def dump_metadata(
         MetadataPart, typer.Option("--show", help="The records of the log, the resulting state, or both.")
     ] = MetadataPart.ALL,
 ) -> None:
-    """Print a voter's metadata log and the state that results from it.
+    """Print a voter's metadata log and the resulting state.
 
     The last entries may be uncommitted, and entries that a snapshot has replaced are gone. Password verifiers are
     omitted. With -o json, each line is a JSON object. The command reads a temporary copy of the store, and works while
@@ -95,7 +95,7 @@ def verify_log(
     settings: Settings,
     path: Annotated[Path, typer.Argument(metavar="PATH", help="A segment, a partition directory or a `data.dir`.")],
 ) -> None:
-    """Verify the checksums, offsets, leader epochs and indexes of stored logs.
+    """Check stored logs and indexes for damage.
 
     Each finding names the file, the position, the affected offsets and what to do. The exit code is 1 if anything is
     damaged; an incomplete last write after a crash is not damage. At most 100 findings are listed for each partition.
