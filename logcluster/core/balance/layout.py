@@ -33,7 +33,7 @@ class Layout:
     Attributes:
         online, staying: the brokers that may get replicas now, and those that remain in the cluster.
         is_settled: by partition: it has a leader, is not moving, and all its replicas are on online brokers.
-        hosted, by_size: by broker: its partitions, sorted by number and by `size_key`.
+        hosted, by_size: by broker: its partitions, sorted by number, and by size and number.
         room: by broker: the bytes that it may still receive. Space that a move frees is not added, because it is free
             only after that move, and the moves of a plan may run in any order.
         goals: the most important reason for the change of each changed partition.
@@ -53,6 +53,7 @@ class Layout:
         self.topic_of: list[int] = []
         self.indexes: list[int] = []
         self.sizes: list[int] = []
+        self._size_keys: list[int] = []
         self.originals: list[tuple[int, ...]] = []
         self.replicas: list[tuple[int, ...]] = []
         self.has_leader: list[bool] = []
@@ -105,15 +106,12 @@ class Layout:
         self.topic_of.append(len(self.topic_ids))
         self.indexes.append(partition.partition)
         self.sizes.append(size_bytes)
+        self._size_keys.append(size_bytes << 32 | number)
         self.originals.append(replicas)
         self.replicas.append(replicas)
         self.has_leader.append(partition.has_leader)
         self.is_moving.append(partition.is_moving)
         self.is_settled.append(is_settled)
-
-    def size_key(self, partition: int) -> int:
-        """Return a key that orders partitions by size, and then by number."""
-        return self.sizes[partition] << 32 | partition
 
     def tally_of(self, partition: int) -> Tally:
         """Return the replica counts of the partition's topic."""
@@ -173,14 +171,16 @@ class Layout:
 
     def _enter(self, partition: int, broker: int) -> None:
         insort(self.hosted[broker], partition)
-        insort(self.by_size[broker], partition, key=self.size_key)
+        insort(self.by_size[broker], partition, key=self._size_keys.__getitem__)
         self.tally_of(partition).increment(broker)
         self.totals.increment(broker)
         self._count_bytes(partition, broker, self.sizes[partition])
 
     def _leave(self, partition: int, broker: int) -> None:
         del self.hosted[broker][bisect_left(self.hosted[broker], partition)]
-        del self.by_size[broker][bisect_left(self.by_size[broker], self.size_key(partition), key=self.size_key)]
+        del self.by_size[broker][
+            bisect_left(self.by_size[broker], self._size_keys[partition], key=self._size_keys.__getitem__)
+        ]
         self.tally_of(partition).decrement(broker)
         self.totals.decrement(broker)
         self._count_bytes(partition, broker, -self.sizes[partition])

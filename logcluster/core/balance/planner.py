@@ -35,7 +35,7 @@ from logcluster.model.steps import STEP_COST_MAX, Steps, group_steps
 
 def plan_moves(brokers: Iterable[PlanBroker], topics: Iterable[PlanTopic], options: PlanOptions) -> Steps[Plan]:
     """Plan in steps of a few milliseconds. `topics` is read lazily, in the first steps."""
-    return group_steps(_plan(Layout(brokers), topics, options), work_max=STEP_COST_MAX)
+    return group_steps(_plan(Layout(brokers), topics, options), work_max=STEP_COST_MAX // 2)
 
 
 def _plan(layout: Layout, topics: Iterable[PlanTopic], options: PlanOptions) -> Steps[Plan]:

@@ -16,7 +16,7 @@ from logcluster.core.balance.plan import Goal
 from logcluster.core.balance.tally import first, members
 from logcluster.model.steps import Steps
 
-_ALTERNATIVES_MAX: Final = 8
+_ALTERNATIVES_MAX: Final = 4
 """Of the replicas that can move, this many are examined for one that can go to an emptiest broker."""
 
 
@@ -36,19 +36,26 @@ def _move_one_of_topic(layout: Layout, shares: Shares, topic: int, source: int) 
     emptier = tally.below(tally.count(source) - 1)
     emptiest = tally.least(layout.online)
     wanted_bytes = shares.wanted_bytes(first(layout.totals.least(emptiest)))
-    options: list[tuple[int, int]] = []
-    for partition in _nearest(layout, layout.hosted_of_topic(source, topic), wanted_bytes):
-        yield LOOK_COST
-        destination = layout.choose(partition, layout.destinations(partition, source) & emptier)
-        if destination is not None:
-            options.append((partition, destination))
+    partitions = _nearest(layout, layout.hosted_of_topic(source, topic), wanted_bytes)
+    while True:
+        options: list[tuple[int, int]] = []
+        reachable = 0
+        for partition in partitions:
+            if candidates := layout.destinations(partition, source) & emptier:
+                options.append((partition, candidates))
+                reachable |= candidates
+                if candidates & emptiest or len(options) == _ALTERNATIVES_MAX:
+                    break
+            else:
+                yield LOOK_COST
+        if not options:
+            return False
+        best = tally.least(reachable)
+        for partition, candidates in sorted(options, key=lambda option: not option[1] & best):  # noqa: B023
             yield MOVE_COST
-            if emptiest >> destination & 1 or len(options) == _ALTERNATIVES_MAX:
-                break
-    if options:
-        partition, destination = min(options, key=lambda option: tally.count(option[1]))
-        layout.move(partition, source, destination, Goal.BALANCE)
-    return bool(options)
+            if (destination := layout.choose(partition, candidates)) is not None:
+                layout.move(partition, source, destination, Goal.BALANCE)
+                return True
 
 
 def spread_totals(layout: Layout, shares: Shares) -> Steps[None]:
