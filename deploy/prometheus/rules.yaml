@@ -53,6 +53,13 @@ groups:
         annotations:
           summary: "{{ $value }} partition moves make no progress"
           runbook: docs/reference/runbooks.md#logclustermovestalled
+      - alert: LogClusterBalancingBlocked
+        expr: max by (cluster, namespace) (logcluster_balance_partitions_blocked + logcluster_balance_paused) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A decommission or another planned move is blocked or paused"
+          runbook: docs/reference/runbooks.md#logclusterbalancingblocked
       - alert: LogClusterBrokerFenced
         expr: max by (cluster, namespace) (logcluster_controller_brokers{state="fenced"}) > 0
         for: 2m

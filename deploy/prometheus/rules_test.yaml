@@ -87,6 +87,21 @@ tests:
               summary: "4 partitions are closed to clients by an unfinished restore"
               runbook: docs/reference/runbooks.md#logclusterrestoreunfinished
 
+  # A restart blocks a decommission only briefly.
+  - interval: 1m
+    input_series:
+      - {series: 'logcluster_balance_partitions_blocked{instance="a"}', values: "0 2x5 0x3 2x20"}
+      - {series: 'logcluster_balance_paused{instance="a"}', values: "0x31"}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: LogClusterBalancingBlocked, exp_alerts: []}
+      - eval_time: 29m
+        alertname: LogClusterBalancingBlocked
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "A decommission or another planned move is blocked or paused"
+              runbook: docs/reference/runbooks.md#logclusterbalancingblocked
+
   # A rolling restart takes a few minutes.
   - interval: 1m
     input_series:
