@@ -27,7 +27,6 @@ from logcluster.core.controller.leaders import Leaders
 from logcluster.core.controller.move_requests import AlterReassignments, CompleteMoves
 from logcluster.core.controller.reassignments import Reassignments
 from logcluster.core.controller.requests import (
-    AdminRequest,
     AllocateProducerIds,
     AllocateProducerIdsResult,
     AlterGroupConfig,
@@ -42,6 +41,7 @@ from logcluster.core.controller.requests import (
     ElectLeaders,
     FenceBroker,
     Heartbeat,
+    OtherAdminRequest,
     RebalanceLeaders,
     RegisterBroker,
     Request,
@@ -206,7 +206,7 @@ class Controller:
             case _:
                 return self._handle_admin(request, now_ms=now_ms, index=index)
 
-    def _handle_admin(self, request: AdminRequest, *, now_ms: int, index: int) -> Result:
+    def _handle_admin(self, request: OtherAdminRequest, *, now_ms: int, index: int) -> Result:
         match request:
             case CreateTopics():
                 return self._topics.create(request)

@@ -370,7 +370,7 @@ class UpgradeClusterResult:
     hindrance: str = ""
 
 
-AdminRequest = (
+OtherAdminRequest = (
     CreateTopics
     | DeleteTopics
     | CreatePartitions
@@ -379,14 +379,13 @@ AdminRequest = (
     | AlterSettings
     | ElectLeaders
     | RebalanceLeaders
-    | AlterReassignments
-    | CompleteMoves
-    | BalanceRequest
     | DrainBroker
     | UnregisterBroker
     | UpgradeCluster
     | RightsRequest
 )
+
+AdminRequest = AlterReassignments | CompleteMoves | BalanceRequest | OtherAdminRequest
 
 Request = (
     RegisterBroker | Heartbeat | FenceBroker | ContinueSweep | AlterPartitions | AllocateProducerIds | AdminRequest

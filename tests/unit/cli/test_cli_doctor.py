@@ -28,6 +28,7 @@ from logcluster.client.admin.transactions import TransactionFacts
 from logcluster.client.dead_letters import DeadLetterListing
 from logcluster.client.metadata_cache import Answer, BrokerFacts, PartitionFacts, TopicFacts
 from logcluster.client.transactions.prepared import PreparedFacts
+from logcluster.model.balance import BalanceStatus
 from logcluster.model.errors import (
     AuthenticationFailed,
     BrokerNotAvailable,
@@ -83,6 +84,7 @@ class Work:
         self.queues: dict[str, QueueFacts] = {}
         self.letters: list[DeadLetterListing] = []
         self.settings = ClusterSettings(settings={})
+        self.balance = BalanceStatus()
         self.caller = SimpleNamespace(
             principal="alice",
             roles=("billing",),
@@ -98,12 +100,16 @@ class Work:
             who_am_i=self._who_am_i,
             list_brokers=self._brokers,
             describe_settings=self._settings,
+            describe_balance=self._balance,
             check_acl=self._check_acl,
             acls=self._acls,
             transactions=SimpleNamespace(prepared=self._prepared),
             queues=SimpleNamespace(list=self._list, describe=self._describe),
         )
         self.dead_letters = SimpleNamespace(groups=self._letters)
+
+    async def _balance(self) -> BalanceStatus:
+        return self.balance
 
     async def _brokers(self) -> list[BrokerFacts]:
         return list(map(broker, IDS))
