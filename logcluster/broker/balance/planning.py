@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence, Set
 from typing import Final, NamedTuple
 
@@ -18,6 +17,7 @@ from logcluster.model.balance import BalancePlan, BlockCause, BlockedPartition
 from logcluster.model.ids import Endpoint, TopicId
 from logcluster.model.steps import Steps
 from logcluster.runtime.loop_budget import LoopBudget
+from logcluster.runtime.scope import TaskScope
 from logcluster.runtime.step_runner import run_in_turns
 from logcluster.wire.gen.logcluster.internal.v1 import usage_pb2, usage_pb2_grpc
 
@@ -45,7 +45,9 @@ class Planning:
         """Collect the reports of all active brokers that respond in time."""
         usage = Usage()
         brokers = [broker for broker in image.brokers.values() if broker.is_active]
-        reports = await asyncio.gather(*(self._ask(broker, with_replicas) for broker in brokers))
+        async with TaskScope("usage") as scope:
+            calls = [scope.spawn(self._ask(one, with_replicas), name=f"broker-{one.broker_id}") for one in brokers]
+            reports = [await call for call in calls]
         for broker, report in zip(brokers, reports, strict=True):
             if report is not None:
                 await run_in_turns(_adding(usage, broker.broker_id, report), self.turns)

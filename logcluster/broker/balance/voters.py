@@ -6,7 +6,6 @@ continues where the last one stopped.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Sequence, Set
 from typing import Final, NamedTuple
 
@@ -19,6 +18,7 @@ from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint
 from logcluster.model.moves import name_brokers
+from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2, controller_pb2_grpc
 
 PROBE_TIMEOUT_MS: Final = 1_000
@@ -47,7 +47,9 @@ class VoterHandover:
         """Find the staying brokers with the controller role. Those in a rack and a machine without a voter are best."""
         voters = self.voters()
         others = [broker for one, broker in image.brokers.items() if one not in voters and one not in leaving]
-        roles = await asyncio.gather(*map(self._has_controller_role, others))
+        async with TaskScope("candidates") as scope:
+            probes = [scope.spawn(self._has_controller_role(one), name=f"broker-{one.broker_id}") for one in others]
+            roles = [await probe for probe in probes]
         staying = [image.brokers[one] for one in voters if one in image.brokers and one not in leaving]
 
         def rank(broker: BrokerRegistration) -> tuple[int, int, int]:

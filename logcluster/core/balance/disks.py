@@ -42,6 +42,7 @@ def relieve(layout: Layout, percent: int) -> Steps[None]:
     for source in members(layout.online):
         if layout.used_bytes[source] * 100 <= layout.brokers[source].disk_bytes * percent:
             continue
+        layout.relieved |= 1 << source
         unexamined = [partition for partition in layout.by_size[source] if layout.sizes[partition]]
         while unexamined and (excess := layout.used_bytes[source] - _relieved_bytes(layout, source, percent)) > 0:
             # The largest replica that is not more than needed; failing that, the smallest.

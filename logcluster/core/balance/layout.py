@@ -37,6 +37,7 @@ class Layout:
         room: by broker: the bytes that it may still receive. Space that a move frees is not added, because it is free
             only after that move, and the moves of a plan may run in any order.
         goals: the most important reason for the change of each changed partition.
+        relieved: the brokers with a nearly full disk.
         changes: the number of changes so far.
     """
 
@@ -68,6 +69,7 @@ class Layout:
         self.leader_counts = [0] * len(self.brokers)
         self.goals: dict[int, Goal] = {}
         self.changes = 0
+        self.relieved = 0
         self._numbers = {broker.broker_id: number for number, broker in enumerate(self.brokers)}
 
     def _set_of(self, state: BrokerState) -> int:
@@ -140,8 +142,10 @@ class Layout:
         return self.online & ~excluded
 
     def fits(self, partition: int, broker: int) -> bool:
-        """Return whether the broker has room for a replica."""
-        return self.sizes[partition] <= self.room[broker] or broker in self.originals[partition]
+        """Return whether the broker has room for a replica. Undoing a move needs none, unless it undoes a relief."""
+        if self.sizes[partition] <= self.room[broker]:
+            return True
+        return broker in self.originals[partition] and not self.relieved >> broker & 1
 
     def choose(self, partition: int, candidates: int) -> int | None:
         """Return the candidate with room that has the fewest replicas of the topic, and then of all topics."""

@@ -14,7 +14,7 @@ from logcluster.core.balance.planner import plan_moves
 from logcluster.core.controller.placement import PlacementBroker, place
 from logcluster.model.balance import BlockCause
 from logcluster.model.limits import MIB
-from logcluster.model.steps import run_all
+from logcluster.model.steps import run_all, run_one
 
 GIB = 1024 * MIB
 REBALANCE = PlanOptions(rebalance=True)
@@ -119,6 +119,13 @@ def test_a_nearly_full_disk_is_relieved_without_filling_another():
     assert not plan(brokers, topics, PlanOptions(full_disk_percent=91)).moves
     moves = plan(brokers, topics, PlanOptions(full_disk_percent=85)).moves
     assert [(move.target, move.goal) for move in moves] == [((2,), Goal.FULL_DISK)] * 5
+
+
+def test_a_rebalance_does_not_undo_the_relief_of_a_disk():
+    brokers = [broker(0, disk=100 * GIB, used=99 * GIB), broker(1)]
+    steps = plan_moves(brokers, [topic("t", [(0,)] * 4, GIB)], PlanOptions(rebalance=True, full_disk_percent=80))
+    result = next(filter(None, (run_one(steps) for _ in range(100))))
+    assert [move.target for move in result.moves] == [(1,)] * 4
 
 
 @pytest.mark.parametrize(

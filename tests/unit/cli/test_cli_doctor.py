@@ -318,7 +318,7 @@ def test_the_table_shows_every_check_the_total_and_what_to_do(network: FakeNetwo
     assert finished.exit_code == 1
     assert "failed: advertised-lane broker 1: b1.example:7071: connection refused" in finished.stdout
     assert "next: start broker 1 if it is down" in finished.stdout
-    assert "1 of 39 checks failed: advertised-lane broker 1" in finished.stderr
+    assert "1 of 40 checks failed: advertised-lane broker 1" in finished.stderr
 
 
 def test_a_malformed_address_from_the_environment_is_named_and_the_others_are_asked(network: FakeNetwork) -> None:
