@@ -89,7 +89,7 @@ def spread_bytes(layout: Layout, shares: Shares) -> Steps[None]:
             continue
         sign = 1 if shares.excess(broker) > 0 else -1
         while sign * shares.excess(broker) > shares.tolerance(broker) // 2:
-            partners = sorted(members(layout.online), key=lambda one: sign * shares.excess(one))  # noqa: B023
+            partners = sorted(members(layout.online), key=lambda one: sign * shares.excess(one))
             yield len(partners)
             for partner in partners[:_PARTNERS_MAX]:
                 source, destination = (broker, partner)[::sign]

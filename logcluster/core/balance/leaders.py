@@ -77,7 +77,7 @@ class LeaderSpreader:
             yield from self._pass_along(source, stuck)
 
     def _pass_along(self, source: int, stuck: set[int]) -> Steps[None]:
-        """Pass one leadership along a chain of brokers to one with at least two fewer, or add all reached to `stuck`."""
+        """Pass one leadership along a chain to a broker with at least two fewer, or add all reached to `stuck`."""
         counts = self._layout.leader_counts
         reached: dict[int, tuple[int, int] | None] = {source: None}
         queue = deque([source])

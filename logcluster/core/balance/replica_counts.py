@@ -51,7 +51,7 @@ def _move_one_of_topic(layout: Layout, shares: Shares, topic: int, source: int) 
         if not options:
             return False
         best = tally.least(reachable)
-        for partition, candidates in sorted(options, key=lambda option: not option[1] & best):  # noqa: B023
+        for partition, candidates in sorted(options, key=lambda option: not option[1] & best):
             yield MOVE_COST
             if (destination := layout.choose(partition, candidates)) is not None:
                 layout.move(partition, source, destination, Goal.BALANCE)
