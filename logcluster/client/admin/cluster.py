@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 
-from logcluster.client.admin import balance, moves as move_calls, node_settings, rights, topics as topic_calls
+from logcluster.client.admin import balance, moves as move_calls, node_settings, replicas, rights, topics as topic_calls
 from logcluster.client.admin.calls import ATTEMPT_MS, AdminCalls
 from logcluster.client.admin.config_values import config_changes, config_values, of_groups
 from logcluster.client.admin.descriptions import (
@@ -20,10 +20,8 @@ from logcluster.client.admin.descriptions import (
     ReplicaFacts,
     UpgradeFacts,
     quorum_facts,
-    replica_facts,
     upgrade_facts,
 )
-from logcluster.client.admin.group_descriptions import detail_error
 from logcluster.client.admin.groups import GroupAdmin
 from logcluster.client.admin.moves import MoveFacts
 from logcluster.client.admin.node_settings import ClusterSettings
@@ -387,16 +385,7 @@ class Admin:
         """
         brokers = await self.list_brokers()
         ids = [broker.broker_id for broker in brokers if broker.is_active] if broker_id is None else [broker_id]
-        found: list[ReplicaFacts] = []
-        for asked_id in ids:
-            stub = self._context.connections.stubs(asked_id).admin
-            response = await call(
-                stub.DescribeReplicas,
-                admin_pb2.DescribeReplicasRequest(topics=topics),
-                timeout_ms=self._calls.timeout_ms(None, ATTEMPT_MS),
-            )
-            found += [replica_facts(asked_id, replica) for replica in response.replicas]
-        return found
+        return await replicas.describe(self._calls, ids, topics)
 
     async def elect_leaders(
         self, partitions: Sequence[tuple[str, int]] = (), *, unclean: bool = False
@@ -407,21 +396,7 @@ class Admin:
             partitions: `(topic, partition)` pairs. Defaults to all partitions not led by their preferred replica.
             unclean: Allow any live replica to become leader. This can lose acknowledged records.
         """
-        request = admin_pb2.ElectLeadersRequest(
-            partitions=[admin_pb2.ElectPartition(topic=topic, partition=partition) for topic, partition in partitions],
-            unclean=unclean,
-        )
-        response = await self._calls.ask(lambda stubs: stubs.admin.ElectLeaders, request)
-        self._context.metadata.request_refresh()
-        return [
-            ElectionResult(
-                topic=result.topic,
-                partition=result.partition,
-                leader_id=result.leader_id if result.HasField("leader_id") else None,
-                error=detail_error(result),
-            )
-            for result in response.partitions
-        ]
+        return await replicas.elect_leaders(self._calls, partitions, unclean=unclean)
 
     async def drain_broker(self, broker_id: int, *, drain: bool = True, until_restart: bool = False) -> int:
         """Move leadership away from a broker, and return the number of partitions that it still leads.
