@@ -229,6 +229,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is at {{ $value | humanizePercentage }} of its client connection limit"
           runbook: docs/reference/runbooks.md#logclusterclientconnectionsnearlimit
+      - alert: LogClusterSettingIgnored
+        expr: logcluster_settings_ignored > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} ignores the dynamic value of a setting"
+          runbook: docs/reference/runbooks.md#logclustersettingignored
       - alert: LogClusterCertificateExpiresSoon
         expr: logcluster_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 15m

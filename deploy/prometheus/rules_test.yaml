@@ -483,6 +483,20 @@ tests:
               summary: "c is at 92% of its client connection limit"
               runbook: docs/reference/runbooks.md#logclusterclientconnectionsnearlimit
 
+  - interval: 5m
+    input_series:
+      - {series: 'logcluster_settings_ignored{instance="a"}', values: "1 0x5"}
+      - {series: 'logcluster_settings_ignored{instance="b"}', values: "1x6"}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: LogClusterSettingIgnored, exp_alerts: []}
+      - eval_time: 20m
+        alertname: LogClusterSettingIgnored
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: b}
+            exp_annotations:
+              summary: "b ignores the dynamic value of a setting"
+              runbook: docs/reference/runbooks.md#logclustersettingignored
+
   # Time starts at 0 in promtool. a expires after a day, b after ten days, c after twenty.
   - interval: 5m
     input_series:
