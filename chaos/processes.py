@@ -95,7 +95,7 @@ class ClientProcesses:
                 env={**os.environ, "PYTHONPATH": str(ROOT)},
             )
 
-    async def run_command(self, *words: str, timeout_s: float = 50.0) -> int:
+    async def run_command(self, *words: str, timeout_s: float = 50.0, attempt_s: int = 10) -> int:
         """Give a command of `logcluster` where clients live, again and again until it succeeds; returns the attempts.
 
         The error output of every attempt goes to commands.log.
@@ -111,7 +111,7 @@ class ClientProcesses:
                 while True:
                     attempts += 1
                     process = await asyncio.create_subprocess_exec(
-                        *self._target.client_command([*command, "--timeout", "10s"]),
+                        *self._target.client_command([*command, "--timeout", f"{attempt_s}s"]),
                         stdin=asyncio.subprocess.DEVNULL,
                         stdout=asyncio.subprocess.DEVNULL,
                         stderr=asyncio.subprocess.PIPE,

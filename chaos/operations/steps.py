@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
-from typing import assert_never, cast
+from typing import Final, assert_never, cast
 
 from chaos.interfaces import ResizableTarget, Target
 from chaos.operations.restored import Backup
 from chaos.processes import ClientProcesses
 from chaos.scenario import AddBroker, Command, Decommission, Operation, TakeBackup
+
+ATTEMPT_S: Final = 120
 
 
 class Operator:
@@ -54,5 +56,5 @@ class Operator:
                 assert_never(operation)
 
     async def _run(self, words: list[str], timeout_s: float) -> str:
-        attempts = await self._clients.run_command(*words, timeout_s=timeout_s)
+        attempts = await self._clients.run_command(*words, timeout_s=timeout_s, attempt_s=ATTEMPT_S)
         return f"logcluster {' '.join(words)}" + (f" ({attempts} attempts)" if attempts > 1 else "")

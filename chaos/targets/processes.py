@@ -37,7 +37,7 @@ from chaos.targets.base import (
     take_space,
     why_no_mounts,
 )
-from logcluster.devcluster.layout import NodePlan, free_ports, plan_nodes
+from logcluster.devcluster.layout import NodePlan, free_ports, plan_added_node, plan_nodes
 from logcluster.devcluster.processes import ProcessState, log_tail, send_signal
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.clock import SystemClock
@@ -99,11 +99,10 @@ class ProcessTarget:
         self._options = options
         self._release = take_release(directory.resolve() / "release", options.release) if options.release else None
         self._control_directory = _control_directory(directory)
-        plans = plan_nodes(
-            RunFiles(directory).nodes.resolve(),
-            free_ports(options.brokers + options.spare_brokers, SystemEntropy().stream("ports")),
-            machines=options.machines,
-        )
+        ports = free_ports(options.brokers + options.spare_brokers, SystemEntropy().stream("ports"))
+        plans = plan_nodes(RunFiles(directory).nodes.resolve(), ports[: options.brokers], machines=options.machines)
+        for node_id in range(options.brokers, len(ports)):
+            plans.append(plan_added_node(plans, node_id, ports[node_id]))
         self._faults = RemoteFaults(plan.node_id for plan in plans)
         self._wiped.clear()
         self._retired.clear()

@@ -111,7 +111,7 @@ class Cluster:
     async def retire(self, broker_id):
         self.calls.append(f"retire {broker_id}")
 
-    async def run_command(self, *words, timeout_s):
+    async def run_command(self, *words, **_):
         self.calls.append(" ".join(words))
         if self.failing in words:
             raise FaultFailed("no room")
