@@ -25,4 +25,4 @@ kubectl --namespace "$namespace" scale statefulset "$name" --replicas "$count"
 kubectl --namespace "$namespace" rollout status statefulset "$name" --timeout 15m
 kubectl --namespace "$namespace" exec "$name-0" -c logcluster -- \
   logcluster cluster wait --brokers "$count" --timeout 5m
-echo "scale: $count brokers. New topics use all of them; existing partitions stay where they are."
+echo "scale: $count brokers. To move existing partitions to the new ones, run: logcluster cluster rebalance"

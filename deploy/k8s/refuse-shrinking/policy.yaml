@@ -17,8 +17,8 @@ spec:
     - expression: >-
         !has(oldObject.spec.replicas) || (has(object.spec.replicas) && object.spec.replicas >= oldObject.spec.replicas)
       message: >-
-        logcluster cannot shrink: the partitions on the removed nodes would each lose a replica, and partitions cannot
-        be reassigned yet. Nothing was changed. See docs/kubernetes.md, "Scaling".
+        logcluster cannot shrink: the partitions on the removed nodes would each lose a replica. Decommission those
+        brokers first. Nothing was changed. See docs/kubernetes.md, "Scaling".
       reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1
