@@ -148,6 +148,7 @@ class _Restore:
             until_ms=self._until_ms,
         )
         await state.check()
+        await targets.update_resumed()
         counts: dict[str, int] = {}
         if not targets.is_filled:
             await self._verify(targets, state)
@@ -280,8 +281,8 @@ class _Restore:
         if expiring:
             names = ", ".join(sorted(expiring)[:3]) + (", ..." if len(expiring) > 3 else "")
             self._warnings.append(
-                f"retention will soon delete records that are older than retention.ms: {names}; to keep them, restore "
-                "with `-c retention.ms=-1`"
+                f"retention will soon delete records that are older than retention.ms: {names}; to keep them, run "
+                f"`logcluster topic alter {min(expiring)} -c retention.ms=-1` now"
             )
 
 

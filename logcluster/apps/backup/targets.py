@@ -194,6 +194,16 @@ class Targets:
             raise
         self.warnings.append(f"the empty topic {target.name!r} was replaced")
 
+    async def update_resumed(self) -> None:
+        """Apply the given settings to the topics of an earlier attempt, which may have had other settings."""
+        resumed = [
+            target for target in self.topics if self.is_resumed(target) or (self.is_filled and not target.is_optional)
+        ]
+        if self._config:
+            await for_each(
+                resumed, lambda target: self._admin.alter_topic(target.name, self._config), count_max=CALLS_MAX
+            )
+
     async def open(self) -> None:
         """Let clients use the topics."""
         if not self.topics:

@@ -264,9 +264,12 @@ def test_an_interrupted_restore_can_be_run_again_but_a_complete_one_cannot(tmp_p
 
         client.admin.alter_topic = fail_at_the_last_topic
         with pytest.raises(Interrupted):
-            await restore_backup(client, folder(tmp_path))
+            await restore_backup(client, folder(tmp_path), config={"retention.ms": -1})
         client.admin.alter_topic = alter_topic
-        await restore_backup(client, folder(tmp_path))
+        await restore_backup(client, folder(tmp_path), config={"retention.bytes": 1 << 40})
+        for name in "ab":
+            config = await client.admin.describe_config(name)
+            assert (config["retention.ms"].value, config["retention.bytes"].value) == ("-1", str(1 << 40))
         assert await logs_of(client) == expected
         with pytest.raises(errors.BackupRefused, match="not empty"):
             await restore_backup(client, folder(tmp_path))
