@@ -382,10 +382,9 @@ class FakeChannel:
 
     def unary_unary(self, path: str, request_serializer: Any, response_deserializer: Any, **_: Any) -> Any:
         method = path.rsplit("/", 1)[1]
-        request_type = _REQUESTS[method]
 
         async def call(request: Any, timeout: float | None = None) -> Any:
-            copy = request_type.FromString(request_serializer(request))
+            copy = _REQUESTS[method].FromString(request_serializer(request))
             try:
                 async with asyncio.timeout(timeout):
                     answer = await self._cluster.call(self._endpoint, method, copy)
