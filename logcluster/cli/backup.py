@@ -67,10 +67,11 @@ async def create(
             )
     _warn(facts.warnings)
     contents = _contents(len(facts.topics), facts.size_bytes, facts.counts)
+    kind = "partial backup" if facts.left_out_topics else "backup"
     done(
         settings,
         asdict(facts),
-        f"created backup {facts.backup_id}: {contents}; wrote {bytes_text(facts.written_bytes)}",
+        f"created {kind} {facts.backup_id}: {contents}; wrote {bytes_text(facts.written_bytes)}",
     )
 
 
@@ -86,7 +87,8 @@ async def ls(
 ) -> None:
     """List the complete backups of a location, oldest first.
 
-    Reads only their manifests, and needs no cluster. Exits with code 3 if there is no backup.
+    Reads only their manifests, and needs no cluster. A partial backup lacks topics that were being restored, and does
+    not satisfy --max-age. Exits with code 3 if there is no backup.
     """
     from logcluster.apps.backup import list_backups
 
@@ -99,7 +101,8 @@ async def ls(
             hint="check the location; `logcluster backup create LOCATION` makes a backup",
         )
     _print(settings, statuses, "complete")
-    times = [status.facts.time_ms for status in statuses if status.facts and status.facts.selected_topics is None]
+    readable = [status.facts for status in statuses if status.facts is not None]
+    times = [facts.time_ms for facts in readable if facts.selected_topics is None and not facts.left_out_topics]
     if age_ms_max is not None and _now_ms() - max(times, default=0) > age_ms_max:
         raise CommandFailed(
             f"no backup of the whole cluster is newer than {max_age}",
@@ -153,7 +156,11 @@ async def restore(
     ] = None,
     until: Annotated[
         str | None,
-        typer.Option(metavar="TIME", help="Restore records up to this time, such as 2026-11-22T08:00 or -2h."),
+        typer.Option(
+            metavar="TIME",
+            help="Restore records up to this time, such as 2026-11-22T08:00 or -2h. Batches are not split: each "
+            "partition ends before its first batch that has a later record.",
+        ),
     ] = None,
     config: Annotated[
         list[str] | None,
@@ -199,18 +206,24 @@ async def prune(
     location: LocationArgument,
     keep: Annotated[int, typer.Option(min=1, metavar="COUNT", help="Number of the newest backups to keep.")],
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be deleted.")] = False,
+    no_verify: Annotated[
+        bool, typer.Option("--no-verify", help="Skip the checksums, and risk keeping only corrupt backups.")
+    ] = False,
     yes: Annotated[bool, typer.Option("-y", "--yes", help="Do not ask for confirmation.")] = False,
     endpoint: EndpointOption = None,
 ) -> None:
     """Delete old backups, and the files that no remaining backup uses.
 
     Backups of the whole cluster, and those of each --topic selection, are counted separately. Deletes nothing while a
-    backup is running, or if a remaining backup lacks files.
+    backup is running, if a remaining backup lacks files, or if the newest one of a selection fails its checksums.
     """
     from logcluster.apps.backup import prune_backups
 
     require_yes(settings, f"Delete all but the newest {count_text(keep, 'backup')} in {location}?", yes=yes or dry_run)
-    result = await prune_backups(location, keep=keep, dry_run=dry_run, endpoint=endpoint)
+    with _showing_progress("prune") as show:
+        result = await prune_backups(
+            location, keep=keep, dry_run=dry_run, verify=not no_verify, endpoint=endpoint, on_progress=show
+        )
     done(
         settings,
         {**asdict(result), "dry_run": dry_run},
@@ -270,7 +283,8 @@ def _print(settings: Settings, statuses: Sequence[BackupStatus], good_state: str
     rows: list[dict[str, object]] = []
     for status in statuses:
         facts = status.facts
-        row: dict[str, object] = {"backup_id": status.backup_id, "state": "damaged" if status.problems else good_state}
+        state = "partial" if facts is not None and facts.left_out_topics else good_state
+        row: dict[str, object] = {"backup_id": status.backup_id, "state": "damaged" if status.problems else state}
         if settings.is_json:
             row["problems"] = list(status.problems)
             row |= {} if facts is None else {**asdict(facts), "age_ms": now_ms - facts.time_ms}

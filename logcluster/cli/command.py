@@ -34,7 +34,7 @@ from logcluster.cli.failures import (
 from logcluster.cli.help_layout import GLOBAL_PANEL, Command, Group
 from logcluster.cli.terminal import echo, echo_error, echo_json
 from logcluster.cli.values import duration_ms
-from logcluster.model.errors import LogClusterError
+from logcluster.model.errors import BackupStoreFailed, LogClusterError
 
 if TYPE_CHECKING:
     from logcluster.model.tls import Tls
@@ -433,8 +433,9 @@ def _print_error(settings: Settings, error: LogClusterError) -> None:
         echo_json(document, err=True)
         return
     is_own = isinstance(error, CommandFailed)
+    is_request = not is_own and not isinstance(error, BackupStoreFailed)
     echo_error(
         message if is_own else f"{message} ({type(error).__name__}, code {error.code})",
-        remark="" if error.definite or is_own else "it is not known whether the request was applied",
+        remark="it is not known whether the request was applied" if is_request and not error.definite else "",
         hint=hint,
     )

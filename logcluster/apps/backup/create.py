@@ -25,17 +25,10 @@ from logcluster.apps.backup.manifest import (
 from logcluster.apps.backup.progress import Meter, OnProgress
 from logcluster.apps.backup.selection import topic_names
 from logcluster.apps.backup.stores import Location, open_store
-from logcluster.apps.backup.targets import SETTING
 from logcluster.apps.backup.tasks import Window, for_each
 from logcluster.apps.backup.writing import FileWriter
 from logcluster.client.client import Client
-from logcluster.model.errors import (
-    BackupDamaged,
-    BackupRefused,
-    BackupStoreFailed,
-    LogClusterError,
-    UnknownTopicOrPartition,
-)
+from logcluster.model.errors import BackupDamaged, BackupRefused, BackupStoreFailed, LogClusterError
 
 COPIES_MAX: Final = 4
 LOOKUPS_MAX: Final = 32
@@ -143,19 +136,11 @@ class _Backup:
             # Brokers postpone compaction until the cut is confirmed.
             await self._copy([copy for topic in cut.topics if topic.is_compacted for copy in copies[topic.name]], meter)
             await cut.confirm()
-        if selected is None:
-            await self._note_left_out(cut)
+        self._warnings += [
+            f"topic {name!r} is not in the backup, because it is being restored" for name in cut.left_out
+        ]
         await self._copy([copy for topic in cut.topics if not topic.is_compacted for copy in copies[topic.name]], meter)
         return self._manifest(cut, selected)
-
-    async def _note_left_out(self, cut: Cut) -> None:
-        async def look(name: str) -> None:
-            with suppress(UnknownTopicOrPartition):
-                if (await self._client.admin.describe_config(name))[SETTING].value:
-                    self._warnings.append(f"topic {name!r} is not in the backup, because it is being restored")
-
-        others = (await self._client.admin.list_topics()).keys() - {topic.name for topic in cut.topics}
-        await for_each(sorted(others), look, count_max=LOOKUPS_MAX)
 
     async def _write_section(self, name: str, parts: AsyncIterable[bytes]) -> None:
         self._sections[name] = await self._files.write_section(parts)
@@ -238,5 +223,6 @@ class _Backup:
             written_bytes=self._files.written_bytes,
             counts=dict(cut.counts),
             warnings=tuple(warnings),
+            left_out_topics=cut.left_out,
         )
         return Manifest(facts, self._sections, topics)

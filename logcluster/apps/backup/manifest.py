@@ -104,6 +104,8 @@ class BackupFacts:
     """The numbers of committed offsets, queues, users and other objects, by kind."""
     warnings: tuple[str, ...] = ()
     """What an operator should know about this backup."""
+    left_out_topics: tuple[str, ...] = ()
+    """The topics that are missing because they were being restored. If there are any, the backup is partial."""
 
 
 class Manifest(NamedTuple):
@@ -207,6 +209,7 @@ def _facts(value: Any) -> BackupFacts:
         written_bytes=_typed(int, value["written_bytes"]),
         counts={kind: _typed(int, count) for kind, count in value["counts"].items()},
         warnings=_texts(value["warnings"]),
+        left_out_topics=_texts(value.get("left_out_topics", ())),
     )
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import AsyncGenerator, Iterable, Mapping
+from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
@@ -15,7 +15,7 @@ from logcluster.apps.backup.archive import Archive
 from logcluster.apps.backup.leaders import TIMEOUT_MS_DEFAULT
 from logcluster.apps.backup.manifest import BackupFacts, FileReference, Manifest
 from logcluster.apps.backup.progress import Meter, OnProgress
-from logcluster.apps.backup.selection import choose_backup, topic_names
+from logcluster.apps.backup.selection import choose_backup, older_backups_with_records, topic_names
 from logcluster.apps.backup.state import StateRestore, dead_letter_topics
 from logcluster.apps.backup.stores import Location, open_store
 from logcluster.apps.backup.targets import CALLS_MAX, Target, Targets
@@ -28,6 +28,7 @@ from logcluster.record.header import read_header
 
 PARTITIONS_MAX: Final = 4
 REQUESTS_MAX: Final = 32
+NAMES_SHOWN_MAX: Final = 10
 REQUESTS_SIZE_BYTES_MAX: Final = 8 << 20
 _RIGHTS_HINT: Final = "`logcluster backup restore LOCATION --rights-only` restores only the users, ACLs and quotas"
 
@@ -70,7 +71,8 @@ async def restore_backup(
             that reaches that time.
         topics: Restore only these topics, with their dead letters, committed offsets and queue progress. Only they must
             be absent or empty. A mapping gives each a new name.
-        until_ms: Restore each partition up to this time, in milliseconds since 1970.
+        until_ms: Restore each partition up to its first batch with a record after this time, in milliseconds since
+            1970.
         config: Topic settings that replace those in the backup, such as `{"retention.ms": -1}`.
         rights_only: Restore only users, ACLs and quotas, which are the last step of a whole restore.
         endpoint: The URL of an S3 service other than Amazon's. Defaults to `AWS_ENDPOINT_URL`.
@@ -96,7 +98,13 @@ async def restore_backup(
         if rights_only:
             return await restore.run_rights()
         overrides = {key: config_text(value) for key, value in (config or {}).items()}
-        return await restore.run(names, overrides, timeout_ms=timeout_ms)
+        older = {} if backup_id or not selected else await older_backups_with_records(archive, manifest, selected)
+        result = await restore.run(names, overrides, timeout_ms=timeout_ms)
+    warnings = [
+        f"topic {name!r} is empty in this backup; to restore its older records, repeat with `--backup {older_id}`"
+        for name, older_id in older.items()
+    ]
+    return replace(result, warnings=(*result.warnings, *warnings))
 
 
 class _Restore:
@@ -134,6 +142,11 @@ class _Restore:
         self, names: Mapping[str, str] | None, config: Mapping[str, str], *, timeout_ms: int
     ) -> RestoreResult:
         facts = self._manifest.facts
+        if names is None and facts.left_out_topics:
+            self._warnings.append(
+                f"the backup lacks the topics that were being restored when it was taken: "
+                f"{_listed(facts.left_out_topics)}; restore them from another backup with `--topic NAME`"
+            )
         if names is None and facts.selected_topics is not None:
             names = {name: name for name in facts.selected_topics}
             self._warnings.append("this is a backup of single topics, not of the whole cluster")
@@ -198,6 +211,7 @@ class _Restore:
     async def _verify(self, targets: Targets, state: StateRestore) -> None:
         sources = tuple(target.source for target in targets.topics)
         meter = Meter("verify", _size_bytes(targets), self._on_progress)
+        shortened: list[tuple[str, int]] = []
 
         async def survey(item: tuple[Target, int]) -> None:
             surveyed = state.survey(item[0].source.name, item[1])
@@ -205,10 +219,18 @@ class _Restore:
                 async for data in batches:
                     surveyed.feed(data)
                     meter.add(len(data), len(data))
+            if surveyed.loses_earlier_records:
+                shortened.append((item[0].name, item[1]))
 
         if state.needs_survey:
             await for_each(_partitions(targets), survey, count_max=PARTITIONS_MAX)
             sources = ()
+        if shortened:
+            names = _listed([f"{name}-{index}" for name, index in sorted(shortened)])
+            self._warnings.append(
+                f"records from before the time limit are missing from {names}: a partition ends before its first "
+                "batch that has a later record; to get them, restore up to a later time"
+            )
         problems = await Verifier(self._archive, meter).problems_of(self._manifest._replace(topics=sources))
         if problems:
             raise BackupDamaged(
@@ -279,11 +301,16 @@ class _Restore:
 
         await for_each(self._oldest_ms, look, count_max=CALLS_MAX)
         if expiring:
-            names = ", ".join(sorted(expiring)[:3]) + (", ..." if len(expiring) > 3 else "")
+            names = _listed(sorted(expiring))
             self._warnings.append(
                 f"retention will soon delete records that are older than retention.ms: {names}; to keep them, run "
                 f"`logcluster topic alter {min(expiring)} -c retention.ms=-1` now"
             )
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = len(names) - NAMES_SHOWN_MAX
+    return ", ".join(names[:NAMES_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
 def _partitions(targets: Targets) -> Iterable[tuple[Target, int]]:

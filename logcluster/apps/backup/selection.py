@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
 
 from logcluster.apps.backup.archive import Archive
-from logcluster.apps.backup.manifest import BackupFacts, Manifest
-from logcluster.model.errors import BackupDamaged, InvalidRequest, NotFound
+from logcluster.apps.backup.manifest import BackupFacts, Manifest, StoredTopic
+from logcluster.model.errors import BackupDamaged, BackupRefused, InvalidRequest, NotFound
 
 
 def topic_names(topics: Iterable[str] | None) -> tuple[str, ...] | None:
@@ -58,3 +59,20 @@ async def choose_backup(
             hint="`logcluster backup ls LOCATION -o json` lists the topics of each backup",
         )
     return await archive.manifest(chosen.backup_id)
+
+
+async def older_backups_with_records(archive: Archive, chosen: Manifest, topics: tuple[str, ...]) -> dict[str, str]:
+    """For each of `topics` that is empty in the chosen backup, the newest older backup in which it is not."""
+    empty = {topic.name for topic in chosen.topics if topic.name in topics and not _has_records(topic)}
+    found: dict[str, str] = {}
+    for backup_id in reversed(await archive.backup_ids() if empty else []):
+        if backup_id < chosen.facts.backup_id and len(found) < len(empty):
+            with suppress(BackupDamaged, BackupRefused):
+                for topic in (await archive.manifest(backup_id)).topics:
+                    if topic.name in empty and _has_records(topic):
+                        found.setdefault(topic.name, backup_id)
+    return found
+
+
+def _has_records(topic: StoredTopic) -> bool:
+    return any(partition.end_offset > partition.start_offset for partition in topic.partitions)

@@ -138,21 +138,30 @@ class Verifier:
 
 
 async def prune_backups(
-    location: Location, *, keep: int, dry_run: bool = False, endpoint: str | None = None, clock: Clock | None = None
+    location: Location,
+    *,
+    keep: int,
+    dry_run: bool = False,
+    verify: bool = True,
+    endpoint: str | None = None,
+    clock: Clock | None = None,
+    on_progress: OnProgress | None = None,
 ) -> PruneResult:
     """Delete old backups, and the files that no remaining backup uses.
 
     Args:
         location: A folder, or `s3://BUCKET/PREFIX`.
         keep: How many of the newest backups remain. Backups of the whole cluster, and those of each selection of
-            topics, are counted separately.
+            topics, are counted separately. A partial backup never replaces a complete one.
         dry_run: Delete nothing.
+        verify: Before deleting a backup, check the checksums of the newest backup of each selection.
         endpoint: The URL of an S3 service other than Amazon's. Defaults to `AWS_ENDPOINT_URL`.
         clock: Tells running backups from killed ones. Defaults to the system's clock.
+        on_progress: Called after each step of the verification.
 
     Raises:
         BackupRefused: A backup is running.
-        BackupDamaged: A backup that would remain lacks files. Nothing was deleted.
+        BackupDamaged: A backup that would remain lacks files, or fails the verification. Nothing was deleted.
         NotFound: The location has no backup.
     """
     if keep < 1:
@@ -168,9 +177,11 @@ async def prune_backups(
                 present.add(file)
                 writers.add(match[1])
         leases = await expired_leases(store, (clock or SystemClock()).now_ms())
-        doomed = _surplus(await _statuses(archive, ids), keep)
+        doomed, newest = _plan(await _statuses(archive, ids), keep)
         kept = [backup_id for backup_id in await archive.backup_ids() if backup_id not in doomed]
         used = await _used_files(archive, kept, present, checked=set(ids))
+        if verify and doomed:
+            await _require_intact(archive, newest, on_progress)
         if not dry_run:
             await for_each([*map(manifest_name, doomed), *leases], store.delete, count_max=READS_MAX)
             await store.sync()  # or a power loss could bring back a manifest without its files
@@ -185,17 +196,39 @@ async def prune_backups(
     return PruneResult(deleted=tuple(doomed), kept=tuple(kept), freed_bytes=freed_bytes)
 
 
-def _surplus(statuses: list[BackupStatus], keep: int) -> list[str]:
-    """The backups to delete, oldest first. An unreadable one goes once `keep` newer ones cover the whole cluster."""
-    counts: Counter[tuple[str, ...] | None] = Counter()
-    doomed = []
+def _plan(statuses: list[BackupStatus], keep: int) -> tuple[list[str], list[BackupFacts]]:
+    """The backups to delete, oldest first, and the newest remaining one of each selection.
+
+    Partial backups are counted apart, and also go once `keep` newer ones are complete. An unreadable one goes once
+    `keep` newer ones cover the whole cluster.
+    """
+    counts: Counter[tuple[tuple[str, ...] | None, tuple[str, ...]]] = Counter()
+    doomed, newest = [], []
     for status in reversed(statuses):
-        selection = None if status.facts is None else status.facts.selected_topics
-        if counts[selection] >= keep:
+        facts = status.facts
+        selection, left_out = (None, ()) if facts is None else (facts.selected_topics, facts.left_out_topics)
+        if max(counts[selection, left_out], counts[selection, ()]) >= keep:
             doomed.append(status.backup_id)
-        elif status.facts is not None:
-            counts[selection] += 1
-    return doomed[::-1]
+        elif facts is not None:
+            counts[selection, left_out] += 1
+            if counts[selection, left_out] == 1:
+                newest.append(facts)
+    return doomed[::-1], newest
+
+
+async def _require_intact(archive: Archive, backups: list[BackupFacts], on_progress: OnProgress | None) -> None:
+    verifier = Verifier(archive, Meter("verify", sum(facts.size_bytes for facts in backups), on_progress))
+    for facts in backups:
+        if problems := await verifier.problems_of(await archive.manifest(facts.backup_id)):
+            raise _not_pruned(facts.backup_id, problems[0])
+
+
+def _not_pruned(backup_id: str, problem: str) -> BackupDamaged:
+    return BackupDamaged(
+        f"nothing was pruned, because backup {backup_id} would remain and is damaged: {problem}",
+        hint=f"run `logcluster backup create LOCATION --full`, delete the file {manifest_name(backup_id)}, and prune "
+        "again",
+    )
 
 
 async def _used_files(archive: Archive, ids: list[str], present: CompactSet, *, checked: set[str]) -> CompactSet:
@@ -212,8 +245,5 @@ async def _used_files(archive: Archive, ids: list[str], present: CompactSet, *, 
                     if chunk.name not in used:
                         used.add(chunk.name)
         except BackupDamaged as error:
-            raise BackupDamaged(
-                f"nothing was pruned, because backup {backup_id} would remain and is damaged: {error.message}",
-                hint=f"create a new backup, delete the file {manifest_name(backup_id)}, and prune again",
-            ) from error
+            raise _not_pruned(backup_id, error.message) from error
     return used

@@ -252,7 +252,9 @@ def test_an_interrupted_restore_can_be_run_again_but_a_complete_one_cannot(tmp_p
             await restore_backup(client, folder(tmp_path), on_progress=interrupt)
         with pytest.raises(errors.TopicBeingRestored):
             await client.admin.delete_records({("a", 0): 0})
-        assert "'a' is not in the backup" in (await create_backup(client, folder(tmp_path / "other"))).warnings[0]
+        partial = await create_backup(client, folder(tmp_path / "other"))
+        assert "'a' is not in the backup" in partial.warnings[0]
+        assert partial.left_out_topics == ("a", "b")
         with pytest.raises(errors.BackupRefused, match="unfinished restore"):
             await restore_backup(client, folder(tmp_path), until_ms=5)
         alter_topic = client.admin.alter_topic
@@ -274,7 +276,11 @@ def test_an_interrupted_restore_can_be_run_again_but_a_complete_one_cannot(tmp_p
         with pytest.raises(errors.BackupRefused, match="not empty"):
             await restore_backup(client, folder(tmp_path))
 
+    async def from_partial(world, client):
+        return (await restore_backup(client, folder(tmp_path / "other"))).warnings
+
     play(target, seed=2)
+    assert "being restored when it was taken: a, b" in play(from_partial, seed=3)[0]
 
 
 def test_a_damaged_backup_is_refused_before_anything_is_written(tmp_path):
@@ -400,3 +406,40 @@ def test_a_time_selects_the_oldest_backup_that_reaches_it(tmp_path):
     until_ms = play(source)
     assert [record[3] for record in restored(tmp_path, until_ms=until_ms)["a", 0][2]] == [b"early"]
     assert restored(tmp_path) == {("a", 0): (2, 2, [])}
+
+
+def test_a_time_limit_names_the_partitions_that_lose_earlier_records(tmp_path):
+    async def script(world, client):
+        await client.admin.create_topic("a", partitions=4)
+        until_ms = client._open().clock.now_ms() - 1_000
+        # Partition 0 has a batch that spans the limit, and 1 has an early batch behind a late one.
+        for partition, batches in enumerate([[(-1, 1)], [(1,), (0,)], [(-1, 0), (1, 2)], [(-1,)]]):
+            async with client.producer(linger_ms=50) as producer:
+                for batch in batches:
+                    await asyncio.gather(
+                        *(producer.send("a", b"x", partition=partition, timestamp_ms=until_ms + ms) for ms in batch)
+                    )
+        await create_backup(client, folder(tmp_path))
+        result = await restore_backup(client, folder(tmp_path), topics={"a": "b"}, until_ms=until_ms)
+        assert await client.admin.list_offsets("b", "latest") == [0, 0, 2, 1]
+        return result.warnings
+
+    (warning,) = play(script)
+    assert "missing from b-0, b-1:" in warning
+
+
+def test_restoring_an_empty_topic_names_an_older_backup_with_its_records(tmp_path):
+    async def script(world, client):
+        await fill(client, ["a"])
+        older = await create_backup(client, folder(tmp_path))
+        await client.admin.delete_topic("a")
+        await client.admin.create_topic("a", partitions=1)
+        for _ in range(2):
+            await create_backup(client, folder(tmp_path))
+        result = await restore_backup(client, folder(tmp_path), topics=["a"])
+        assert f"--backup {older.backup_id}" in result.warnings[-1]
+        result = await restore_backup(client, folder(tmp_path), topics=["a"], backup_id=older.backup_id)
+        assert result.warnings == ("the empty topic 'a' was replaced",)
+        assert await client.admin.list_offsets("a", "latest") == [30, 0]
+
+    play(script)

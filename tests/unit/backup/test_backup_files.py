@@ -88,6 +88,39 @@ def test_pruning_counts_each_selection_and_deletes_only_its_own_files(tmp_path):
     assert not list(root.rglob(killed))
 
 
+@pytest.mark.parametrize("selection", [None, ("t",)])
+def test_pruning_never_leaves_a_corrupt_backup_in_place_of_an_intact_one(tmp_path, selection):
+    ids = [write_backup(tmp_path, number, selected_topics=selection) for number in (1, 2)]
+    write_backup(tmp_path, 3, selected_topics=("other",))
+    (tmp_path / "data" / ids[1] / "00000001").write_bytes(b"date")
+    files = set(tmp_path.rglob("*"))
+    for dry_run in (True, False):
+        with pytest.raises(BackupDamaged, match=f"nothing was pruned, because backup {ids[1]}"):
+            blocking.prune_backups(tmp_path, keep=1, dry_run=dry_run)
+    assert command("prune", tmp_path, "--keep", 1).exit_code == 1
+    assert set(tmp_path.rglob("*")) == files
+    assert json.loads(command("prune", tmp_path, "--keep", 1, "--no-verify", "-o", "json").stdout)["deleted"] == ids[:1]
+
+
+def test_a_backup_that_left_topics_out_does_not_count_as_a_whole_one(tmp_path):
+    ids = [write_backup(tmp_path, 1)]
+    ids += [write_backup(tmp_path, number, left_out_topics=("t",), time_ms=2**42) for number in (2, 3)]
+    listed = command("ls", tmp_path, "--max-age", "1h", "-o", "json")
+    assert [row["state"] for row in json.loads(listed.stdout)] == ["complete", "partial", "partial"]
+    assert listed.exit_code == 1
+    assert blocking.prune_backups(tmp_path, keep=1).kept == (ids[0], ids[2])
+    whole = write_backup(tmp_path, 4)
+    assert blocking.prune_backups(tmp_path, keep=1).kept == (whole,)
+
+
+@pytest.mark.parametrize("name", ["ls", "verify"])
+def test_an_unreadable_location_is_not_reported_as_an_uncertain_request(tmp_path, name):
+    (tmp_path / "file").touch()
+    shown = command(name, tmp_path / "file")
+    assert "cannot list" in shown.stderr
+    assert "applied" not in shown.stderr
+
+
 async def test_a_backup_that_was_suspended_beyond_its_lease_cannot_complete(tmp_path):
     clock = SimpleNamespace(now_ms=lambda: now_ms, sleep_ms=lambda _: asyncio.Event().wait())
     now_ms = 1_000

@@ -73,12 +73,14 @@ class CutAssembly:
 
     Attributes:
         shards: the reports of each internal topic, by its name. Set by `finish`.
+        left_out: the wanted topics that are being restored. Set by `finish`.
     """
 
     def __init__(self, broker_ids: Collection[int], reports: Iterable[Report]) -> None:
         self.cluster_id = ""
         self.feature_level = 1
         self.shards: dict[str, list[Report]] = {}
+        self.left_out: list[str] = []
         self._broker_ids = broker_ids
         self._reports = {(report.partition, report.leader_epoch): report for report in reports}
         self._topics: dict[str, _Topic] = {}
@@ -122,11 +124,15 @@ class CutAssembly:
         for name in wanted or ():
             if not self.has_topic(name):
                 raise UnknownTopicOrPartition(f"there is no user topic named {name!r}", topic=name)
-        topics = []
+        topics, self.left_out = [], []
         for name, topic in sorted(self._topics.items()):
             if is_internal(name):
                 self.shards[name] = _all_reports(name, topic)
-            elif (wanted is None or name in wanted) and not topic.config.get(_RESTORE_ID):
+            elif wanted is not None and name not in wanted:
+                continue
+            elif topic.config.get(_RESTORE_ID):
+                self.left_out.append(name)
+            else:
                 reports = _all_reports(name, topic)
                 topics.append(
                     CutTopic(

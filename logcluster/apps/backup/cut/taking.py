@@ -135,12 +135,14 @@ class Cut:
 
     Attributes:
         time_ms: the instant, by the brokers' clocks.
+        left_out: the topics that are missing because they are being restored.
         counts: how many offsets, queues, schedules and so on were exported.
     """
 
     cluster_id: str
     time_ms: int
     topics: tuple[CutTopic, ...]
+    left_out: tuple[str, ...]
     counts: Mapping[str, int]
     _lease: _Lease
     _renewals: TaskScope
@@ -236,7 +238,8 @@ async def _attempt_until(
             raise
         raise NotReady(
             f"no consistent cut could be taken within {timeout_ms / 1000:g} s: {error.message}",
-            hint="every partition needs a leader; check with `logcluster cluster health`",
+            hint="every partition needs a leader; check with `logcluster cluster health`, and meanwhile back up the "
+            "healthy topics with `logcluster backup create LOCATION --topic NAME`",
         ) from error
 
 
@@ -283,6 +286,7 @@ async def _export(
         cluster_id=assembly.cluster_id,
         time_ms=time_ms,
         topics=topics,
+        left_out=tuple(assembly.left_out),
         counts=export.counts,
         _lease=lease,
         _renewals=renewals,

@@ -13,7 +13,14 @@ from typing import Final, NamedTuple
 
 from logcluster.core.replication.transactions import TransactionStates
 from logcluster.record.control import ControlRecord, ControlType, build_control_batch, read_marker
-from logcluster.record.header import CODEC_MASK, TRANSACTIONAL_FLAG, BatchHeader, iterate_headers, seal
+from logcluster.record.header import (
+    APPEND_TIME_FLAG,
+    CODEC_MASK,
+    TRANSACTIONAL_FLAG,
+    BatchHeader,
+    iterate_headers,
+    seal,
+)
 
 IMPLAUSIBLE_AFTER_MS: Final = 60 * 60 * 1000
 """A timestamp this far beyond the cut is not a time, as for timestamp lookups."""
@@ -75,6 +82,13 @@ class Outcomes:
         limit_ms = self.until_ms
         return limit_ms is not None and limit_ms < header.max_timestamp_ms <= self.cut_time_ms + IMPLAUSIBLE_AFTER_MS
 
+    def starts_in_time(self, header: BatchHeader) -> bool:
+        """Whether a batch has records, and its first one is not later than the time limit."""
+        if self.until_ms is None or header.is_control or not header.record_count:
+            return False
+        first_ms = header.max_timestamp_ms if header.attributes & APPEND_TIME_FLAG else header.base_timestamp_ms
+        return 0 <= first_ms <= self.until_ms
+
 
 def _track(states: TransactionStates, data: bytes, position: int, header: BatchHeader) -> ControlRecord | None:
     """Follow a transactional batch as a replica does. Returns its marker, if it is one."""
@@ -94,11 +108,13 @@ class PartitionSurvey:
     Attributes:
         compacted_commits: producers with records before the limit whose commit marker compaction has removed.
         first_offsets: where each transaction that ends after the limit starts, according to its marker.
+        loses_earlier_records: the batches that are cut off include a record that is not later than the limit.
     """
 
     def __init__(self, outcomes: Outcomes) -> None:
         self.compacted_commits: set[int] = set()
         self.first_offsets: dict[int, int] = {}
+        self.loses_earlier_records = False
         self._outcomes = outcomes
         self._states = TransactionStates()
         self._end_offset: int | None = None
@@ -110,6 +126,8 @@ class PartitionSurvey:
         for position, header in iterate_headers(data):
             if self._end_offset is None and self._outcomes.is_too_late(header):
                 self._end_offset, self._unresolved = header.base_offset, set(states.open)
+            if self._end_offset is not None and self._outcomes.starts_in_time(header):
+                self.loses_earlier_records = True
             if header.attributes & TRANSACTIONAL_FLAG:
                 marker = _track(states, data, position, header)
                 if marker is not None and self._end_offset is not None:
