@@ -20,7 +20,7 @@ from logcluster.cli.data.formats import Formatter
 from logcluster.cli.failures import is_closed_pipe
 from logcluster.cli.output import note
 from logcluster.cli.positions import Position, PositionKind
-from logcluster.model.errors import LogClusterError, OffsetOutOfRange
+from logcluster.model.errors import LogClusterError, OffsetOutOfRange, TopicBeingRestored
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client
@@ -64,6 +64,7 @@ async def consume(settings: Settings, options: ConsumeOptions) -> None:
     Raises:
         OffsetOutOfRange: The start offset does not exist, or the end offset is probably a timestamp.
         CommandFailed: There is an end, and no record arrived within an explicit `--timeout`.
+        TopicBeingRestored: The same, and an unfinished restore is the reason.
     """
     async with open_client(settings) as client:
         await client.admin.describe_topic(options.topic)
@@ -78,6 +79,9 @@ async def consume(settings: Settings, options: ConsumeOptions) -> None:
                 raise OffsetOutOfRange(error.message, hint=_range_hint(options), **error.facts) from error
             raise
         except CommandFailed as error:
+            if await _is_being_restored(client, options.topic):
+                message = f"topic {options.topic!r} is being restored from a backup"
+                raise TopicBeingRestored(message, topic=options.topic) from error
             # The client retries an offset beyond the end for a few seconds, so a short timeout expires first.
             problem = await _start_beyond_end(client, options)
             if problem is not None:
@@ -97,6 +101,14 @@ def _range_hint(options: ConsumeOptions) -> str:
     if options.group is not None:
         return f"move the group's offsets with `logcluster group reset {quote(options.group)} --to beginning`"
     return f"use --from beginning, or an offset in the range that `logcluster topic describe {options.topic}` shows"
+
+
+async def _is_being_restored(client: Client, topic: str) -> bool:
+    """Consumers wait for a restore without reporting it."""
+    with suppress(LogClusterError):
+        setting = (await client.admin.describe_config(topic)).get("restore.id")
+        return setting is not None and bool(setting.value)
+    return False
 
 
 async def _start_beyond_end(client: Client, options: ConsumeOptions) -> str | None:

@@ -338,6 +338,10 @@ class FakeCluster:
             response.partitions.add(topic=item.topic, partition=item.partition, log_start_offset=model.log_start_offset)
         return response
 
+    def _DescribeTopicConfig(self, broker_id: int, request: Any) -> Any:
+        entries = [{"key": key, "value": value} for key, value in self.configs.get(request.topic, {}).items()]
+        return admin_pb2.DescribeTopicConfigResponse(entries=entries)
+
     def _AlterTopicConfig(self, broker_id: int, request: Any) -> Any:
         if request.topic not in self.topics:
             raise errors.UnknownTopicOrPartition()

@@ -116,6 +116,13 @@ def test_end_that_is_not_reached_in_time_gives_code_7(cluster: FakeCluster, argu
     assert error["facts"] == {"printed": "14"}
 
 
+def test_a_timeout_on_a_topic_that_is_being_restored_says_so(cluster: FakeCluster) -> None:
+    cluster.configs["t"] = {"restore.id": "x"}
+    shown = run("--timeout", "100ms", "-o", "json", "-n", "50")
+
+    assert json.loads(shown.stderr)["error"]["name"] == "TopicBeingRestored"
+
+
 async def test_records_that_keep_coming_hold_the_timeout_off(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
