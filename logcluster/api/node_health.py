@@ -14,7 +14,7 @@ paused does not report its earlier state either; `HealthWatch` detects a pause f
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from logcluster.core.metadata.image import MetadataImage
@@ -112,6 +112,11 @@ def not_ready(seen: Observed) -> list[str]:
         more = f" and {len(seen.behind) - NAMES_SHOWN_MAX} more" if len(seen.behind) > NAMES_SHOWN_MAX else ""
         reasons.append(f"replicas not in sync: {shown}{more}")
     return [*reasons, *seen.component_problems]
+
+
+def lacks_only_its_vote(seen: Observed) -> bool:
+    """Whether the node would be ready if an operator added or replaced it as a voter."""
+    return seen.is_refused and not not_ready(replace(seen, is_refused=False))
 
 
 def serving(seen: Observed) -> dict[str, bool]:

@@ -9,6 +9,7 @@ from logcluster.api.http_endpoint import Page, json_page
 from logcluster.api.node_health import (
     HealthWatch,
     Observed,
+    lacks_only_its_vote,
     not_live,
     not_ready,
     not_started,
@@ -95,6 +96,13 @@ class NodeObserver:
         own = self._node.loader.image.brokers.get(self._node.config.node.id)
         return own is not None and own.is_draining
 
+    def awaited_voter_change(self) -> str | None:
+        """Return "add" or "replace" if that change of the voters is all that this node needs to be ready."""
+        raft = self._node.raft
+        if raft is None or not raft.is_refused or not lacks_only_its_vote(self.observe()):
+            return None
+        return raft.awaited_change
+
     def facts(self) -> NodeFacts:
         """For `GetNodeStatus`, `/readyz` and the metrics."""
         node = self._node
@@ -114,7 +122,7 @@ class NodeObserver:
         """The pages that probes ask for; each answers 200 or 503, and says why."""
 
         def ready() -> tuple[int, str, bytes]:
-            facts = {**readiness(), "draining": self.is_draining()}
+            facts = {**readiness(), "draining": self.is_draining(), "awaited_voter_change": self.awaited_voter_change()}
             return json_page(200 if facts["ready"] else 503, facts)
 
         return {

@@ -214,12 +214,14 @@ class NodeProcesses:
         timeout_ms: int = READY_TIMEOUT_MS,
         on_ready: Callable[[int], None] | None = None,
         is_stopping: Callable[[], bool] = lambda: False,
+        needs_votes: bool = True,
     ) -> dict[int, Readiness]:
         """Wait until each node reports that it is ready, or finds that it was decommissioned.
 
         Args:
             on_ready: Called once for each node that becomes ready.
             is_stopping: If it returns True, the wait stops with `NotReady`.
+            needs_votes: If False, a node that only waits to be added or replaced as a voter counts as ready.
 
         Raises:
             NotReady: A node exited. The message includes the last lines of its log.
@@ -239,7 +241,7 @@ class NodeProcesses:
                     raise self._exited(node_id)
                 left_ms = max(1, deadline_ms - self._clock.monotonic_ms())
                 last[node_id] = await self.probe(node_id, timeout_ms=min(PROBE_TIMEOUT_MS, left_ms))
-                if last[node_id].is_ready:
+                if last[node_id].is_ready or (not needs_votes and last[node_id].awaited_voter_change):
                     ready[node_id] = last[node_id]
                     if on_ready is not None:
                         on_ready(node_id)

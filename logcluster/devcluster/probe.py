@@ -29,6 +29,12 @@ class Readiness:
         reasons = self.facts.get("reasons", [])
         return [str(reason) for reason in reasons] if isinstance(reasons, list) else [str(reasons)]
 
+    @property
+    def awaited_voter_change(self) -> str | None:
+        """The change of the voters, "add" or "replace", that is the node's only obstacle."""
+        change = self.facts.get("awaited_voter_change")
+        return change if isinstance(change, str) else None
+
 
 async def readiness(
     plan: NodePlan, *, timeout_ms: int = PROBE_TIMEOUT_MS, connection: socket.socket | None = None

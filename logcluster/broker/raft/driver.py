@@ -20,6 +20,7 @@ from logcluster.broker.raft.ports import (
     RaftListener,
     RaftPeer,
     ask_peer,
+    awaited_change,
     hindrance,
     is_refused,
     log_bootstrap_event,
@@ -234,6 +235,11 @@ class RaftDriver:
     def is_refused(self) -> bool:
         """Whether the voters know another disk of this node, or not this node, so that it waits to be let in."""
         return self._node is not None and is_refused(self._node)
+
+    @property
+    def awaited_change(self) -> str | None:
+        """The change of the voters, "add" or "replace", that would let this node in; None unless it is refused."""
+        return awaited_change(self._node) if self._node is not None else None
 
     @property
     def is_outside(self) -> bool:

@@ -214,6 +214,14 @@ def is_refused(node: RaftNode) -> bool:
     return any(voter.node_id == node.node_id for voter in node.voters) and not node.is_voter
 
 
+def awaited_change(node: RaftNode) -> str | None:
+    """The change of the voters, "add" or "replace", that would let a refused node vote."""
+    if not is_refused(node):
+        return None
+    obstacles = () if node.bootstrap_report is None else node.bootstrap_report.obstacles
+    return "add" if any(obstacle is Obstacle.NOT_ADDED for _, obstacle in obstacles) else "replace"
+
+
 def _replace(node_id: int) -> str:
     return f"run `logcluster cluster quorum replace {node_id}`, unless the old disk can be restored"
 

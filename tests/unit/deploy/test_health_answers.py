@@ -14,6 +14,7 @@ from logcluster.api.node_health import (
     WHOLE_SERVER,
     HealthWatch,
     Observed,
+    lacks_only_its_vote,
     not_joined,
     not_live,
     not_ready,
@@ -136,3 +137,10 @@ async def test_the_watch_tells_changes_once_and_notices_a_standstill() -> None:
     assert watch.standstill_ms() == 0
     await watch._tick()
     assert told[-1][1] is True
+
+
+def test_a_node_lacks_only_its_vote_if_nothing_else_keeps_it_from_being_ready() -> None:
+    refused = replace(FINE, is_refused=True)
+    assert lacks_only_its_vote(refused)
+    others = [FINE, replace(refused, has_controller=False), replace(refused, behind=("t-0",))]
+    assert not any(map(lacks_only_its_vote, others))
