@@ -128,8 +128,7 @@ def connect(  # noqa: PLR0913 - what a client can be told
 
     Raises:
         InvalidConfig: An address, the transport, `tls` or `rack` is invalid, the credential options conflict, or
-        `traces` is
-            set and OpenTelemetry is not installed.
+            `traces` is set and OpenTelemetry is not installed.
     """
     try:
         endpoints = [Endpoint.parse(text) for text in addresses_of(bootstrap)] or [Endpoint("127.0.0.1", DEFAULT_PORT)]

@@ -74,8 +74,7 @@ def connect(
 
     Raises:
         InvalidConfig: An address, the transport, `tls` or `rack` is invalid, the credential options conflict, or
-        `traces` is
-            set and OpenTelemetry is not installed.
+            `traces` is set and OpenTelemetry is not installed.
     """
     return BlockingClient(
         _connect(

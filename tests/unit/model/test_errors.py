@@ -8,13 +8,21 @@ import traceback
 import pytest
 
 from logcluster.client.records import RecordsLost
-from logcluster.model import backup_errors, errors, group_errors, queue_errors, rights_errors, transaction_errors
+from logcluster.model import (
+    backup_errors,
+    errors,
+    group_errors,
+    move_errors,
+    queue_errors,
+    rights_errors,
+    transaction_errors,
+)
 from logcluster.model.errors import ERRORS_BY_CODE, LogClusterError, NotEnoughReplicas, UnknownServerError
 
 
 def concrete_errors() -> list[type[LogClusterError]]:
     """Those of the shared tree; clients and commands add their own below it."""
-    shared = (errors, backup_errors, group_errors, queue_errors, rights_errors, transaction_errors)
+    shared = (errors, backup_errors, group_errors, move_errors, queue_errors, rights_errors, transaction_errors)
     modules = {module.__name__ for module in shared}
     return [error for error in errors._concrete(LogClusterError) if error.__module__ in modules]
 

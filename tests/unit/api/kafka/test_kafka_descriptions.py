@@ -25,6 +25,7 @@ APIS = {
         MessageApi("DescribeShareGroupOffsets", (0, 1)),
         MessageApi("AlterShareGroupOffsets", (0, 0)),
         MessageApi("DeleteShareGroupOffsets", (0, 0)),
+        MessageApi("UnregisterBroker", (0, 0)),
     )
 }
 FRAMES = [
@@ -104,6 +105,13 @@ def test_a_description_of_a_consumer_group_is_laid_out_as_the_protocol_says() ->
         "80000000 00 00"
     )
     assert APIS[69].response(groups=[encoded]).encode(version=1) == bytes.fromhex(expected)
+
+
+def test_unregister_broker_follows_the_protocol_guide():
+    api = APIS[64]
+    assert api.request.decode(bytes.fromhex("00000007 00"), version=0).broker_id == 7
+    response = api.response(throttle_time_ms=1, error_code=102, error_message="x")
+    assert response.encode(version=0) == bytes.fromhex("00000001 0066 0278 00")
 
 
 def test_every_description_is_checked() -> None:
