@@ -433,7 +433,8 @@ def _print_error(settings: Settings, error: LogClusterError) -> None:
         echo_json(document, err=True)
         return
     is_own = isinstance(error, CommandFailed)
-    is_request = not is_own and not isinstance(error, BackupStoreFailed)
+    # A wait that has timed out leaves no request in doubt.
+    is_request = not is_own and not isinstance(error, BackupStoreFailed) and "waiting_for" not in error.facts
     echo_error(
         message if is_own else f"{message} ({type(error).__name__}, code {error.code})",
         remark="it is not known whether the request was applied" if is_request and not error.definite else "",

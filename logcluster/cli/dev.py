@@ -471,9 +471,11 @@ async def down(
     unless --purge is given.
     """
     from logcluster.devcluster.cluster import STOP_TIMEOUT_MS
+    from logcluster.devcluster.processes import ProcessState
 
     timeout_ms = settings.timeout_ms if settings.has_timeout else STOP_TIMEOUT_MS
     with _loaded(data) as cluster:
+        count = sum(cluster.processes.state(node_id) is not ProcessState.STOPPED for node_id in cluster.processes.plans)
         killed, members = await cluster.processes.stop(timeout_ms=timeout_ms), cluster.processes.members
         if purge:
             _delete(cluster)
@@ -483,8 +485,7 @@ async def down(
         "purged": purge,
         "directory": str(cluster.directory),
     }
-    count = len(members)
-    what = f"stopped {count} broker{'s' if count > 1 else ''}" + (
+    what = f"stopped {count} broker{'' if count == 1 else 's'}" + (
         f", of which {len(killed)} had to be killed" if killed else ""
     )
     rest = (

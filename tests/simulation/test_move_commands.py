@@ -17,19 +17,22 @@ from logcluster.broker.metadata import move_watch
 from logcluster.broker.requests.admin.moves import ALTER_REASSIGNMENTS, PARTITIONS_PER_MESSAGE_MAX
 from logcluster.cli.admin import moves as commands
 from logcluster.cli.admin.drain import drain_blockers
-from logcluster.cli.command import CommandFailed, Settings
+from logcluster.cli.command import CommandFailed, Settings, report_error
 from logcluster.cli.connection import partition_row, topic_row
 from logcluster.client.admin import moves as move_calls
 from logcluster.client.admin.moves import _updated
 from logcluster.client.admin.replica_choice import choose_replicas
 from logcluster.client.metadata_cache import BrokerFacts, PartitionFacts, TopicFacts
 from logcluster.core.controller.move_requests import AlterReassignments
+from logcluster.core.replication import move_progress
 from logcluster.model.errors import (
     InvalidReplicaAssignment,
     InvalidReplicationFactor,
     InvalidRequest,
     NoReassignmentInProgress,
     RequestTimedOut,
+    TopicAuthorizationFailed,
+    UnknownTopicOrPartition,
 )
 from logcluster.overview import cluster_checks
 from logcluster.sim.world import World, WorldOptions
@@ -138,9 +141,11 @@ def test_an_interrupted_or_expired_wait_leaves_the_move_running(play, capsys):
         world.nodes[3].keep_down = True
         world.nodes[3].crash()
         await world.sleep_ms(2_000)
-        with pytest.raises(RequestTimedOut, match="t-0: broker 3 is offline"):
+        with pytest.raises(RequestTimedOut, match="t-0: broker 3 is offline") as raised:
             await commands.partition_move(Settings(timeout_ms=2_000, has_timeout=True), "t", 0, "0,3", wait=True)
         assert capsys.readouterr().err.count("waiting: t-0: broker 3 is offline") == 1
+        report_error(Settings(), raised.value)
+        assert "not known whether" not in capsys.readouterr().err
         waiting = asyncio.ensure_future(commands.partition_moves(Settings(), wait=True))
         await world.sleep_ms(500)
         waiting.cancel()
@@ -276,3 +281,54 @@ def test_a_large_change_is_sent_in_parts_that_a_broker_accepts():
     assert max(len(part.partitions) for part in _parts(whole)) <= PARTITIONS_PER_MESSAGE_MAX
     with pytest.raises(InvalidRequest, match="at most 10000"):
         ALTER_REASSIGNMENTS.codec.read_request(ALTER_REASSIGNMENTS.codec.write_request(whole))
+
+
+def test_a_wait_that_is_not_permitted_starts_nothing_or_says_that_the_move_continues(play, monkeypatch, capsys):
+    async def refuse(*_arguments):
+        raise TopicAuthorizationFailed()
+
+    async def script(_world, client):
+        with monkeypatch.context() as patch, pytest.raises(TopicAuthorizationFailed):
+            patch.setattr(type(client.admin), "describe_topic", refuse)
+            await commands.partition_move(Settings(), "t", 0, "0,2", SLOW, wait=True)
+        assert await client.admin.list_moves() == []
+        assert (await client.admin.describe_topic("t")).partitions[0].replicas == (0, 1)
+
+        monkeypatch.setattr(type(client.admin), "describe_moves", refuse)
+        with pytest.raises(TopicAuthorizationFailed):
+            await commands.partition_move(Settings(), "t", 0, "0,2", SLOW, wait=True)
+        assert "the move continues in the background" in capsys.readouterr().err
+
+    play(script)
+
+
+def test_canceling_a_move_of_the_balancer_says_how_to_resume(play, capsys):
+    async def script(world, client):
+        with pytest.raises(UnknownTopicOrPartition) as raised:
+            await commands.partition_moves(Settings(), "typo", cancel=True)
+        assert "topic ls" in raised.value.hint
+
+        await client.admin.decommission_broker(1, throttle_bytes_per_second=1_024)
+        await world.sleep_ms(1_000)
+        await commands.partition_moves(Settings(), cancel=True)
+        assert "paused; to resume, run `logcluster broker decommission ID`" in capsys.readouterr().err
+        assert (await client.admin.describe_balance()).paused == ("decommission",)
+
+    play(script)
+
+
+def test_a_throttle_that_delays_a_large_batch_is_named(play, monkeypatch):
+    monkeypatch.setattr(move_progress, "IDLE_MS_MAX", 1_000)
+    monkeypatch.setattr(move_progress, "WARM_UP_MS", 1_000)
+
+    async def script(world, client):
+        await client.admin.create_topic("large", assignments=[[0]])
+        async with client.producer(compression="none") as producer:
+            await producer.send("large", VALUE * 20)
+        await client.admin.move_partitions({("large", 0): [2]}, throttle_bytes_per_second=1_024)
+        await world.sleep_ms(4_000)
+        (move,) = await client.admin.list_moves()
+        assert move.stall_reason.startswith("nothing was copied for ")
+        assert "the throttle (1.0 KiB/s)" in move.stall_reason
+
+    play(script)

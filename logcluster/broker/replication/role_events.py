@@ -88,13 +88,14 @@ class RoleEvents:
             )
         earlier = self._before.partition(replica.topic_id, replica.index)
         if earlier is not None and earlier.in_sync_replicas != leader.in_sync_replicas:
-            # Whoever is active and out with a new leadership has found its copy damaged.
+            # An active broker that leaves the ISR with a new leadership has moved away, or has a damaged copy.
+            current = self._image.partition(replica.topic_id, replica.index) or earlier
             self._in_sync_changed += 1
             log_in_sync_change(
                 leadership,
                 earlier.in_sync_replicas,
                 of=self._of,
-                why_out=lambda member: self._why_out(member, "damaged"),
+                why_out=lambda member: self._why_out(member, "damaged" if member in current.replicas else "moved"),
             )
 
     def led_on(self, leadership: Leadership, in_sync_before: Sequence[int]) -> None:

@@ -21,6 +21,11 @@ if TYPE_CHECKING:
     from logcluster.model.balance import BalancePlan
 
 BLOCKED_ROWS_MAX: Final = 50
+RESET_GROUPS: Final = (
+    "offsets are reused, and groups of Kafka clients can skip new records. Stop their producers and consumers. When "
+    "the partitions have leaders, run `logcluster group reset GROUP --to +0` for each group before producers resume"
+)
+"""librdkafka does not validate a committed offset against its leader epoch. `+0` moves it back into the log."""
 
 WaitOption = Annotated[
     bool, typer.Option("--wait", help="Wait until it is complete. There is no time limit unless you specify --timeout.")
@@ -94,6 +99,7 @@ async def broker_decommission(
         if allow_data_loss and (lost := [one for one in blocked if one.cause is BlockCause.ONLY_REPLICA_OFFLINE]):
             names = ", ".join(f"{one.topic}-{one.partition}" for one in lost)
             note(f"warning: {'giving' if plan.is_started else 'would give'} up what only this broker has of {names}")
+            note(f"warning: {RESET_GROUPS}")
             blocked = [one for one in blocked if one not in lost]
         try:
             if blocked and not (wait and plan.is_started):
@@ -185,12 +191,15 @@ def _print_loads(plan: BalancePlan) -> None:
     def change(before: object, after: object) -> str:
         return str(before) if before == after else f"{before} -> {after}"
 
+    unmeasured = {one.broker_id for one in plan.blocked if one.cause is BlockCause.ONLY_REPLICA_OFFLINE}
     rows: list[dict[str, object]] = [
         {
             "broker": before.broker_id,
             "replicas": change(before.replicas, after.replicas),
             "leaders": change(before.leaders, after.leaders),
-            "size": change(format_size(before.size_bytes), format_size(after.size_bytes)),
+            "size": "unknown"
+            if before.broker_id in unmeasured
+            else change(format_size(before.size_bytes), format_size(after.size_bytes)),
         }
         for before, after in zip(plan.before, plan.after, strict=True)
     ]

@@ -195,6 +195,8 @@ async def partition_elect(
             }
         )
     print_rows(settings, rows, ["topic", "partition", "leader", "result", "error"])
+    if unclean and any(result.error is None for result in results):
+        note(f"warning: if records were lost, {balance.RESET_GROUPS}")
     if failures:
         raise CommandFailed(
             f"{failures} of {len(rows)} elections failed",
@@ -356,7 +358,9 @@ async def cluster_wait(
                 return
             problem = _what_is_wrong(health) or f"{active} of {count} brokers are active"
         await clock.sleep_ms(POLL_MS)
-    raise RequestTimedOut(f"the cluster is not healthy after {settings.timeout_ms / 1000:g} s: {problem}")
+    raise RequestTimedOut(
+        f"the cluster is not healthy after {settings.timeout_ms / 1000:g} s: {problem}", waiting_for="health"
+    )
 
 
 def _list(value: object) -> list[object]:

@@ -289,6 +289,7 @@ class Watch:
                 if seen is None
                 else seen.describe(*self._broker_ids),
                 hint="list out-of-sync replicas with `logcluster partition ls --unhealthy`",
+                waiting_for="replicas",
             ) from error
 
     async def until_free(self) -> int:

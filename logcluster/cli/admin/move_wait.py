@@ -45,7 +45,7 @@ async def follow(settings: Settings, poll: Callable[[], Awaitable[Status]], *, t
     """Poll until the operation is done. Failures of brokers and of the controller do not end the wait.
 
     Args:
-        continues: tells the user that the operation continues after Ctrl-C or a timeout.
+        continues: tells the user that the operation continues after Ctrl-C, a timeout or a refused poll.
 
     Raises:
         RequestTimedOut: --timeout was given, and has expired.
@@ -75,7 +75,13 @@ async def follow(settings: Settings, poll: Callable[[], Awaitable[Status]], *, t
                     await clock.sleep_ms(POLL_MS)
     except TimeoutError as error:
         detail = "; ".join(filter(None, (status.text, status.problem)))
-        raise RequestTimedOut(f"timed out after {settings.timeout_ms / 1000:g} s: {detail}", hint=continues) from error
+        raise RequestTimedOut(
+            f"timed out after {settings.timeout_ms / 1000:g} s: {detail}", hint=continues, waiting_for="moves"
+        ) from error
+    except LogClusterError as error:
+        if not isinstance(error, CommandFailed):
+            note(f"cannot wait any longer: {continues}")
+        raise
     except asyncio.CancelledError:
         note(f"interrupted: {continues}")
         raise

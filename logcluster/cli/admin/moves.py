@@ -185,6 +185,8 @@ async def _show_plan(settings: Settings, client: Client, topic: str, checked: li
 async def _start(settings: Settings, client: Client, plan: Plan, rate: int | None, *, wait: bool) -> list[MoveFacts]:
     """Start the planned moves, and return their state."""
     targets = {(move.topic, move.partition): move.target for move in plan.moves}
+    if wait and plan.moves:
+        await client.admin.describe_topic(plan.moves[0].topic)  # Starting needs fewer permissions than waiting.
     started = await client.admin.move_partitions(targets, throttle_bytes_per_second=rate)
     moves = [replace(move, total_bytes=planned.total_bytes) for move, planned in zip(started, plan.moves, strict=True)]
     return await wait_for_moves(settings, client, moves) if wait else moves
@@ -227,15 +229,22 @@ async def partition_moves(
         if wait:
             moves = await wait_for_moves(settings, client, moves)
     _print_moves(settings, moves)
-    if cancel and (origins := sorted({m.origin.value for m in moves if m.origin is not MoveOrigin.OPERATOR})):
-        note(f"note: the controller may start these moves again while their cause remains: {', '.join(origins)}")
+    for origin in sorted({move.origin for move in moves if move.state == "canceled"} if cancel else (), key=str):
+        if origin is not MoveOrigin.OPERATOR:
+            resume = "broker decommission ID" if origin is MoveOrigin.DECOMMISSION else "cluster rebalance"
+            note(f"note: moves of origin {origin.value} are paused; to resume, run `logcluster {resume}`")
     require_success(moves, expected="canceled" if cancel else "completed")
 
 
 async def _selected(client: Client, topic: str | None, partition: int | None) -> list[MoveFacts]:
     if topic is None:
         return await client.admin.list_moves()
-    count = len((await client.admin.describe_topic(topic)).partitions)
+    try:
+        count = len((await client.admin.describe_topic(topic)).partitions)
+    except UnknownTopicOrPartition as error:
+        raise UnknownTopicOrPartition(
+            error.message, hint="`logcluster topic ls` shows the topics", topic=topic
+        ) from None
     if partition is not None and not 0 <= partition < count:
         raise UnknownTopicOrPartition(
             f"topic {topic!r} has no partition {partition}; the highest is {count - 1}",

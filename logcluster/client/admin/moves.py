@@ -262,5 +262,6 @@ async def wait(calls: AdminCalls, moves: list[MoveFacts], timeout_ms: int | None
             raise RequestTimedOut(
                 f"partition {moving.topic}-{moving.partition} is still moving after {timeout_ms} ms{reason}",
                 hint="the move continues in the background; `logcluster partition moves` shows its progress",
+                waiting_for="moves",
             )
         await clock.sleep_ms(POLL_INTERVAL_MS)

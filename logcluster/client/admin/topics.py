@@ -207,7 +207,9 @@ async def _wait_until_led(
                 await _update_cache(calls, facts, deadline_ms)
             return facts
         if clock.monotonic_ms() >= deadline_ms:
-            raise RequestTimedOut(f"topic {name!r} was created, but some partition has no leader yet", topic=name)
+            raise RequestTimedOut(
+                f"topic {name!r} was created, but some partition has no leader yet", topic=name, waiting_for="leaders"
+            )
         await clock.sleep_ms(_POLL_MS)
 
 

@@ -64,6 +64,7 @@ async def change_voter(
             raise RequestTimedOut(
                 f"node {node_id} is still catching up with the metadata log",
                 hint="the change continues in the background; run the same command again to see its status",
+                waiting_for="voter",
             )
         await clock.sleep_ms(_POLL_MS)
 

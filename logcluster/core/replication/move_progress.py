@@ -122,7 +122,10 @@ class MoveMeter:
             return ""
         if own.written:
             return f"the copy rate ({format_size(own.copied)}/s) is below the write rate ({format_size(own.written)}/s)"
-        return f"nothing was copied for {(now_ms - self._advanced_ms) // 1000} s"
+        idle = f"nothing was copied for {(now_ms - self._advanced_ms) // 1000} s"
+        if throttle:
+            return f"{idle}; batches are copied whole, and the throttle ({format_size(throttle)}/s) may be too low"
+        return idle
 
     def _lagging(self, leader: LeaderState) -> dict[int, int]:
         """The log end offsets of the adding replicas that are not in sync."""

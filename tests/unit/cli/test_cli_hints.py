@@ -186,6 +186,7 @@ def test_hints_of_dev_commands_name_the_same_directory(tmp_path):
     down = CliRunner().invoke(app, ["dev", "down", "--data", str(directory)])
 
     assert f"logcluster dev down --purge --data '{directory}'" in down.stdout
+    assert "stopped 0 brokers" in down.stdout
     assert f"`logcluster dev down --purge --data '{directory}'`" in up.stderr
     assert f"`logcluster dev start 1 --data '{directory}'`" in pause.stderr
 

@@ -196,7 +196,9 @@ def leading(*in_sync: int) -> Leadership:
     return partition.lead(registration(in_sync=in_sync), SETTINGS)
 
 
-def metadata(*, in_sync: tuple[int, ...], fenced: tuple[int, ...] = ()) -> MetadataImage:
+def metadata(
+    *, in_sync: tuple[int, ...], fenced: tuple[int, ...] = (), replicas: tuple[int, ...] = (1, 2, 3)
+) -> MetadataImage:
     """Brokers 1 and 2, and the partition that broker 1 leads."""
     records: list[MetadataRecord] = [
         RegisterBrokerRecord(
@@ -207,7 +209,7 @@ def metadata(*, in_sync: tuple[int, ...], fenced: tuple[int, ...] = ()) -> Metad
     ]  # fmt: skip
     records.append(TopicRecord(name="orders", topic_id=TOPIC_ID))
     records.append(
-        PartitionRecord(topic_id=TOPIC_ID, partition=0, replicas=(1, 2, 3), in_sync_replicas=in_sync, leader_id=1)
+        PartitionRecord(topic_id=TOPIC_ID, partition=0, replicas=replicas, in_sync_replicas=in_sync, leader_id=1)
     )
     return EMPTY.apply(records, offset=1, term=1)[0]
 
@@ -221,6 +223,15 @@ def test_a_new_leader_tells_where_it_begins_and_whom_it_lost(told: Told) -> None
     assert led_facts["start_offset"] == led_facts["high_watermark"] == 0
     assert shrunk_facts["removed"] == [2, 3]
     assert shrunk_facts["reason"] == "fenced, unregistered"
+
+
+def test_a_replica_that_has_moved_away_is_not_reported_as_damaged(told: Told) -> None:
+    roles = RoleEvents(SystemClock())
+    for replicas, reason in (((1, 3), "moved"), ((1, 2, 3), "damaged")):
+        with roles.batch(metadata(in_sync=(1, 2)), metadata(in_sync=(1,), replicas=replicas), 1):
+            roles.led(leading(1))
+        _, (_, facts) = told.look()
+        assert (facts["removed"], facts["reason"]) == ([2], reason)
 
 
 def test_a_leader_that_goes_on_tells_what_has_changed_and_only_that(told: Told) -> None:
