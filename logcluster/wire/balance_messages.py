@@ -16,12 +16,12 @@ from logcluster.model.balance import (
 from logcluster.wire.gen.logcluster.v1 import balance_pb2 as pb
 
 
-def plan_to_pb(plan: BalancePlan | None) -> pb.BalancePlanResponse:
+def plan_to_pb(plan: BalancePlan | None) -> pb.BalancePlan | None:
     """Convert a plan; None means that it is not ready yet."""
-    return pb.BalancePlanResponse(plan=None if plan is None else pb.BalancePlan(**asdict(plan)))
+    return None if plan is None else pb.BalancePlan(**asdict(plan))
 
 
-def plan_from_pb(response: pb.BalancePlanResponse) -> BalancePlan | None:
+def plan_from_pb(response: pb.DecommissionBrokerResponse | pb.RebalanceClusterResponse) -> BalancePlan | None:
     """Convert a response; None if the controller is still planning."""
     if not response.HasField("plan"):
         return None

@@ -65,7 +65,7 @@ DECOMMISSION_BROKER: Final = AdminOperation[DecommissionBroker, BalancePlan | No
             allow_data_loss=request.allow_data_loss,
         ),
         read_result=plan_from_pb,
-        write_result=plan_to_pb,
+        write_result=lambda plan: pb.DecommissionBrokerResponse(plan=plan_to_pb(plan)),
     ),
     permission=on_cluster(Operation.ALTER_CLUSTER),
     audit=Audit(
@@ -96,7 +96,7 @@ REBALANCE_CLUSTER: Final = AdminOperation[RebalanceCluster, BalancePlan | None](
             throttle_bytes_per_second=request.throttle_bytes_per_second,
         ),
         read_result=plan_from_pb,
-        write_result=plan_to_pb,
+        write_result=lambda plan: pb.RebalanceClusterResponse(plan=plan_to_pb(plan)),
     ),
     permission=on_cluster(Operation.ALTER_CLUSTER),
     audit=Audit(lambda request: AuditRecord("rebalance_cluster", [], {"cancel": request.cancel}), _once_planned),

@@ -97,12 +97,12 @@ class AdminServiceStub:
         self.DecommissionBroker = channel.unary_unary(
                 '/logcluster.v1.AdminService/DecommissionBroker',
                 request_serializer=logcluster_dot_v1_dot_balance__pb2.DecommissionBrokerRequest.SerializeToString,
-                response_deserializer=logcluster_dot_v1_dot_balance__pb2.BalancePlanResponse.FromString,
+                response_deserializer=logcluster_dot_v1_dot_balance__pb2.DecommissionBrokerResponse.FromString,
                 _registered_method=True)
         self.RebalanceCluster = channel.unary_unary(
                 '/logcluster.v1.AdminService/RebalanceCluster',
                 request_serializer=logcluster_dot_v1_dot_balance__pb2.RebalanceClusterRequest.SerializeToString,
-                response_deserializer=logcluster_dot_v1_dot_balance__pb2.BalancePlanResponse.FromString,
+                response_deserializer=logcluster_dot_v1_dot_balance__pb2.RebalanceClusterResponse.FromString,
                 _registered_method=True)
         self.DescribeBalance = channel.unary_unary(
                 '/logcluster.v1.AdminService/DescribeBalance',
@@ -361,12 +361,12 @@ def add_AdminServiceServicer_to_server(servicer, server):
             'DecommissionBroker': grpc.unary_unary_rpc_method_handler(
                     servicer.DecommissionBroker,
                     request_deserializer=logcluster_dot_v1_dot_balance__pb2.DecommissionBrokerRequest.FromString,
-                    response_serializer=logcluster_dot_v1_dot_balance__pb2.BalancePlanResponse.SerializeToString,
+                    response_serializer=logcluster_dot_v1_dot_balance__pb2.DecommissionBrokerResponse.SerializeToString,
             ),
             'RebalanceCluster': grpc.unary_unary_rpc_method_handler(
                     servicer.RebalanceCluster,
                     request_deserializer=logcluster_dot_v1_dot_balance__pb2.RebalanceClusterRequest.FromString,
-                    response_serializer=logcluster_dot_v1_dot_balance__pb2.BalancePlanResponse.SerializeToString,
+                    response_serializer=logcluster_dot_v1_dot_balance__pb2.RebalanceClusterResponse.SerializeToString,
             ),
             'DescribeBalance': grpc.unary_unary_rpc_method_handler(
                     servicer.DescribeBalance,
@@ -822,7 +822,7 @@ class AdminService:
             target,
             '/logcluster.v1.AdminService/DecommissionBroker',
             logcluster_dot_v1_dot_balance__pb2.DecommissionBrokerRequest.SerializeToString,
-            logcluster_dot_v1_dot_balance__pb2.BalancePlanResponse.FromString,
+            logcluster_dot_v1_dot_balance__pb2.DecommissionBrokerResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -849,7 +849,7 @@ class AdminService:
             target,
             '/logcluster.v1.AdminService/RebalanceCluster',
             logcluster_dot_v1_dot_balance__pb2.RebalanceClusterRequest.SerializeToString,
-            logcluster_dot_v1_dot_balance__pb2.BalancePlanResponse.FromString,
+            logcluster_dot_v1_dot_balance__pb2.RebalanceClusterResponse.FromString,
             options,
             channel_credentials,
             insecure,

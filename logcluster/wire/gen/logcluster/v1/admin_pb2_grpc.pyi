@@ -63,11 +63,11 @@ class AdminServiceStub:
     """Returns the sizes and offsets of the replicas on the broker that receives the call."""
     DrainBroker: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DrainBrokerRequest, _admin_pb2.DrainBrokerResponse]
     """Moves all leaderships off a broker and prevents new ones, or cancels such a drain."""
-    DecommissionBroker: _grpc.UnaryUnaryMultiCallable[_balance_pb2.DecommissionBrokerRequest, _balance_pb2.BalancePlanResponse]
+    DecommissionBroker: _grpc.UnaryUnaryMultiCallable[_balance_pb2.DecommissionBrokerRequest, _balance_pb2.DecommissionBrokerResponse]
     """Starts, changes or cancels the removal of a broker, which may be running or dead. Repeating
     the request is harmless. Requires feature level 3.
     """
-    RebalanceCluster: _grpc.UnaryUnaryMultiCallable[_balance_pb2.RebalanceClusterRequest, _balance_pb2.BalancePlanResponse]
+    RebalanceCluster: _grpc.UnaryUnaryMultiCallable[_balance_pb2.RebalanceClusterRequest, _balance_pb2.RebalanceClusterResponse]
     """Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders. Requires
     feature level 3.
     """
@@ -121,11 +121,11 @@ class AdminServiceAsyncStub(AdminServiceStub):
     """Returns the sizes and offsets of the replicas on the broker that receives the call."""
     DrainBroker: _aio.UnaryUnaryMultiCallable[_admin_pb2.DrainBrokerRequest, _admin_pb2.DrainBrokerResponse]  # type: ignore[assignment]
     """Moves all leaderships off a broker and prevents new ones, or cancels such a drain."""
-    DecommissionBroker: _aio.UnaryUnaryMultiCallable[_balance_pb2.DecommissionBrokerRequest, _balance_pb2.BalancePlanResponse]  # type: ignore[assignment]
+    DecommissionBroker: _aio.UnaryUnaryMultiCallable[_balance_pb2.DecommissionBrokerRequest, _balance_pb2.DecommissionBrokerResponse]  # type: ignore[assignment]
     """Starts, changes or cancels the removal of a broker, which may be running or dead. Repeating
     the request is harmless. Requires feature level 3.
     """
-    RebalanceCluster: _aio.UnaryUnaryMultiCallable[_balance_pb2.RebalanceClusterRequest, _balance_pb2.BalancePlanResponse]  # type: ignore[assignment]
+    RebalanceCluster: _aio.UnaryUnaryMultiCallable[_balance_pb2.RebalanceClusterRequest, _balance_pb2.RebalanceClusterResponse]  # type: ignore[assignment]
     """Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders. Requires
     feature level 3.
     """
@@ -272,7 +272,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         self,
         request: _balance_pb2.DecommissionBrokerRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_balance_pb2.BalancePlanResponse, _abc.Awaitable[_balance_pb2.BalancePlanResponse]]:
+    ) -> _typing.Union[_balance_pb2.DecommissionBrokerResponse, _abc.Awaitable[_balance_pb2.DecommissionBrokerResponse]]:
         """Starts, changes or cancels the removal of a broker, which may be running or dead. Repeating
         the request is harmless. Requires feature level 3.
         """
@@ -282,7 +282,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         self,
         request: _balance_pb2.RebalanceClusterRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_balance_pb2.BalancePlanResponse, _abc.Awaitable[_balance_pb2.BalancePlanResponse]]:
+    ) -> _typing.Union[_balance_pb2.RebalanceClusterResponse, _abc.Awaitable[_balance_pb2.RebalanceClusterResponse]]:
         """Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders. Requires
         feature level 3.
         """

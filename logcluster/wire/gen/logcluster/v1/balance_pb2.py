@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1blogcluster/v1/balance.proto\x12\rlogcluster.v1\"\xb4\x01\n\x19\x44\x65\x63ommissionBrokerRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x0e\n\x06\x63\x61ncel\x18\x02 \x01(\x08\x12\x15\n\rvalidate_only\x18\x03 \x01(\x08\x12&\n\x19throttle_bytes_per_second\x18\x04 \x01(\x03H\x00\x88\x01\x01\x12\x17\n\x0f\x61llow_data_loss\x18\x05 \x01(\x08\x42\x1c\n\x1a_throttle_bytes_per_second\"\x86\x01\n\x17RebalanceClusterRequest\x12\x0e\n\x06\x63\x61ncel\x18\x01 \x01(\x08\x12\x15\n\rvalidate_only\x18\x02 \x01(\x08\x12&\n\x19throttle_bytes_per_second\x18\x03 \x01(\x03H\x00\x88\x01\x01\x42\x1c\n\x1a_throttle_bytes_per_second\"?\n\x13\x42\x61lancePlanResponse\x12(\n\x04plan\x18\x01 \x01(\x0b\x32\x1a.logcluster.v1.BalancePlan\"\xc2\x02\n\x0b\x42\x61lancePlan\x12\x12\n\nis_started\x18\x01 \x01(\x08\x12\r\n\x05moves\x18\x02 \x01(\x05\x12\x16\n\x0eleader_changes\x18\x03 \x01(\x05\x12\x15\n\rbytes_to_move\x18\x04 \x01(\x03\x12)\n\x06\x62\x65\x66ore\x18\x05 \x03(\x0b\x32\x19.logcluster.v1.BrokerLoad\x12(\n\x05\x61\x66ter\x18\x06 \x03(\x0b\x32\x19.logcluster.v1.BrokerLoad\x12\x30\n\x07\x62locked\x18\x07 \x03(\x0b\x32\x1f.logcluster.v1.BlockedPartition\x12\x15\n\rblocked_count\x18\x08 \x01(\x05\x12\x16\n\x0elowered_topics\x18\t \x03(\t\x12\x15\n\rvoters_before\x18\n \x03(\x05\x12\x14\n\x0cvoters_after\x18\x0b \x03(\x05\"V\n\nBrokerLoad\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x10\n\x08replicas\x18\x02 \x01(\x05\x12\x0f\n\x07leaders\x18\x03 \x01(\x05\x12\x12\n\nsize_bytes\x18\x04 \x01(\x03\"V\n\x10\x42lockedPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x11\n\tbroker_id\x18\x03 \x01(\x05\x12\r\n\x05\x63\x61use\x18\x04 \x01(\t\"\x18\n\x16\x44\x65scribeBalanceRequest\"\xc9\x02\n\x17\x44\x65scribeBalanceResponse\x12\x38\n\rdecommissions\x18\x01 \x03(\x0b\x32!.logcluster.v1.DecommissionStatus\x12\x16\n\x0eis_rebalancing\x18\x02 \x01(\x08\x12\x1d\n\x15rebalance_waiting_for\x18\x03 \x01(\t\x12\x0e\n\x06paused\x18\x04 \x03(\t\x12\x15\n\rmoves_running\x18\x05 \x01(\x05\x12\x15\n\rmoves_waiting\x18\x06 \x01(\x05\x12\x17\n\x0f\x62ytes_remaining\x18\x07 \x01(\x03\x12\x30\n\x07\x62locked\x18\x08 \x03(\x0b\x32\x1f.logcluster.v1.BlockedPartition\x12\x15\n\rblocked_count\x18\t \x01(\x05\x12\x1d\n\x15is_rebalance_canceled\x18\n \x01(\x08\"\x86\x01\n\x12\x44\x65\x63ommissionStatus\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x13\n\x0bis_complete\x18\x02 \x01(\x08\x12\x10\n\x08replicas\x18\x03 \x01(\x05\x12!\n\x19throttle_bytes_per_second\x18\x04 \x01(\x03\x12\x13\n\x0bwaiting_for\x18\x05 \x01(\tb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1blogcluster/v1/balance.proto\x12\rlogcluster.v1\"\xb4\x01\n\x19\x44\x65\x63ommissionBrokerRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x0e\n\x06\x63\x61ncel\x18\x02 \x01(\x08\x12\x15\n\rvalidate_only\x18\x03 \x01(\x08\x12&\n\x19throttle_bytes_per_second\x18\x04 \x01(\x03H\x00\x88\x01\x01\x12\x17\n\x0f\x61llow_data_loss\x18\x05 \x01(\x08\x42\x1c\n\x1a_throttle_bytes_per_second\"F\n\x1a\x44\x65\x63ommissionBrokerResponse\x12(\n\x04plan\x18\x01 \x01(\x0b\x32\x1a.logcluster.v1.BalancePlan\"\x86\x01\n\x17RebalanceClusterRequest\x12\x0e\n\x06\x63\x61ncel\x18\x01 \x01(\x08\x12\x15\n\rvalidate_only\x18\x02 \x01(\x08\x12&\n\x19throttle_bytes_per_second\x18\x03 \x01(\x03H\x00\x88\x01\x01\x42\x1c\n\x1a_throttle_bytes_per_second\"D\n\x18RebalanceClusterResponse\x12(\n\x04plan\x18\x01 \x01(\x0b\x32\x1a.logcluster.v1.BalancePlan\"\xc2\x02\n\x0b\x42\x61lancePlan\x12\x12\n\nis_started\x18\x01 \x01(\x08\x12\r\n\x05moves\x18\x02 \x01(\x05\x12\x16\n\x0eleader_changes\x18\x03 \x01(\x05\x12\x15\n\rbytes_to_move\x18\x04 \x01(\x03\x12)\n\x06\x62\x65\x66ore\x18\x05 \x03(\x0b\x32\x19.logcluster.v1.BrokerLoad\x12(\n\x05\x61\x66ter\x18\x06 \x03(\x0b\x32\x19.logcluster.v1.BrokerLoad\x12\x30\n\x07\x62locked\x18\x07 \x03(\x0b\x32\x1f.logcluster.v1.BlockedPartition\x12\x15\n\rblocked_count\x18\x08 \x01(\x05\x12\x16\n\x0elowered_topics\x18\t \x03(\t\x12\x15\n\rvoters_before\x18\n \x03(\x05\x12\x14\n\x0cvoters_after\x18\x0b \x03(\x05\"V\n\nBrokerLoad\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x10\n\x08replicas\x18\x02 \x01(\x05\x12\x0f\n\x07leaders\x18\x03 \x01(\x05\x12\x12\n\nsize_bytes\x18\x04 \x01(\x03\"V\n\x10\x42lockedPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x11\n\tbroker_id\x18\x03 \x01(\x05\x12\r\n\x05\x63\x61use\x18\x04 \x01(\t\"\x18\n\x16\x44\x65scribeBalanceRequest\"\xc9\x02\n\x17\x44\x65scribeBalanceResponse\x12\x38\n\rdecommissions\x18\x01 \x03(\x0b\x32!.logcluster.v1.DecommissionStatus\x12\x16\n\x0eis_rebalancing\x18\x02 \x01(\x08\x12\x1d\n\x15rebalance_waiting_for\x18\x03 \x01(\t\x12\x0e\n\x06paused\x18\x04 \x03(\t\x12\x15\n\rmoves_running\x18\x05 \x01(\x05\x12\x15\n\rmoves_waiting\x18\x06 \x01(\x05\x12\x17\n\x0f\x62ytes_remaining\x18\x07 \x01(\x03\x12\x30\n\x07\x62locked\x18\x08 \x03(\x0b\x32\x1f.logcluster.v1.BlockedPartition\x12\x15\n\rblocked_count\x18\t \x01(\x05\x12\x1d\n\x15is_rebalance_canceled\x18\n \x01(\x08\"\x86\x01\n\x12\x44\x65\x63ommissionStatus\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x13\n\x0bis_complete\x18\x02 \x01(\x08\x12\x10\n\x08replicas\x18\x03 \x01(\x05\x12!\n\x19throttle_bytes_per_second\x18\x04 \x01(\x03\x12\x13\n\x0bwaiting_for\x18\x05 \x01(\tb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -23,20 +23,22 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_DECOMMISSIONBROKERREQUEST']._serialized_start=47
   _globals['_DECOMMISSIONBROKERREQUEST']._serialized_end=227
-  _globals['_REBALANCECLUSTERREQUEST']._serialized_start=230
-  _globals['_REBALANCECLUSTERREQUEST']._serialized_end=364
-  _globals['_BALANCEPLANRESPONSE']._serialized_start=366
-  _globals['_BALANCEPLANRESPONSE']._serialized_end=429
-  _globals['_BALANCEPLAN']._serialized_start=432
-  _globals['_BALANCEPLAN']._serialized_end=754
-  _globals['_BROKERLOAD']._serialized_start=756
-  _globals['_BROKERLOAD']._serialized_end=842
-  _globals['_BLOCKEDPARTITION']._serialized_start=844
-  _globals['_BLOCKEDPARTITION']._serialized_end=930
-  _globals['_DESCRIBEBALANCEREQUEST']._serialized_start=932
-  _globals['_DESCRIBEBALANCEREQUEST']._serialized_end=956
-  _globals['_DESCRIBEBALANCERESPONSE']._serialized_start=959
-  _globals['_DESCRIBEBALANCERESPONSE']._serialized_end=1288
-  _globals['_DECOMMISSIONSTATUS']._serialized_start=1291
-  _globals['_DECOMMISSIONSTATUS']._serialized_end=1425
+  _globals['_DECOMMISSIONBROKERRESPONSE']._serialized_start=229
+  _globals['_DECOMMISSIONBROKERRESPONSE']._serialized_end=299
+  _globals['_REBALANCECLUSTERREQUEST']._serialized_start=302
+  _globals['_REBALANCECLUSTERREQUEST']._serialized_end=436
+  _globals['_REBALANCECLUSTERRESPONSE']._serialized_start=438
+  _globals['_REBALANCECLUSTERRESPONSE']._serialized_end=506
+  _globals['_BALANCEPLAN']._serialized_start=509
+  _globals['_BALANCEPLAN']._serialized_end=831
+  _globals['_BROKERLOAD']._serialized_start=833
+  _globals['_BROKERLOAD']._serialized_end=919
+  _globals['_BLOCKEDPARTITION']._serialized_start=921
+  _globals['_BLOCKEDPARTITION']._serialized_end=1007
+  _globals['_DESCRIBEBALANCEREQUEST']._serialized_start=1009
+  _globals['_DESCRIBEBALANCEREQUEST']._serialized_end=1033
+  _globals['_DESCRIBEBALANCERESPONSE']._serialized_start=1036
+  _globals['_DESCRIBEBALANCERESPONSE']._serialized_end=1365
+  _globals['_DECOMMISSIONSTATUS']._serialized_start=1368
+  _globals['_DECOMMISSIONSTATUS']._serialized_end=1502
 # @@protoc_insertion_point(module_scope)

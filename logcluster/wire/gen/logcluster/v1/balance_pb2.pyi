@@ -56,6 +56,28 @@ class DecommissionBrokerRequest(_message.Message):
 Global___DecommissionBrokerRequest: _TypeAlias = DecommissionBrokerRequest  # noqa: Y015
 
 @_typing.final
+class DecommissionBrokerResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PLAN_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def plan(self) -> Global___BalancePlan:
+        """Absent while the controller is still planning. Nothing has changed then; repeat the request."""
+
+    def __init__(
+        self,
+        *,
+        plan: Global___BalancePlan | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DecommissionBrokerResponse: _TypeAlias = DecommissionBrokerResponse  # noqa: Y015
+
+@_typing.final
 class RebalanceClusterRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -86,7 +108,7 @@ class RebalanceClusterRequest(_message.Message):
 Global___RebalanceClusterRequest: _TypeAlias = RebalanceClusterRequest  # noqa: Y015
 
 @_typing.final
-class BalancePlanResponse(_message.Message):
+class RebalanceClusterResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     PLAN_FIELD_NUMBER: _builtins.int
@@ -105,7 +127,7 @@ class BalancePlanResponse(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___BalancePlanResponse: _TypeAlias = BalancePlanResponse  # noqa: Y015
+Global___RebalanceClusterResponse: _TypeAlias = RebalanceClusterResponse  # noqa: Y015
 
 @_typing.final
 class BalancePlan(_message.Message):
