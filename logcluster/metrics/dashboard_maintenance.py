@@ -1,0 +1,74 @@
+"""The dashboard for moves, balancing, the scrub and reading from followers."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from logcluster.metrics.dashboard_panels import Dashboard, Row, graph, rate
+
+_MOVES: Final = Row(
+    title="Moves",
+    panels=(
+        graph(
+            "Partitions",
+            ("max(logcluster_controller_partitions_moving{$nodes})", "moving"),
+            ("max(logcluster_balance_moves_waiting{$nodes})", "planned"),
+            ("sum(logcluster_moves_stalled{$nodes})", "stalled"),
+            ("max(logcluster_balance_partitions_blocked{$nodes})", "blocked"),
+        ),
+        graph("Left to copy", ("sum(logcluster_moves_remaining_bytes{$nodes})", "all moves"), unit="bytes"),
+        graph(
+            "Copy rate",
+            (rate("logcluster_move_sent_bytes_total", "instance"), "sent by {{instance}}"),
+            (rate("logcluster_move_received_bytes_total", "instance"), "received by {{instance}}"),
+            unit="Bps",
+        ),
+        graph("Moves", (rate("logcluster_controller_moves_total", "kind"), "{{kind}}"), unit="ops", width=12),
+        graph(
+            "Balancer",
+            ("max(logcluster_balance_decommissions{$nodes})", "decommissions"),
+            ("max(logcluster_balance_paused{$nodes})", "paused"),
+            width=12,
+        ),
+    ),
+)
+
+_SCRUB: Final = Row(
+    title="Scrub",
+    panels=(
+        graph("Verified", (rate("logcluster_scrub_read_bytes_total", "instance"), "{{instance}}"), unit="Bps"),
+        graph(
+            "Time since the last complete pass",
+            ("time() - (logcluster_scrub_completed_timestamp_seconds{$nodes} > 0)", "{{instance}}"),
+            unit="s",
+        ),
+        graph(
+            "Damage since the node started",
+            ("logcluster_scrub_damage_found_total{$nodes}", "found on {{instance}}"),
+            ("logcluster_scrub_repairs_total{$nodes}", "repaired on {{instance}}"),
+            ("logcluster_scrub_rebuilt_indexes_total{$nodes}", "indexes rebuilt on {{instance}}"),
+        ),
+    ),
+)
+
+_FOLLOWER_READS: Final = Row(
+    title="Reading from followers",
+    panels=(
+        graph(
+            "Served by followers",
+            (rate("logcluster_follower_read_bytes_total", "instance"), "{{instance}}"),
+            unit="Bps",
+            width=12,
+        ),
+        graph(
+            "Consumers sent to a follower",
+            (rate("logcluster_follower_read_redirects_total", "instance"), "{{instance}}"),
+            unit="ops",
+            width=12,
+        ),
+    ),
+)
+
+MAINTENANCE: Final = Dashboard(
+    name="logcluster-maintenance", title="logcluster / Maintenance", rows=(_MOVES, _SCRUB, _FOLLOWER_READS)
+)
