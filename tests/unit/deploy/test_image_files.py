@@ -37,6 +37,8 @@ def test_dependencies_are_locked_by_hash_and_cover_the_server() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     wanted = [*project["dependencies"], *project["optional-dependencies"]["server"]]
     wanted += project["optional-dependencies"]["uvloop"]
+    wanted.remove("logcluster[backup]")
+    wanted += project["optional-dependencies"]["backup"]
     names = {re.match(r"[a-z0-9-]+", text.lower()).group() for text in wanted}  # type: ignore[union-attr]
     assert names <= pinned.keys(), "run scripts/lock"
     developed = dict(re.findall(r"^([a-z0-9-]+)==(\S+)", (ROOT / "requirements" / "dev.txt").read_text(), re.MULTILINE))
