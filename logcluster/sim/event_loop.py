@@ -342,6 +342,7 @@ FENCED: Final = (
 for _name in FENCED:
     setattr(SimulatedEventLoop, _name, _refuse)
 
+_CLOSE_ATTEMPTS_MAX: Final = 32
 _EMPTY: Final = Context()
 """For callbacks of the loop itself, which belong to no process."""
 
@@ -361,9 +362,13 @@ def close_task(task: asyncio.Task[Any]) -> None:
             task.exception()
         return
     task._log_destroy_pending = False  # type: ignore[attr-defined]
-    coroutine: Any = task.get_coro()
-    for _ in range(3):
-        # A frame that awaits in its cleanup says so with RuntimeError, and is closed again from there.
-        with contextlib.suppress(BaseException):
-            coroutine.close()
-            return
+    chain: list[Any] = [task.get_coro()]
+    while asyncio.iscoroutine(awaited := getattr(chain[-1], "cr_await", None)):
+        chain.append(awaited)
+    # An inner frame can outlive the outer ones: an exit stack that is being closed goes on to its next callback.
+    for coroutine in chain:
+        for _ in range(_CLOSE_ATTEMPTS_MAX):
+            # A frame that awaits in its cleanup says so with RuntimeError, and is closed again from there.
+            with contextlib.suppress(BaseException):
+                coroutine.close()
+                break

@@ -28,7 +28,9 @@ pytestmark = [
 ]
 
 ROOT = Path(__file__).resolve().parents[2]
-NEEDS_FAULTS_OR_TIME = re.compile(r"errors|refused|incidents|code!=|lag_unknown|> 0|== 1|deriv|_tls_|long_work")
+NEEDS_FAULTS_OR_TIME = re.compile(
+    r"errors|refused|incidents|code!=|lag_unknown|> 0|== 1|deriv|_tls_|long_work|controller_moves_total"
+)
 
 
 def write_configuration(folder: Path, targets: list[str]) -> Path:
