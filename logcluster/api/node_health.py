@@ -116,7 +116,9 @@ def not_ready(seen: Observed) -> list[str]:
 
 def lacks_only_its_vote(seen: Observed) -> bool:
     """Whether the node would be ready if an operator added or replaced it as a voter."""
-    return seen.is_refused and not not_ready(replace(seen, is_refused=False))
+    # A refused node hears from no leader, but answered heartbeats show that there is an active controller.
+    admitted = replace(seen, is_refused=False, has_controller=seen.has_controller or seen.is_broker)
+    return seen.is_refused and not not_ready(admitted)
 
 
 def serving(seen: Observed) -> dict[str, bool]:

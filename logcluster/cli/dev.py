@@ -100,7 +100,7 @@ async def up(
 
     The directory contains `dev.json`, `cluster.secret` and, for each node, `node.toml`, `node.log` and `data/`. Data
     from an earlier run is reused; `dev down --purge` deletes it. Brokers from `dev add` start too, and decommissioned
-    ones do not.
+    ones do not. If a node only waits to be added or replaced as a voter, the command succeeds and shows what to run.
 
     With the default port and the default directory (or `LOGCLUSTER_DEV_DIR`), other commands find any running broker
     automatically. Otherwise, set `LOGCLUSTER_BOOTSTRAP` as the output shows. Applications connect to the addresses on
@@ -117,13 +117,13 @@ async def up(
         cluster = open_or_create(directory, nodes=nodes, port=port, machines=machines, racks=rack_names)
         try:
             started_ns = perf_counter_ns()
-            await _start_all(settings, cluster, overrides or [], stop_requested)
+            changes = await _start_all(settings, cluster, overrides or [], stop_requested)
             ready_ms = (perf_counter_ns() - started_ns) // 1_000_000
         except BaseException:
             # Whatever ended the start, brokers that did start must not stay behind.
             await cluster.processes.stop(timeout_ms=3_000)
             raise
-    await _report_up(settings, cluster, ready_ms, detach=detach)
+    await _report_up(settings, cluster, ready_ms, changes, detach=detach)
     if not detach:
         await _stay(directory, stop_requested)
 
@@ -233,7 +233,8 @@ def _stop_on_signals() -> asyncio.Event:
 
 async def _start_all(
     settings: Settings, cluster: DevCluster, overrides: list[str], stop_requested: asyncio.Event
-) -> None:
+) -> dict[int, str]:
+    """Start the nodes. Returns the change of the voters that each node still waits for, if any."""
     from logcluster.devcluster.cluster import READY_TIMEOUT_MS
 
     processes, cluster.overrides = cluster.processes, overrides
@@ -251,11 +252,23 @@ async def _start_all(
             return stop_requested.is_set()
 
         timeout_ms = settings.timeout_ms if settings.has_timeout else READY_TIMEOUT_MS
-        await processes.wait_ready(timeout_ms=timeout_ms, on_ready=on_ready, is_stopping=is_stopping)
+        # Changing the voters takes a running cluster, so a node that waits for that must not fail the start.
+        probes = await processes.wait_ready(
+            timeout_ms=timeout_ms, on_ready=on_ready, is_stopping=is_stopping, needs_votes=False
+        )
+    return {node_id: change for node_id in sorted(probes) if (change := probes[node_id].awaited_voter_change)}
 
 
-async def _report_up(settings: Settings, cluster: DevCluster, ready_ms: int, *, detach: bool) -> None:
+async def _report_up(
+    settings: Settings, cluster: DevCluster, ready_ms: int, changes: dict[int, str], *, detach: bool
+) -> None:
     rows = await _status_rows(cluster)
+    for node_id, change in changes.items():
+        condition = "; unless its old disk can be restored, run" if change == "replace" else "; run"
+        note(
+            f"warning: node {node_id} does not vote yet{condition}: "
+            f"{_hint_prefix(cluster)}logcluster cluster quorum {change} {node_id} --wait"
+        )
     if settings.is_json:
         print_json(
             {
@@ -264,6 +277,7 @@ async def _report_up(settings: Settings, cluster: DevCluster, ready_ms: int, *, 
                 "directory": str(cluster.directory),
                 "ready_ms": ready_ms,
                 "brokers": rows,
+                "awaited_voter_changes": {str(node_id): change for node_id, change in changes.items()},
             }
         )
         return

@@ -47,10 +47,8 @@ def test_records_offsets_and_users_survive_a_rebuild_and_a_failover(tmp_path: Pa
             shutil.rmtree(directory / f"node-{node}" / "data")
 
         cli("cluster", "quorum", "rebuild", directory / "node-0" / "data", "--lost", 1, "--lost", 2, "--force")
-        cli("dev", "start", 0, "--data", directory)
-        for node in (1, 2):
-            cli("dev", "start", node, "--data", directory, "--timeout", "1s", codes=(0, 7))  # not ready until it votes
-        cli("cluster", "wait", "--brokers", 3, "--timeout", "100s", *login)
+        up = cli("dev", "up", "--detach", "--data", directory, "--port", port, "--timeout", "100s", "-o", "json")
+        assert json.loads(up)["awaited_voter_changes"] == {"1": "add", "2": "add"}
         for node in (1, 2):
             cli("cluster", "quorum", "add", node, "--wait", *login)
         cli("topic", "create", "anonymous", codes=(1,))

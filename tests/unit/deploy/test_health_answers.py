@@ -140,7 +140,12 @@ async def test_the_watch_tells_changes_once_and_notices_a_standstill() -> None:
 
 
 def test_a_node_lacks_only_its_vote_if_nothing_else_keeps_it_from_being_ready() -> None:
-    refused = replace(FINE, is_refused=True)
+    refused = replace(FINE, is_refused=True, has_controller=False)
     assert lacks_only_its_vote(refused)
-    others = [FINE, replace(refused, has_controller=False), replace(refused, behind=("t-0",))]
+    others = [
+        FINE,
+        replace(refused, silence_ms=None),
+        replace(refused, is_broker=False),
+        replace(refused, behind=("t-0",)),
+    ]
     assert not any(map(lacks_only_its_vote, others))

@@ -1,11 +1,14 @@
 """Adding brokers to a dev cluster, and starting it again afterwards. The nodes are shell scripts."""
 
+import asyncio
 import random
 import socket
 from pathlib import Path
 
 import pytest
 
+from logcluster.cli import dev
+from logcluster.cli.command import Settings
 from logcluster.config import load
 from logcluster.devcluster.cluster import NodeProcesses
 from logcluster.devcluster.growth import add_brokers, open_or_create
@@ -13,7 +16,7 @@ from logcluster.devcluster.layout import dev_ports, port_is_free
 from logcluster.devcluster.probe import Readiness
 from logcluster.devcluster.state import DevCluster
 from logcluster.model.balance import DECOMMISSIONED_FILE
-from logcluster.model.errors import InvalidRequest, NotReady
+from logcluster.model.errors import InvalidRequest, NotReady, RequestTimedOut
 
 NODE = """#!/bin/sh
 case "$*" in *broken*) exit 1;; esac
@@ -93,3 +96,21 @@ async def test_a_restart_includes_added_brokers_and_skips_decommissioned_ones(cl
     assert await again.processes.wait_ready([0]) == {}
     with pytest.raises(InvalidRequest, match="was decommissioned"):
         again.processes.spawn(0)
+
+
+async def test_up_leaves_nodes_running_that_only_wait_to_become_voters(cluster, monkeypatch, capsys):
+    async def probe(self, node_id, **_):
+        change = {0: "add", 1: "replace"}.get(node_id)
+        return Readiness(change is None, {"awaited_voter_change": change})
+
+    await cluster.processes.stop()
+    monkeypatch.setattr(NodeProcesses, "probe", probe)
+    monkeypatch.setattr(dev, "_stop_on_signals", asyncio.Event)
+    monkeypatch.setattr("logcluster.devcluster.growth.open_or_create", lambda *_, **__: cluster)
+    await dev.up(Settings(), data=cluster.directory, detach=True)
+    assert all(cluster.processes.pid(node_id) for node_id in range(3))
+    shown = capsys.readouterr().err
+    for command in ("add 0", "replace 1"):
+        assert f"{cluster.bootstrap_servers} logcluster cluster quorum {command} --wait" in shown
+    with pytest.raises(RequestTimedOut):
+        await cluster.processes.wait_ready(timeout_ms=1)
