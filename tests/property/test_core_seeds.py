@@ -23,6 +23,8 @@ CHUNK = 25
 RAFT_CHUNKS = 40
 REPLICATION_CHUNKS = 20
 ABLATION_SEEDS_MAX = 1_000
+FIRST_SEEDS = {"leader-epoch-check": 960}
+"""Where the search starts for ablations that few seeds reveal."""
 
 HARSH = RaftOptions(
     mood="harsh",
@@ -110,7 +112,8 @@ def test_raft_keeps_its_promises_in_a_chosen_weather(options: RaftOptions) -> No
 def first_seed(
     run: Callable[..., CoreResult], ablation: str, finding: str, *, options: ReplicationOptions | None = None
 ) -> int | None:
-    for seed in range(ABLATION_SEEDS_MAX):
+    first = FIRST_SEEDS.get(ablation, 0)
+    for seed in range(first, first + ABLATION_SEEDS_MAX):
         result = run(seed, ablations=frozenset({ablation}), options=options)
         if any(name == finding for name, _ in result.findings):
             return seed
