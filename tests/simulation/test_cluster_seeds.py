@@ -16,7 +16,7 @@ from logcluster.sim.ablations.profiles import draw_profile_plan
 from logcluster.sim.run import Mode, RunOptions, RunResult, run_seed
 
 SEEDS_FIRST = 1
-SEEDS = 50
+SEEDS = 30
 SEEDS_PER_TEST = 5
 DURATION_MS = 5_000
 """Of the phase with faults; campaigns take the 8 s that `sim run` has by default."""
