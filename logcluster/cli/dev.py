@@ -259,16 +259,20 @@ async def _start_all(
     return {node_id: change for node_id in sorted(probes) if (change := probes[node_id].awaited_voter_change)}
 
 
+def _note_voter_change(cluster: DevCluster, node_id: int, change: str) -> None:
+    condition = "; unless its old disk can be restored, run" if change == "replace" else "; run"
+    note(
+        f"warning: node {node_id} does not vote yet{condition}: "
+        f"{_hint_prefix(cluster)}logcluster cluster quorum {change} {node_id} --wait"
+    )
+
+
 async def _report_up(
     settings: Settings, cluster: DevCluster, ready_ms: int, changes: dict[int, str], *, detach: bool
 ) -> None:
     rows = await _status_rows(cluster)
     for node_id, change in changes.items():
-        condition = "; unless its old disk can be restored, run" if change == "replace" else "; run"
-        note(
-            f"warning: node {node_id} does not vote yet{condition}: "
-            f"{_hint_prefix(cluster)}logcluster cluster quorum {change} {node_id} --wait"
-        )
+        _note_voter_change(cluster, node_id, change)
     if settings.is_json:
         print_json(
             {
@@ -464,8 +468,10 @@ async def start(
     """
     with _loaded(data) as cluster:
         cluster.processes.spawn_noted([node_id], note=cluster.save, overrides=overrides or [])
-        await cluster.processes.wait_ready([node_id], timeout_ms=settings.timeout_ms)
+        probes = await cluster.processes.wait_ready([node_id], timeout_ms=settings.timeout_ms, needs_votes=False)
         cluster.processes.check_member(node_id)  # it may have been decommissioned while it was stopped
+    if change := probes[node_id].awaited_voter_change:
+        _note_voter_change(cluster, node_id, change)
     done(
         settings,
         {"broker_id": node_id, "process": "running", "pid": cluster.processes.pid(node_id)},
