@@ -6,7 +6,6 @@ python bench/planner.py [--brokers 100] [--partitions 100000]
 from __future__ import annotations
 
 import argparse
-import gc
 import time
 from dataclasses import replace
 from random import Random
@@ -15,6 +14,7 @@ from logcluster.core.balance.plan import BrokerState, PlanBroker, PlanOptions, P
 from logcluster.core.balance.planner import plan_moves
 from logcluster.core.controller.placement import PlacementBroker, place
 from logcluster.model.ids import TopicId
+from logcluster.runtime.process import tune_garbage_collector
 
 DISK_BYTES = 4 << 40
 RACKS = 3
@@ -52,8 +52,7 @@ def build(brokers: int, populated: int, partitions: int, per_topic: int) -> tupl
 
 def measure(name: str, brokers: list[PlanBroker], topics: list[PlanTopic], options: PlanOptions) -> None:
     """Run one plan, and print its CPU time and its result."""
-    gc.collect()
-    gc.freeze()  # as a node does with its long-lived objects
+    tune_garbage_collector()  # as a node does
     steps = plan_moves(brokers, topics, options)
     turns = []
     plan = None

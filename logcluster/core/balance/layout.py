@@ -141,6 +141,22 @@ class Layout:
             excluded |= machines
         return self.online & ~excluded
 
+    def reach(self) -> Steps[list[int]]:
+        """Return, for each broker, a set that contains the destinations of all its replicas at present.
+
+        A partition with exactly one replica in every rack can move only within racks. Racks of different sizes then
+        never become even, and this saves searching all replicas for a move between them.
+        """
+        racks = {self.same_rack[broker] for broker in members(self.online)}
+        reach = [self.online & rack for rack in self.same_rack]
+        for start in range(0, len(self.replicas), _PARTITIONS_PER_YIELD):
+            for replicas in self.replicas[start : start + _PARTITIONS_PER_YIELD]:
+                if len(replicas) != len(racks) or racks != set(map(self.same_rack.__getitem__, replicas)):
+                    for broker in replicas:
+                        reach[broker] = self.online
+            yield _PARTITIONS_PER_YIELD * LOOK_COST
+        return reach
+
     def fits(self, partition: int, broker: int) -> bool:
         """Return whether the broker has room for a replica. Undoing a move needs none, unless it undoes a relief."""
         if self.sizes[partition] <= self.room[broker]:

@@ -56,8 +56,9 @@ def _plan(layout: Layout, topics: Iterable[PlanTopic], options: PlanOptions) -> 
         if options.full_disk_percent:
             yield from disks.relieve(layout, options.full_disk_percent)
         if options.rebalance:
-            yield from replica_counts.spread_topics(layout, shares)
-            yield from replica_counts.spread_totals(layout, shares)
+            reach = yield from layout.reach()  # if a move outdates it, the loop runs again
+            yield from replica_counts.spread_topics(layout, shares, reach)
+            yield from replica_counts.spread_totals(layout, shares, reach)
             yield from disks.spread_bytes(layout, shares)
     if options.rebalance:
         yield from LeaderSpreader(layout).run()

@@ -20,13 +20,14 @@ _ALTERNATIVES_MAX: Final = 4
 """Of the replicas that can move, this many are examined for one that can go to an emptiest broker."""
 
 
-def spread_topics(layout: Layout, shares: Shares) -> Steps[None]:
+def spread_topics(layout: Layout, shares: Shares, reach: Sequence[int]) -> Steps[None]:
     """Even out the replicas of each topic."""
     for topic, tally in enumerate(layout.topic_tallies):
         sources = layout.online if tally.highest > 1 else 0
         while sources and tally.highest_of(sources) - tally.lowest_of(layout.online) > 1:
             source = first(layout.totals.most(tally.most(sources)))
-            if not (yield from _move_one_of_topic(layout, shares, topic, source)):
+            may_move = reach[source] & tally.below(tally.count(source) - 1)
+            if not may_move or not (yield from _move_one_of_topic(layout, shares, topic, source)):
                 sources ^= 1 << source
         yield LOOK_COST
 
@@ -58,20 +59,23 @@ def _move_one_of_topic(layout: Layout, shares: Shares, topic: int, source: int) 
                 return True
 
 
-def spread_totals(layout: Layout, shares: Shares) -> Steps[None]:
+def spread_totals(layout: Layout, shares: Shares, reach: Sequence[int]) -> Steps[None]:
     """Even out the number of replicas per broker."""
     totals, sources = layout.totals, layout.online
     unexamined: dict[int, Iterator[int]] = {}
     while sources and totals.highest_of(sources) - totals.lowest_of(layout.online) > 1:
         source = first(totals.most(sources))
-        emptier = layout.online & totals.below(totals.count(source) - 1)
+        emptier = reach[source] & totals.below(totals.count(source) - 1)
+        if not emptier:
+            sources ^= 1 << source
+            continue
         # Filling a broker beyond the average would only make another move necessary, so that is the last resort.
         emptier = emptier & totals.below(shares.replicas_max) or emptier
         if source not in unexamined:
             wanted_bytes = shares.wanted_bytes(first(totals.least(emptier)))
             unexamined[source] = _nearest(layout, list(layout.by_size[source]), wanted_bytes)
         if not (yield from _move_one(layout, source, unexamined[source], emptier)):
-            emptier = layout.online & totals.below(totals.count(source) - 1) & ~emptier
+            emptier = reach[source] & totals.below(totals.count(source) - 1) & ~emptier
             if not emptier or not (yield from _move_one(layout, source, iter(list(layout.by_size[source])), emptier)):
                 sources ^= 1 << source
 
