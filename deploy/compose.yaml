@@ -6,7 +6,7 @@
 name: logcluster
 
 x-node: &node
-  image: logcluster:0.5.0
+  image: logcluster:0.6.0
   build:
     context: ..
     dockerfile: deploy/Dockerfile

@@ -9,7 +9,7 @@ resources:
 images:
   - name: logcluster
     newName: logcluster
-    newTag: 0.5.0
+    newTag: 0.6.0
 replicas:
   - name: logcluster
     count: 3
