@@ -28,6 +28,7 @@ from logcluster.config.overrides import (
     setting_types,
 )
 from logcluster.config.sections import (
+    EXTERNAL_PORT_KEYS,
     PORT_KEYS,
     PROCESS_ID_STEP,
     PROCESS_PORT_STEP,
@@ -35,6 +36,7 @@ from logcluster.config.sections import (
     BrokerSection,
     ClusterSection,
     DataSection,
+    ExternalSection,
     GroupsSection,
     KafkaSection,
     ListenersSection,
@@ -62,6 +64,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     quorum: QuorumSection
     data: DataSection
     listeners: ListenersSection = ListenersSection()
+    external: ExternalSection = ExternalSection()
     tls: TlsSection = TlsSection()
     security: SecuritySection = SecuritySection()
     broker: BrokerSection = BrokerSection()
@@ -95,13 +98,17 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         if number == 0:
             return msgspec.structs.replace(self, node=node)
         node_id = node.id + PROCESS_ID_STEP * number
-        ports = {key: getattr(self.listeners, key) for key in PORT_KEYS}
-        moved = {key: port + PROCESS_PORT_STEP * number for key, port in ports.items() if port}
+
+        def moved(section: msgspec.Struct, keys: Iterable[str]) -> dict[str, int]:
+            return {key: port + PROCESS_PORT_STEP * number for key in keys if (port := getattr(section, key))}
+
+        external_keys = (*EXTERNAL_PORT_KEYS, *(f"advertised_{key}" for key in EXTERNAL_PORT_KEYS))
         return msgspec.structs.replace(
             self,
             node=msgspec.structs.replace(node, id=node_id, roles=("broker",)),
             quorum=msgspec.structs.replace(self.quorum, standby=False),
-            listeners=msgspec.structs.replace(self.listeners, **moved),
+            listeners=msgspec.structs.replace(self.listeners, **moved(self.listeners, PORT_KEYS)),
+            external=msgspec.structs.replace(self.external, **moved(self.external, external_keys)),
             data=msgspec.structs.replace(self.data, dir=os.path.join(self.data.dir, f"broker-{node_id}")),
         )
 
@@ -117,6 +124,20 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         """Whether a caller must authenticate as a node before it may use the internal services."""
         has_proof = bool(self.security.secret_file or self.tls.node_subjects)
         return has_proof and not self.security.accept_unproven_nodes
+
+    @property
+    def external_ports(self) -> dict[str, int]:
+        """The external ports that this node opens, by their key in `[external]`. Empty if it opens none."""
+        if not (self.external.host and self.is_broker):
+            return {}
+        keys = [key for key in EXTERNAL_PORT_KEYS if getattr(self.listeners, key)]
+        return {key: getattr(self.external, key) for key in keys}
+
+    @property
+    def bound_ports(self) -> dict[str, int]:
+        """Every port that this node opens, by `section.key`."""
+        ports = {f"listeners.{key}": port for key in PORT_KEYS if (port := getattr(self.listeners, key))}
+        return ports | {f"external.{key}": port for key, port in self.external_ports.items()}
 
     @property
     def is_broker(self) -> bool:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from ipaddress import ip_address
+from typing import TYPE_CHECKING, Final
 
-from logcluster.config.sections import PORT_KEYS, PORT_MAX, PROCESS_ID_STEP, PROCESS_PORT_STEP, TlsSection
+from logcluster.config.sections import PORT_MAX, PROCESS_ID_STEP, PROCESS_PORT_STEP, TlsSection
 from logcluster.config.values import SETTINGS_HINT, parse_voter
 from logcluster.core.rights.principal_rules import PrincipalRules
 from logcluster.model.errors import InvalidConfig
@@ -15,6 +17,8 @@ if TYPE_CHECKING:
 
 Conflict = tuple[set[str], InvalidConfig]
 """The keys that conflict, and the error."""
+
+_HOST_NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}")
 
 
 def find_conflicts(config: NodeConfig) -> Iterator[Conflict]:
@@ -27,16 +31,14 @@ def _conflicts(config: NodeConfig) -> Iterator[Conflict]:
     yield from _tls_conflicts(config.tls)
     yield from _security_conflicts(config)
     yield from _quorum_conflicts(config)
-    listeners = config.listeners
-    ports = {f"listeners.{key}": getattr(listeners, key) for key in PORT_KEYS}
-    used = [port for port in ports.values() if port]
-    if len(set(used)) != len(used):
-        for shared in sorted({port for port in used if used.count(port) > 1}):
-            keys = [key for key, port in ports.items() if port == shared]
-            message = f"{' and '.join(keys)} are {'both' if len(keys) == 2 else 'all'} {shared}"
-            yield {*keys}, InvalidConfig(message, hint="give each listener its own port")
-    elif config.node.processes > 1 or config.node.process:
-        yield from _process_conflicts(config, used)
+    yield from _external_host_conflicts(config)
+    advertised = {f"external.advertised_{key}": config.external.advertised(key) for key in config.external_ports}
+    shared = [*_shared_ports(config.bound_ports)] or [*_shared_ports(advertised)]
+    yield from shared
+    if not shared and (config.node.processes > 1 or config.node.process):
+        yield from _process_conflicts(config)
+        yield from _process_port_conflicts(config.node.processes, config.bound_ports, "listen on")
+        yield from _process_port_conflicts(config.node.processes, advertised, "advertise")
     groups = config.groups
     if not groups.session_timeout_min_ms <= groups.session_timeout_ms <= groups.session_timeout_max_ms:
         yield (
@@ -70,7 +72,34 @@ def _conflicts(config: NodeConfig) -> Iterator[Conflict]:
             )
 
 
-def _process_conflicts(config: NodeConfig, ports: list[int]) -> Iterator[Conflict]:
+def _external_host_conflicts(config: NodeConfig) -> Iterator[Conflict]:
+    host = config.external.host
+    if not config.external_ports:
+        return
+    try:
+        is_wildcard = ip_address(host).is_unspecified
+    except ValueError:
+        if not _HOST_NAME.fullmatch(host):
+            hint = (
+                "give only the host, without a scheme, port or brackets; the ports are external.advertised_grpc_port, "
+                "external.advertised_lane_port and external.advertised_kafka_port"
+            )
+            yield {"external.host"}, InvalidConfig(f"external.host={host!r} is not a host name or address", hint=hint)
+        return
+    if is_wildcard:
+        hint = "give the name or address that outside clients connect to; the ports are bound on listeners.host"
+        yield {"external.host"}, InvalidConfig(f"clients cannot connect to external.host={host!r}", hint=hint)
+
+
+def _shared_ports(ports: dict[str, int]) -> Iterator[Conflict]:
+    used = list(ports.values())
+    for shared in sorted({port for port in used if used.count(port) > 1}):
+        keys = [key for key, port in ports.items() if port == shared]
+        message = f"{' and '.join(keys)} are {'both' if len(keys) == 2 else 'all'} {shared}"
+        yield {*keys}, InvalidConfig(message, hint="give each listener its own port")
+
+
+def _process_conflicts(config: NodeConfig) -> Iterator[Conflict]:
     node, count = config.node, config.node.processes
     if node.process is not None and node.process >= count:
         yield (
@@ -95,21 +124,25 @@ def _process_conflicts(config: NodeConfig, ports: list[int]) -> Iterator[Conflic
                 ),
             ),
         )
-    all_ports = [port + PROCESS_PORT_STEP * number for number in range(count) for port in ports]
-    keys = {"node.processes", *(f"listeners.{key}" for key in PORT_KEYS)}
+
+
+def _process_port_conflicts(count: int, ports: dict[str, int], verb: str) -> Iterator[Conflict]:
+    all_ports = [port + PROCESS_PORT_STEP * number for number in range(count) for port in ports.values()]
+    keys = {"node.processes", *ports}
+    sections = " or ".join(dict.fromkeys(f"[{key.partition('.')[0]}]" for key in ports))
     twice = sorted({port for port in all_ports if all_ports.count(port) > 1})
     if twice:
         yield (
             keys,
             InvalidConfig(
-                f"with node.processes={count}, two processes would listen on port {twice[0]}",
+                f"with node.processes={count}, two processes would {verb} port {twice[0]}",
                 hint=(
                     f"each process adds {PROCESS_PORT_STEP} to the ports of the previous one; choose other "
-                    "ports in [listeners]"
+                    f"ports in {sections}"
                 ),
             ),
         )
-    if max(all_ports) > PORT_MAX:
+    if max(all_ports, default=0) > PORT_MAX:
         yield (
             keys,
             InvalidConfig(

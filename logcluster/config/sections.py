@@ -121,6 +121,39 @@ class ListenersSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
         return self.advertised_host or self.host
 
 
+EXTERNAL_PORT_KEYS: Final = ("grpc_port", "lane_port", "kafka_port")
+"""The bound ports of `ExternalSection`. Each has a counterpart with the prefix `advertised_`."""
+
+
+class ExternalSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A broker's second set of ports, for clients behind NAT, a load balancer or a published container port. Clients
+    on these ports are given external addresses; nodes never use them. A node without the broker role ignores this."""
+
+    host: str = ""
+    """Host name or address at which outside clients reach this broker. Setting it opens the external ports on
+    `listeners.host`."""
+    grpc_port: Port = 7170
+    """External port for gRPC clients."""
+    lane_port: Port = 7171
+    """External port for the Python client and the command line."""
+    kafka_port: Port = 9192
+    """External port for Kafka clients. It is opened only if `listeners.kafka_port` is set."""
+    advertised_grpc_port: Annotated[int, Meta(ge=0, le=PORT_MAX)] = 0
+    """Port of `external.host` that is forwarded to `external.grpc_port`. 0 means the same number."""
+    advertised_lane_port: Annotated[int, Meta(ge=0, le=PORT_MAX)] = 0
+    """Port of `external.host` that is forwarded to `external.lane_port`. 0 means the same number."""
+    advertised_kafka_port: Annotated[int, Meta(ge=0, le=PORT_MAX)] = 0
+    """Port of `external.host` that is forwarded to `external.kafka_port`. 0 means the same number."""
+    allow_anonymous: bool = False
+    """Whether the external ports accept anonymous callers as the other ports do. If false, they reject them regardless
+    of the ACLs, even before the first user exists."""
+
+    def advertised(self, key: str) -> int:
+        """Return the port that clients are given for one of `EXTERNAL_PORT_KEYS`."""
+        port: int = getattr(self, f"advertised_{key}") or getattr(self, key)
+        return port
+
+
 class TlsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """TLS for the listeners and for connections to other nodes. Without the three files, the node uses plaintext."""
 
