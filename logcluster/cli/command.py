@@ -81,6 +81,12 @@ class Settings:
     """The file with the user's password. If None, the command prompts for it."""
     token_file: str | None = None
     """The file with a bearer token, used instead of a user."""
+    is_anonymous: bool = False
+    """Whether --anonymous was given."""
+    is_tls_refused: bool = False
+    """Whether --no-tls was given."""
+    has_own_certificate: bool = False
+    """Whether --tls-cert was given. A certificate from the environment may be the local node's."""
 
     @property
     def tls(self) -> Tls | None:
@@ -182,6 +188,12 @@ TokenFileOption = Annotated[
         help=f"File with a bearer token; replaces --user. [env var: {TOKEN_VARIABLE}]",
     ),
 ]
+AnonymousOption = Annotated[
+    bool | None,
+    _global_option(
+        "--anonymous", help="Do not use the user, token or cluster secret that environment variables specify."
+    ),
+]
 GLOBAL_OPTIONS: Final[tuple[tuple[str, Any], ...]] = (
     ("bootstrap", BootstrapOption),
     ("output", OutputOption),
@@ -193,8 +205,9 @@ GLOBAL_OPTIONS: Final[tuple[tuple[str, Any], ...]] = (
     ("user", UserOption),
     ("password_file", PasswordFileOption),
     ("token_file", TokenFileOption),
+    ("anonymous", AnonymousOption),
 )
-LOGIN_OPTIONS: Final = ("user", "password_file", "token_file")
+LOGIN_OPTIONS: Final = ("user", "password_file", "token_file", "anonymous")
 
 
 def initial_settings() -> Settings:
@@ -235,7 +248,9 @@ def with_options(
     is_wanted = others.pop("tls", None)
     files = {name: path for name, path in others.items() if path is not None}
     if files or is_wanted is not None:
-        settings = replace(settings, has_tls=is_wanted is not False, **files)
+        settings = replace(settings, has_tls=is_wanted is not False, is_tls_refused=is_wanted is False, **files)
+    if "tls_cert" in files:
+        settings = replace(settings, has_own_certificate=True)
     if bootstrap is not None:
         check_bootstrap(bootstrap)
         settings = replace(settings, bootstrap=bootstrap, has_bootstrap=True)
@@ -246,12 +261,18 @@ def with_options(
     return settings
 
 
-def _with_login(settings: Settings, *, user: str | None, password_file: str | None, token_file: str | None) -> Settings:
+def _with_login(
+    settings: Settings, *, user: str | None, password_file: str | None, token_file: str | None, anonymous: bool | None
+) -> Settings:
     """Apply credential options. Later options replace earlier ones: a new user drops the old password or token.
 
     Raises:
-        typer.BadParameter: Both a user and a token are given.
+        typer.BadParameter: The options contradict each other.
     """
+    if anonymous:
+        if (user, password_file, token_file) != (None, None, None):
+            raise typer.BadParameter("--anonymous cannot be combined with --user, --password-file or --token-file")
+        return replace(settings, user=None, password_file=None, token_file=None, is_anonymous=True)
     if token_file is not None:
         if user is not None or password_file is not None:
             raise typer.BadParameter("--token-file cannot be combined with --user or --password-file")

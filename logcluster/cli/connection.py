@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Final
 
 from logcluster.cli.command import Settings
+from logcluster.cli.local_node import with_node_login
 from logcluster.cli.passwords import login_options
 from logcluster.overview.text import partition_state
 
@@ -40,6 +41,7 @@ def open_client(settings: Settings, *, transport: str = "lane") -> Client:
     """
     import logcluster
 
+    settings = with_node_login(settings)
     return logcluster.connect(
         bootstrap_of(settings),
         transport=transport,  # type: ignore[arg-type]  # checked by connect

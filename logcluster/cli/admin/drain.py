@@ -13,10 +13,9 @@ restarts, so killing the command leaves nothing behind. It does not affect a dra
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -24,20 +23,16 @@ import typer
 
 from logcluster.cli.command import Settings, command
 from logcluster.cli.connection import open_client
+from logcluster.cli.local_node import CONFIG_VARIABLE, own_configuration, own_settings
 from logcluster.cli.output import done, note
-from logcluster.cli.server_extra import require_server_extra
-from logcluster.model.caller import NODE_USER
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client
     from logcluster.client.metadata_cache import TopicFacts
-    from logcluster.config import NodeConfig
 
 POLL_MS: Final = 200
 NAMES_SHOWN_MAX: Final = 5
-CONFIG_VARIABLE: Final = "LOGCLUSTER_CONFIG"
 MIN_IN_SYNC: Final = "min.insync.replicas"
-ANY_ADDRESS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -151,7 +146,7 @@ async def broker_drain(
     if is_self:
         if not wait and not undo:
             raise typer.BadParameter("--self requires --wait, because the drain is undone when the command exits")
-        node = own_configuration(config)
+        node = own_configuration(config, needed_by="logcluster broker drain --self")
         if not node.is_broker:
             done(settings, {"broker_id": node.node.id, "draining": False, "leaders_remaining": 0},
                  f"node {node.node.id} is only a controller and hosts no partitions")  # fmt: skip
@@ -190,39 +185,6 @@ async def broker_drain(
         )
         text = f"{_brokers_text(broker_ids)} {does}: {leaders}"
         _report(settings, broker_ids, leaders=leaders, is_draining=not is_self, text=text)
-
-
-def own_configuration(path: Path | None) -> NodeConfig:
-    """The configuration that `logcluster serve` has here.
-
-    Raises:
-        InvalidConfig: it would not start with it either.
-    """
-    require_server_extra("logcluster broker drain --self")
-    from logcluster.config import load
-
-    return load(path, environment=os.environ)
-
-
-def own_settings(settings: Settings, node: NodeConfig) -> Settings:
-    """Connect to this node's own listeners with its own credentials, unless the options specify others."""
-    secret_file = node.security.secret_file
-    if secret_file and settings.user is None and settings.token_file is None:
-        settings = replace(settings, user=NODE_USER, password_file=secret_file)
-    if node.tls.is_on and not settings.has_tls:
-        files = node.tls
-        settings = replace(
-            settings, has_tls=True, tls_ca=files.ca_file, tls_cert=files.cert_file, tls_key=files.key_file
-        )
-    if settings.has_bootstrap:
-        return settings
-    from logcluster.model.ids import Endpoint
-
-    here = ANY_ADDRESS.get(node.listeners.host, node.listeners.host)
-    # The certificate is for the name that other nodes know; it need not be for the address listened on.
-    host = node.listeners.public_host if settings.has_tls else here
-    own = ",".join(str(Endpoint(host, one.listeners.grpc_port)) for one in node.each_process)
-    return replace(settings, bootstrap=own, has_bootstrap=True)
 
 
 async def _registered(client: Client, broker_ids: Sequence[int]) -> Sequence[int]:

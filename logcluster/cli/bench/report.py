@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from logcluster.cli.command import Settings
+from logcluster.cli.local_node import with_node_login
 from logcluster.cli.output import note, print_json, print_table
 from logcluster.cli.passwords import login_options
 
@@ -64,6 +65,7 @@ async def target(
 
     options: dict[str, Any] = {"transport": transport}
     if settings.has_bootstrap:
+        settings = with_node_login(settings)
         yield Target(settings.bootstrap, {**options, "tls": settings.tls or False, **login_options(settings)})
         return
     async with Cluster(brokers=brokers) as cluster:

@@ -19,6 +19,7 @@ from logcluster.cli.connection import bootstrap_of
 from logcluster.cli.doctor.examination import Examination
 from logcluster.cli.doctor.network import Network, RealNetwork
 from logcluster.cli.doctor.node import node_checks, read_config, token_checks
+from logcluster.cli.local_node import own_settings, with_node_login
 from logcluster.cli.output import print_json, print_table
 from logcluster.cli.passwords import login_options
 from logcluster.cli.server_extra import require_server_extra
@@ -80,6 +81,8 @@ async def doctor(
     if config is not None:
         require_server_extra("logcluster doctor --config")
         settings, results = await _own_node(settings, config, timeout_ms)
+    else:
+        settings = with_node_login(settings)
     network = open_network(timeout_ms, settings)
     examination = Examination(network, SystemClock(), timeout_ms=timeout_ms, settings=settings, resources=resources)
     try:
@@ -91,8 +94,6 @@ async def doctor(
 
 async def _own_node(settings: Settings, path: Path, timeout_ms: int) -> tuple[Settings, list[Check]]:
     """Check this machine. Also returns settings that connect to its node, unless a bootstrap address is set."""
-    from logcluster.cli.admin.drain import own_settings
-
     node, check = read_config(path, os.environ)
     if node is not None:
         settings = own_settings(settings, node)

@@ -6,6 +6,7 @@ import base64
 from functools import partial
 from typing import TYPE_CHECKING
 
+from logcluster.cli.local_node import with_node_login
 from logcluster.cli.passwords import first_line, login_options
 from logcluster.overview.node_pages import NodePages
 
@@ -17,6 +18,7 @@ def pages_for(settings: Settings) -> NodePages:
     """As the user, and with the TLS, of the global options."""
     from logcluster.rpc.tls import ClientTls
 
+    settings = with_node_login(settings)
     tls = settings.tls
     return NodePages(
         authorization=partial(_authorization, settings), context=None if tls is None else ClientTls(tls).context

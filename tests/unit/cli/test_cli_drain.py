@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from logcluster.cli.admin.drain import DrainBlockers, drain_blockers, own_configuration, own_settings
+from logcluster.cli.admin.drain import DrainBlockers, drain_blockers
 from logcluster.cli.app import app
 from logcluster.cli.command import Settings
+from logcluster.cli.local_node import own_configuration, own_settings
 from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
 from logcluster.model.errors import InvalidConfig
 

@@ -9,9 +9,9 @@ import pytest
 import typer
 from typer.testing import CliRunner
 
-from logcluster.cli.admin.drain import own_settings
 from logcluster.cli.command import Settings, command, initial_settings, new_group, with_options
 from logcluster.cli.doctor.node import certificate
+from logcluster.cli.local_node import own_settings
 from logcluster.config import load
 from logcluster.config.sections import TlsSection
 from logcluster.devcluster import processes
