@@ -1,0 +1,29 @@
+{{/*
+The ports of a node. Containers, Services and the network policy are derived from this list.
+
+  for:       who connects, out of nodes, clients and monitoring
+  external:  the port that serves the same protocol to clients outside Kubernetes
+  nodePort:  the offset within a broker's ten node ports
+*/}}
+{{- define "logcluster.portTable" -}}
+- {name: grpc, port: 7070, for: [nodes, clients], external: 7170, nodePort: 0}
+- {name: lane, port: 7071, for: [nodes, clients], external: 7171, nodePort: 1}
+- {name: http, port: 7072, for: [nodes, monitoring]}
+- {name: kafka, port: 9092, for: [clients], external: 9192, nodePort: 3}
+{{- end }}
+
+{{/* The ports of the given number of processes, as a YAML list. Each process adds 10 to every port. */}}
+{{- define "logcluster.ports" -}}
+{{- range $process := until (int .) }}
+{{- range include "logcluster.portTable" . | fromYamlArray }}
+- name: {{ .name }}{{ if $process }}-{{ $process }}{{ end }}
+  process: {{ $process }}
+  port: {{ add .port (mul 10 $process) }}
+  for: {{ toJson .for }}
+  {{- if .external }}
+  external: {{ add .external (mul 10 $process) }}
+  nodePort: {{ add .nodePort (mul 10 $process) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,85 @@
+{{- define "logcluster.policyPorts" -}}
+ports:
+  {{- range include "logcluster.ports" .root.Values.brokers.processes | fromYamlArray }}
+  {{- if has $.for .for }}
+  - port: {{ .name }}
+  {{- end }}
+  {{- end }}
+{{- end }}
+{{- with .Values.networkPolicy }}
+{{- if .enabled }}
+# Admits other nodes, pods and namespaces labeled logcluster-client=true, and the monitoring namespace. Probes come from
+# the kubelet, which network plugins always allow.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "logcluster.name" $ }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels:
+    {{- include "logcluster.labels" $ | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "logcluster.selector" $ | nindent 6 }}
+  policyTypes: ["Ingress", "Egress"]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels:
+              {{- include "logcluster.selector" $ | nindent 14 }}
+      {{- include "logcluster.policyPorts" (dict "root" $ "for" "nodes") | nindent 6 }}
+    - from:
+        - podSelector:
+            matchLabels:
+              logcluster-client: "true"
+        - namespaceSelector:
+            matchLabels:
+              logcluster-client: "true"
+      {{- include "logcluster.policyPorts" (dict "root" $ "for" "clients") | nindent 6 }}
+    - from:
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: {{ .monitoringNamespace | quote }}
+      {{- include "logcluster.policyPorts" (dict "root" $ "for" "monitoring") | nindent 6 }}
+    {{- if ne $.Values.external.type "none" }}
+    - ports:
+        {{- range include "logcluster.ports" $.Values.brokers.processes | fromYamlArray }}
+        {{- if .external }}
+        - port: ext-{{ .name }}
+        {{- end }}
+        {{- end }}
+      {{- /* Load balancers enforce the ranges themselves, and may replace the source address. */}}
+      {{- if and $.Values.external.sourceRanges (eq $.Values.external.type "NodePort") }}
+      from:
+        {{- range $.Values.external.sourceRanges }}
+        - ipBlock:
+            cidr: {{ . | quote }}
+        {{- end }}
+      {{- end }}
+    {{- end }}
+    {{- with .extraIngress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+  egress:
+    - to:
+        - podSelector:
+            matchLabels:
+              {{- include "logcluster.selector" $ | nindent 14 }}
+      {{- include "logcluster.policyPorts" (dict "root" $ "for" "nodes") | nindent 6 }}
+    - ports:
+        - port: 53
+          protocol: UDP
+        - port: 53
+          protocol: TCP
+    {{- with .apiServerPorts }}
+    # The Kubernetes API, which no selector can match.
+    - ports:
+        {{- range . }}
+        - port: {{ . }}
+        {{- end }}
+    {{- end }}
+    {{- with .extraEgress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+{{- end }}
+{{- end }}

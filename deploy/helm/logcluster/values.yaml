@@ -1,0 +1,183 @@
+# Guide: docs/kubernetes.md. values.schema.json rejects unknown keys.
+
+# Prefix of all object names. Default: the release name, followed by "-logcluster" unless it contains that word.
+fullnameOverride: ""
+# Cannot change after the installation. Default: the namespace.
+clusterId: ""
+# The DNS domain of the Kubernetes cluster. It is used only for certificate names.
+clusterDomain: cluster.local
+
+image:
+  repository: logcluster
+  # Default: the chart's version. The chart needs 0.6.0 or newer.
+  tag: ""
+  # Takes precedence over the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+brokers:
+  # Number of pods. Raise or lower it with `helm upgrade`.
+  replicas: 3
+  # Brokers per pod, one per CPU core. Each is a container with the resources below. It cannot be lowered.
+  processes: 1
+  resources:
+    requests:
+      cpu: 500m
+      memory: 2Gi
+    # There is no CPU limit, because a throttled broker misses heartbeats.
+    limits:
+      memory: 2Gi
+  storage:
+    size: 20Gi
+    # Default: the Kubernetes cluster's default class.
+    className: ""
+  nodeSelector: {}
+  tolerations: []
+
+controllers:
+  # If true, the voters run in their own pods, as nodes 100 and up. Otherwise, the first broker pods are the voters.
+  # Cannot change after the installation.
+  dedicated: false
+  # Number of voters: 1, 3 or 5. Cannot change after the installation.
+  voters: 3
+  # The remaining values apply only to dedicated controllers.
+  resources:
+    requests:
+      cpu: 200m
+      memory: 512Mi
+    limits:
+      memory: 512Mi
+  storage:
+    size: 5Gi
+    className: ""
+  nodeSelector: {}
+  tolerations: []
+
+# Whether two pods of the same kind may share a machine: "required" forbids it, "preferred" avoids it, "none" allows it.
+antiAffinity: required
+priorityClassName: ""
+podLabels: {}
+podAnnotations: {}
+# Set runAsUser, runAsGroup and fsGroup to null on OpenShift, which assigns them.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+
+# Gives each pod its own Service, so that its address survives a restart and cached DNS answers stay correct. If false,
+# writes can stall after each restart until the DNS caches expire.
+stableAddresses: true
+
+zones:
+  # Uses a label of the pod's machine as the broker's rack. It needs a ClusterRole that can read nodes.
+  enabled: true
+  label: topology.kubernetes.io/zone
+
+scaling:
+  # Moves replicas to brokers that join.
+  rebalance: true
+  # Rejects a scale-down that bypasses Helm. It is a cluster-wide object, and is omitted before Kubernetes 1.30.
+  admissionPolicy: true
+  # How long an upgrade waits for replicas to leave the removed brokers. Give `helm upgrade` a --timeout as well.
+  timeout: 6h
+
+# Node settings by section, as in docs/reference/settings.md. A change restarts the pods one at a time.
+#   settings:
+#     broker:
+#       session_timeout_ms: 3000
+settings: {}
+
+# The secret with which nodes authenticate to each other. By default, the installation creates the Secret NAME-secret,
+# and `helm uninstall` keeps it.
+clusterSecret:
+  # Your own Secret, with at least 32 characters under the key "value".
+  existingSecret: ""
+  # If true, nothing is created, and the nodes do not authenticate unless the Secret exists and has the key "path" with
+  # the value /run/secrets/logcluster/value. Intended for clusters that were first deployed without a secret.
+  optional: false
+
+# The first user, who is a super user. Setting passwordSecret also rejects all anonymous clients.
+admin:
+  user: admin
+  # A Secret with the key "password".
+  passwordSecret: ""
+
+tls:
+  enabled: false
+  # A Secret with tls.crt, tls.key and ca.crt. If empty, cert-manager issues the certificate.
+  existingSecret: ""
+  certManager:
+    # For example {name: corporate, kind: ClusterIssuer}. If empty, the chart creates a private CA.
+    issuerRef: {}
+    # Additional names, such as the addresses of load balancers.
+    dnsNames: []
+    ipAddresses: []
+  # "required" admits only clients with a certificate from the same CA.
+  clientAuth: none
+  # Uses TLS for probes and metrics as well.
+  http: false
+
+# Access for clients outside Kubernetes. It requires admin.passwordSecret or allowAnonymous.
+external:
+  # "LoadBalancer", "NodePort" or "none". There is one Service per pod, and the bootstrap Service NAME-external.
+  type: none
+  # If set, brokers advertise POD.DOMAIN, and the Services are annotated for external-dns. Otherwise, they advertise
+  # the address of their load balancer or machine.
+  domain: ""
+  # NodePort only: one name or address that all brokers advertise.
+  host: ""
+  # NodePort only: the bootstrap port. The range above it has ten ports for the bootstrap Service and ten per broker.
+  nodePort: 30070
+  # Networks that may connect, in CIDR notation. Default: all.
+  sourceRanges: []
+  annotations: {}
+  loadBalancerClass: ""
+  # Serves outside clients that have not authenticated. Until the cluster has users, they have full access.
+  allowAnonymous: false
+
+# Topics, users, ACLs, quotas and queue policies, applied after each installation and upgrade. The format is that of
+# docs/reference/apply.md, except that a user has `password_secret`, the name of a Secret with the key "password".
+#   apply:
+#     topics:
+#       orders: {partitions: 6}
+#     users:
+#       billing: {password_secret: billing-password}
+apply:
+  # Deletes objects that are not listed, for each kind that is present above. This deletes topics with their records.
+  prune: false
+
+networkPolicy:
+  enabled: true
+  # The namespace whose pods may read metrics.
+  monitoringNamespace: monitoring
+  # Each pod reads its addresses and zone from the Kubernetes API when it starts.
+  apiServerPorts: [443, 6443, 8443]
+  extraIngress: []
+  extraEgress: []
+
+# Objects for the Prometheus Operator.
+monitoring:
+  # Labels of both objects, for the selectors of your Prometheus.
+  labels: {}
+  podMonitor:
+    enabled: false
+    interval: 15s
+    # With users: a Secret with the key "password". The chart creates the user "monitor" with it. Requires tls.http.
+    # Alternatively, set settings.security.open_metrics.
+    passwordSecret: ""
+  prometheusRule:
+    enabled: false
+
+# Resources of the init container, the hooks and the test.
+jobResources:
+  requests:
+    cpu: 50m
+    memory: 256Mi
+  limits:
+    memory: 256Mi
