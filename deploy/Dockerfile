@@ -15,7 +15,7 @@ RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-de
 # Install the locked dependencies first, so that this layer stays cached when only the source changes.
 COPY requirements/server.txt requirements/server.txt
 RUN /opt/logcluster/bin/python -m pip install --require-hashes --only-binary :all: -r requirements/server.txt
-COPY pyproject.toml hatch_build.py README.md CHANGELOG.md ./
+COPY pyproject.toml hatch_build.py README.md CHANGELOG.md LICENSE ./
 COPY logcluster logcluster
 COPY proto proto
 COPY deploy/grafana deploy/grafana
@@ -34,6 +34,7 @@ FROM ${BASE_IMAGE}
 # User 10001 has no name, home directory or shell. deploy/k8s uses the same ID.
 COPY --from=build /opt/logcluster /opt/logcluster
 COPY --from=build --chown=10001:10001 /data /var/lib/logcluster
+COPY LICENSE /usr/share/licenses/logcluster/LICENSE
 # Default settings. Environment variables override them, and Kubernetes mounts its own file here.
 COPY deploy/k8s/base/node/node.toml /etc/logcluster/node.toml
 # The node writes only to /var/lib/logcluster and /tmp, so the root file system can be read-only.
@@ -45,7 +46,8 @@ ENV PATH=/opt/logcluster/bin:$PATH \
 USER 10001:10001
 WORKDIR /var/lib/logcluster
 VOLUME /var/lib/logcluster
-EXPOSE 7070 7071 7072 9092
+# gRPC, lane, HTTP and Kafka, then the external listeners for gRPC, lane and Kafka.
+EXPOSE 7070 7071 7072 9092 7170 7171 9192
 # On SIGTERM, the node hands over partition leadership and closes the logs.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["logcluster"]

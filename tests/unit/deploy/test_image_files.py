@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import fnmatch
+import os
 import re
+import shutil
+import subprocess
+import sys
 import tomllib
 from pathlib import Path
 
@@ -75,7 +79,8 @@ def test_the_configuration_of_the_image_lacks_only_what_differs() -> None:
     assert data.is_relative_to(volume)
     (ports,) = re.findall(r"^EXPOSE (.+)$", STAGES[-1], re.MULTILINE)
     listeners = tomllib.loads(path.read_text())["listeners"]
-    assert ports.split() == [str(listeners[f"{name}_port"]) for name in ("grpc", "lane", "http", "kafka")]
+    internal = [str(listeners[f"{name}_port"]) for name in ("grpc", "lane", "http", "kafka")]
+    assert ports.split() == [*internal, "7170", "7171", "9192"], "the last three are the external listeners"
 
 
 def test_compose_starts_three_nodes_that_agree() -> None:
@@ -116,3 +121,33 @@ def test_the_build_copies_every_file_that_the_wheel_ships() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     shared = project["tool"]["hatch"]["build"]["targets"]["wheel"]["shared-data"]
     assert [source for source in shared if f"COPY {source} {source}\n" not in STAGES[0]] == []
+
+
+def test_the_image_has_the_license() -> None:
+    assert "COPY LICENSE /usr/share/licenses/logcluster/LICENSE\n" in STAGES[-1]
+
+
+def test_a_wheel_built_from_the_copied_files_has_the_license_and_generates_everything(tmp_path: Path) -> None:
+    context, prefix = tmp_path / "context", tmp_path / "prefix"
+    context.mkdir()
+    for line in re.findall(r"^COPY (.+)$", STAGES[0], re.MULTILINE):
+        for source in line.split()[:-1]:
+            (context / source).parent.mkdir(exist_ok=True)
+            (context / source).symlink_to(ROOT / source)
+    build = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", str(tmp_path)]
+    subprocess.run(build, cwd=context, env=os.environ | {"LOGCLUSTER_COMPILE": "0"}, check=True, capture_output=True)
+    (wheel,) = tmp_path.glob("*.whl")
+    shutil.unpack_archive(wheel, prefix, "zip")
+    (license_file,) = prefix.glob("*.dist-info/licenses/LICENSE")
+    assert license_file.read_bytes() == (ROOT / "LICENSE").read_bytes()
+
+    (data,) = prefix.glob("*.data/data")
+    installed = (
+        f"import sys, sysconfig; sysconfig.get_config_vars()['base'] = {str(data)!r}; "
+        f"import logcluster.__main__ as program; assert program.__file__.startswith({str(prefix)!r}); program.main()"
+    )
+    for kind in ("monitoring", "k8s"):
+        subprocess.run([sys.executable, "-c", installed, "generate", kind, tmp_path / kind], cwd=prefix, check=True)
+    assert (tmp_path / "k8s" / "kustomization.yaml").exists()
+    for source in [*(ROOT / "deploy" / "grafana").glob("*.json"), ROOT / "deploy" / "prometheus" / "rules.yaml"]:
+        assert (tmp_path / "monitoring" / source.relative_to(ROOT / "deploy")).read_bytes() == source.read_bytes()
