@@ -19,7 +19,7 @@ from chaos.matrix import generated
 from chaos.report import write_index
 from chaos.runner import Outcome, Run, judge
 from chaos.scenario import Scenario, ScenarioError, load, written
-from chaos.security import Security
+from chaos.security import Security, deployed_super_user
 from chaos.soak import soak_scenario
 from chaos.targets import TARGETS, make_target
 from logcluster.cli.command import OutputFormat
@@ -52,8 +52,9 @@ async def _run_one(scenario: Scenario, target: Target, directory: Path, seed: in
     this = asyncio.current_task()
     assert this is not None
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, this.cancel)
-    security = Security(directory / "security") if secure else None
     try:
+        deployed = deployed_super_user() if secure and target.name == "pods" else None
+        security = Security(directory / "security", deployed=deployed) if secure else None
         return await Run(scenario, target, directory, seed=seed, security=security, progress=_say).execute()
     except (FaultFailed, LogClusterError) as error:
         return Outcome(scenario.name, 2, [str(error)])

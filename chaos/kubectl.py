@@ -21,7 +21,16 @@ STATEFULSET_VARIABLE: Final = "LOGCLUSTER_CHAOS_STATEFULSET"
 LABEL: Final = "logcluster-chaos"
 ALLOWED: Final = "allowed"
 CONTAINER: Final = "logcluster"
-ANSWER_TIMEOUT_S: Final = 120.0
+ANSWER_TIMEOUT_S: Final = 180.0
+"""Longer than the grace period of a pod."""
+KILL: Final = """
+for process in /proc/[0-9]*; do
+  if grep -qszx serve "$process/cmdline" && cmp -s "$process/cgroup" /proc/self/cgroup; then
+    kill -9 "${process#/proc/}"
+  fi
+done
+"""
+"""Kills `logcluster serve` in this container only. The image has no `pkill`."""
 
 
 def namespace() -> str:
@@ -95,14 +104,23 @@ class Pods:
         text = await self._run("get", "pod", self.name(ordinal), "-o", "json", "--ignore-not-found")
         return json.loads(text) if text.strip() else None
 
-    async def delete(self, ordinal: int, *, is_killed: bool) -> None:
-        """Delete a pod; the StatefulSet makes it again.
+    async def has_service(self, name: str) -> bool:
+        """Whether the namespace has a Service with this name."""
+        return bool((await self._run("get", "service", name, "-o", "name", "--ignore-not-found")).strip())
+
+    async def send_sigkill(self, ordinal: int) -> None:
+        """Send SIGKILL to the broker. The command dies with the container, so only the pod's status shows success."""
+        await self._run("exec", self.name(ordinal), "-c", CONTAINER, "--", "sh", "-c", KILL, check=False)
+
+    async def delete(self, ordinal: int, *, is_abrupt: bool) -> None:
+        """Delete a pod, which the StatefulSet then replaces.
 
         Args:
-            is_killed: at once and with SIGKILL; else as an upgrade does, with preStop and SIGTERM, and wait for it.
+            is_abrupt: Use the shortest grace period, and do not wait. `--force` is avoided because it would start the
+                new pod while the old one still uses the volume.
         """
-        how = ["--grace-period=0", "--force", "--wait=false"] if is_killed else ["--wait=true"]
-        await self._run("delete", "pod", self.name(ordinal), *how)
+        how = ["--grace-period=1", "--wait=false"] if is_abrupt else ["--wait=true"]
+        await self._run("delete", "pod", self.name(ordinal), *how, "--ignore-not-found")
 
     async def delete_claims(self, ordinal: int) -> None:
         """Delete the disks of a pod; they are gone when the pod is."""
@@ -123,6 +141,28 @@ class Pods:
                 "kubectl", "--namespace", self.namespace, "logs", "--follow", self.name(ordinal), "-c", CONTAINER,
                 stdin=asyncio.subprocess.DEVNULL, stdout=file, stderr=asyncio.subprocess.DEVNULL,
             )  # fmt: skip
+
+
+def _container_status(pod: Mapping[str, Any]) -> Mapping[str, Any]:
+    statuses = pod.get("status", {}).get("containerStatuses", ())
+    return next((status for status in statuses if status["name"] == CONTAINER), {})
+
+
+def running_container(pod: Mapping[str, Any]) -> str | None:
+    """The ID of the broker's container, which changes with every restart; None if it is not running."""
+    status = _container_status(pod)
+    is_running = "running" in status.get("state", {}) and not pod["metadata"].get("deletionTimestamp")
+    return str(status["containerID"]) if is_running else None
+
+
+def exit_code(pod: Mapping[str, Any], container_id: str) -> int | None:
+    """The exit code of this container of the pod; None until the kubelet has reported one."""
+    status = _container_status(pod)
+    for state in ("state", "lastState"):
+        ended = status.get(state, {}).get("terminated", {})
+        if ended.get("containerID") == container_id:
+            return int(ended["exitCode"])
+    return None
 
 
 def is_ready(pod: Mapping[str, Any]) -> bool:

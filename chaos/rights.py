@@ -72,8 +72,16 @@ def _group_check(options: Any) -> Iterable[Right]:
     yield from (Right(_DESCRIBE, _GROUP, group) for group in options.groups)
 
 
+def _admin(options: Any) -> Iterable[Right]:
+    """Covers the default actions; those that change shared topics need more."""
+    yield from _topics(_DESCRIBE)(options)
+    for name in ("CREATE", "DELETE", "ALTER", "ALTER_CONFIGS", "WRITE"):
+        yield Right(AclOperation[name], _TOPIC, f"{options.new_topic.name}.", is_prefix=True)
+
+
 NEEDED: Final[Mapping[str, Callable[[Any], Iterable[Right]]]] = MappingProxyType(
     {
+        "admin": _admin,
         "append": _topics(_WRITE),
         "drain": lambda _options: [Right(_READ, _TOPIC, ANY)],
         "flights": _flights,

@@ -1,14 +1,17 @@
 """A run with TLS, the nodes' secret and users: certificates of an authority of its own, a super user, a user for each
 workload with the rights that it needs (`chaos.rights`), a stranger without any, and a bystander whose rights change.
 
-The nodes have a secret in every run: `logcluster.devcluster` makes it.
+The nodes have a secret in every run: `logcluster.devcluster` makes it. A deployment on Kubernetes already has
+certificates and a super user, which the environment names.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
 import secrets
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -27,8 +30,29 @@ from logcluster.model.rights import USER, Acl, AclOperation, Permission, Resourc
 ROOT: Final = "root"
 STRANGER: Final = "stranger"
 BYSTANDER: Final = "bystander"
-TARGETS: Final = frozenset({"processes", "netns"})
+TARGETS: Final = frozenset({"processes", "netns", "pods"})
 CHANGE_INTERVAL_S: Final = 1.0
+DEPLOYMENT_VARIABLES: Final = {
+    "ca_file": "LOGCLUSTER_CHAOS_CA_FILE",
+    "user": "LOGCLUSTER_CHAOS_USER",
+    "password_file": "LOGCLUSTER_CHAOS_PASSWORD_FILE",
+}
+"""Not the variables of the command line, which would also authenticate the clients that must stay anonymous."""
+
+
+def deployed_super_user() -> Identity:
+    """The super user of an existing deployment, from the environment.
+
+    Raises:
+        FaultFailed: a variable is not set, or names no file.
+    """
+    given = {field: os.environ.get(variable, "") for field, variable in DEPLOYMENT_VARIABLES.items()}
+    if unset := [DEPLOYMENT_VARIABLES[field] for field, value in given.items() if not value]:
+        raise FaultFailed(f"--secure needs the CA and a super user of the deployment; set {', '.join(unset)}")
+    for field in ("ca_file", "password_file"):
+        if not Path(given[field]).is_file():
+            raise FaultFailed(f"{DEPLOYMENT_VARIABLES[field]} names {given[field]}, which is not a file")
+    return Identity(**given)
 
 
 class Security:
@@ -37,9 +61,11 @@ class Security:
     Args:
         directory: for certificates and passwords; readable by this user only.
         generosity: rules beyond those that the workloads need, to see that the run finds them.
+        deployed: the super user of a cluster that already has TLS and users.
     """
 
-    def __init__(self, directory: Path, *, generosity: Iterable[Acl] = ()) -> None:
+    def __init__(self, directory: Path, *, generosity: Iterable[Acl] = (), deployed: Identity | None = None) -> None:
+        self._deployed = deployed
         self._directory = directory
         self._settings: Mapping[str, Mapping[str, object]] | None = None
         self._generosity = list(generosity)
@@ -52,6 +78,9 @@ class Security:
         Raises:
             FaultFailed: certificates cannot be made here.
         """
+        if self._deployed is not None:
+            self._directory.mkdir(parents=True, mode=0o700, exist_ok=True)
+            return {}
         if self._settings is None:  # a restored cluster uses the certificates of its source
             self._settings = self._create_certificates(broker_count)
         return self._settings
@@ -75,10 +104,13 @@ class Security:
     def identity(self, user: str) -> Identity:
         """Whoever has this name; workloads have that of their kind."""
         password_file = self._directory / f"{user}.password"
+        if self._deployed is not None:
+            own = replace(self._deployed, user=user, password_file=str(password_file))
+            return self._deployed if user == ROOT else own
         return Identity(ca_file=str(self._directory / "ca.crt"), user=user, password_file=str(password_file))
 
     async def create_users(self, bootstrap: str, workloads: Mapping[str, Iterable[Mapping[str, object]]]) -> None:
-        """Close the new cluster: the first user is the super user.
+        """Close the new cluster: the first user is the super user. In a deployment, replace earlier runs' users.
 
         Args:
             workloads: all that the run has, with the options of each of their clients.
@@ -93,10 +125,18 @@ class Security:
         for workload, several in workloads.items():
             for options in several:
                 rules.update(rules_for(workload, msgspec.convert(options, WORKLOADS[workload].options_type)))
-        async with connect(bootstrap, **Identity(ca_file=self.identity(ROOT).ca_file).connecting()) as nobody:
-            await nobody.admin.create_user(ROOT, self._new_password(ROOT))
+        users = sorted({*workloads, STRANGER, BYSTANDER})
+        if self._deployed is None:
+            async with connect(bootstrap, **Identity(ca_file=self.identity(ROOT).ca_file).connecting()) as nobody:
+                await nobody.admin.create_user(ROOT, self._new_password(ROOT))
+        elif self._deployed.user in users:
+            raise FaultFailed(f"the scenario needs the user name {self._deployed.user}; use another super user")
         async with connect(bootstrap, **self.identity(ROOT).connecting()) as client:
-            for user in sorted({*workloads, STRANGER, BYSTANDER}):
+            existing = {facts.name for facts in await client.admin.users()}
+            for user in users:
+                if user in existing:
+                    await client.admin.delete_user(user)
+                    await client.admin.delete_acls(principal=f"{USER}{user}")
                 await client.admin.create_user(user, self._new_password(user))
             await client.admin.create_acls(sorted(rules))
 

@@ -1,10 +1,11 @@
-"""A cluster on Kubernetes, deployed with deploy/k8s already: its pods are deleted, killed and given empty disks.
+"""A cluster that is already deployed on Kubernetes. Its brokers are killed, stopped and given empty disks.
 
-Clients, and the suite, connect to pods by their names, so it runs where these resolve and are reached: in a pod of the
-cluster (deploy/k8s/chaos), or on a machine that uses the cluster's DNS and network. Whom it may strike says the
-namespace, see `chaos.kubectl`. Topics that are there are deleted at the start: the cluster is the suite's.
+Clients connect to pods by name, so the suite runs where those names resolve: in a pod (deploy/k8s/chaos), or on a
+machine that uses the cluster's DNS and network. The namespace must allow chaos; see `chaos.kubectl`. Existing topics
+are deleted at the start.
 
-A pod that is struck comes back by itself; `start_broker` only waits for it.
+A kill is a SIGKILL of the broker's process. Every second kill also replaces the pod, so that its address changes.
+Kubernetes restarts the broker by itself, and `start_broker` only waits for that.
 """
 
 from __future__ import annotations
@@ -18,17 +19,19 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.interfaces import CAPABILITIES, Capability, ClusterOptions, DiskOperation, FaultFailed, RunFiles
-from chaos.kubectl import Pods, is_ready, namespace, statefulset, why_no_pods
+from chaos.kubectl import Pods, exit_code, is_ready, namespace, running_container, statefulset, why_no_pods
 from chaos.node_link_table import End
 from chaos.targets.base import capabilities
 
 READY_TIMEOUT_S: Final = 300.0
 POLL_S: Final = 0.5
+KILL_TIMEOUT_S: Final = 60.0
+EXIT_SIGKILL: Final = 137
 GRPC_PORT: Final = 7070
 POSSIBLE: Final = ("kill", "terminate", "wipe", "client-kill", "client-pause")
 _INSIDE: Final = "pods have no fault hooks; use processes or netns"
 _LINKS: Final = "network plugins differ in how a policy affects existing connections; use netns or containers"
-_PAUSE: Final = "a container's first process cannot be stopped from inside; use containers"
+_PAUSE: Final = "the liveness probe would restart a paused broker; use containers"
 
 
 class PodTarget:
@@ -39,10 +42,12 @@ class PodTarget:
 
     def __init__(self) -> None:
         self._pods = Pods(namespace(), statefulset())
-        self._service = ""
+        self._domain = ""
         self._brokers: list[int] = []
-        self._struck: dict[int, str | None] = {}
-        """Brokers that were struck, and the uid of the pod that they were."""
+        self._struck: set[int] = set()
+        self._ended: set[str] = set()
+        """The IDs of killed containers and deleted pods, which a stale status may still show as running."""
+        self._kill_count = 0
         self._directory = Path()
         self._followers: dict[int, asyncio.subprocess.Process] = {}
 
@@ -52,7 +57,7 @@ class PodTarget:
             return capabilities(dict.fromkeys(CAPABILITIES, why))
         links = ("cut", "cut-one-way", "delay", "bandwidth", "reset")
         unsupported = {name: _LINKS if name in links else _INSIDE for name in CAPABILITIES if name not in POSSIBLE}
-        return capabilities({**unsupported, "pause": _PAUSE}, {"kill": "the pod is deleted without a grace period"})
+        return capabilities({**unsupported, "pause": _PAUSE}, {"kill": "every second kill also replaces the pod"})
 
     # -- life -------------------------------------------------------------------------------------------------------
 
@@ -64,24 +69,42 @@ class PodTarget:
         """
         if why := await asyncio.to_thread(why_no_pods):
             raise FaultFailed(why)
-        if options.is_disk_lazy or options.ablations or options.disk_bytes_max is not None or options.settings:
-            raise FaultFailed(f"{_INSIDE}; pods use the settings of the deployment")
-        if options.release or options.machines:
+        has_hooks = options.is_disk_lazy or options.ablations or options.disk_bytes_max is not None
+        if has_hooks or options.release or options.machines:
             raise FaultFailed(_INSIDE)
         self._directory = RunFiles(directory).nodes.resolve()
         described = await self._pods.describe_set()
-        replicas, self._service = int(described["spec"]["replicas"]), described["spec"]["serviceName"]
+        replicas = int(described["spec"]["replicas"])
         if replicas != options.brokers:
             raise FaultFailed(f"the scenario needs {options.brokers} brokers, {self._pods.statefulset} has {replicas}")
+        if not described["spec"]["template"]["spec"].get("shareProcessNamespace"):
+            raise FaultFailed(
+                f"the pods of {self._pods.statefulset} need `shareProcessNamespace: true`, because the first process "
+                "of a container ignores SIGKILL from inside"
+            )
+        is_stable = await self._pods.has_service(self._pods.name(0))
+        self._domain = ("" if is_stable else f"{described['spec']['serviceName']}.") + f"{self._pods.namespace}.svc"
         self._brokers = list(range(replicas))
         try:
             for broker_id in self._brokers:
                 await self.wait_ready([broker_id])
                 await self._follow(broker_id)
+            await self._check_settings(options.settings)
             await self._delete_topics()
         except BaseException:
             await self.stop()
             raise
+
+    async def _check_settings(self, settings: Mapping[str, Mapping[str, object]]) -> None:
+        """The suite does not reconfigure a deployment, so it must already have the scenario's settings."""
+        wanted = [
+            f"LOGCLUSTER_{section}_{key}".upper() + f"={value if isinstance(value, str) else json.dumps(value)}"
+            for section, values in settings.items()
+            for key, value in values.items()
+        ]
+        present = (await self._pods.execute(0, "env")).splitlines() if wanted else []
+        if missing := [line for line in wanted if line not in present]:
+            raise FaultFailed(f"the scenario needs these variables in the brokers' environment: {' '.join(missing)}")
 
     async def _delete_topics(self) -> None:
         for topic in json.loads(await self._pods.execute(0, "logcluster", "topic", "ls", "-o", "json")):
@@ -110,10 +133,7 @@ class PodTarget:
         return list(self._brokers)
 
     def bootstrap(self) -> str:
-        return ",".join(
-            f"{self._pods.name(broker_id)}.{self._service}.{self._pods.namespace}:{GRPC_PORT}"
-            for broker_id in self._brokers
-        )
+        return ",".join(f"{self._pods.name(broker_id)}.{self._domain}:{GRPC_PORT}" for broker_id in self._brokers)
 
     def client_command(self, command: Sequence[str]) -> Sequence[str]:
         return command
@@ -127,28 +147,45 @@ class PodTarget:
 
     # -- pods -------------------------------------------------------------------------------------------------------
 
-    async def _strike(self, broker_id: int, *, is_killed: bool) -> None:
+    async def _strike(self, broker_id: int) -> Mapping[str, Any]:
         if not self.is_running(broker_id):
             raise FaultFailed(f"broker {broker_id} is not running")
-        pod = await self._pods.find(broker_id)
-        self._struck[broker_id] = None if pod is None else pod["metadata"]["uid"]
-        await self._pods.delete(broker_id, is_killed=is_killed)
+        self._struck.add(broker_id)
+        return await self._wait(broker_id, self._is_up, "running")
+
+    def _is_up(self, pod: Mapping[str, Any]) -> bool:
+        container = running_container(pod)
+        return container is not None and self._ended.isdisjoint({container, pod["metadata"]["uid"]})
+
+    async def _delete(self, broker_id: int, pod: Mapping[str, Any], *, is_abrupt: bool) -> None:
+        self._ended.add(pod["metadata"]["uid"])
+        await self._pods.delete(broker_id, is_abrupt=is_abrupt)
 
     async def kill(self, broker_id: int) -> None:
-        await self._strike(broker_id, is_killed=True)
+        """Kill the broker's process, and check that its container ended with the exit code of SIGKILL."""
+        container = str(running_container(await self._strike(broker_id)))
+        self._kill_count += 1
+        replaces_pod = self._kill_count % 2 == 0
+        await self._pods.send_sigkill(broker_id)
+        pod = await self._wait(broker_id, lambda pod: exit_code(pod, container) is not None, "killed", KILL_TIMEOUT_S)
+        self._ended.add(container)
+        if (code := exit_code(pod, container)) != EXIT_SIGKILL:
+            raise FaultFailed(f"broker {broker_id} ended with exit code {code}, not with {EXIT_SIGKILL} (SIGKILL)")
+        if replaces_pod:
+            await self._delete(broker_id, pod, is_abrupt=True)
 
     async def terminate(self, broker_id: int) -> None:
-        await self._strike(broker_id, is_killed=False)
+        await self._delete(broker_id, await self._strike(broker_id), is_abrupt=False)
 
     async def start_broker(self, broker_id: int, *, wait: bool = True) -> None:
-        """Wait until another pod is there in place of the one that was struck; with `wait`, until it is ready."""
+        """Wait until Kubernetes has restarted the broker; with `wait`, until it is ready."""
         if self.is_running(broker_id):
             raise FaultFailed(f"broker {broker_id} is already running")
-        await self._wait(broker_id, lambda pod: True)
+        await self._wait(broker_id, self._is_up, "running")
+        self._struck.discard(broker_id)
+        await self._follow(broker_id)
         if wait:
             await self.wait_ready([broker_id])
-        self._struck.pop(broker_id, None)
-        await self._follow(broker_id)
 
     async def wait_ready(self, broker_ids: Sequence[int]) -> None:
         """As `Target.wait_ready`.
@@ -157,33 +194,33 @@ class PodTarget:
             FaultFailed: one is not ready in time.
         """
         for broker_id in broker_ids:
-            await self._wait(broker_id, is_ready)
+            await self._wait(broker_id, lambda pod: self._is_up(pod) and is_ready(pod), "ready")
 
-    async def _wait(self, broker_id: int, is_enough: Callable[[Mapping[str, Any]], bool]) -> None:
-        old_uid = self._struck.get(broker_id)
-        deadline_s = time.monotonic() + READY_TIMEOUT_S
-        while True:
-            pod = await self._pods.find(broker_id)
-            is_new = pod is not None and pod["metadata"]["uid"] != old_uid
-            if pod is not None and is_new and is_enough(pod):
-                return
+    async def _wait(
+        self,
+        broker_id: int,
+        is_reached: Callable[[Mapping[str, Any]], bool],
+        state: str,
+        timeout_s: float = READY_TIMEOUT_S,
+    ) -> Mapping[str, Any]:
+        deadline_s = time.monotonic() + timeout_s
+        while (pod := await self._pods.find(broker_id)) is None or not is_reached(pod):
             if time.monotonic() > deadline_s:
                 phase = "pod not found" if pod is None else pod.get("status", {}).get("phase", "unknown")
                 raise FaultFailed(
-                    f"pod {self._pods.name(broker_id)} is not ready after {READY_TIMEOUT_S:.0f} s ({phase}); "
+                    f"broker {broker_id} is not {state} after {timeout_s:.0f} s ({phase}); see "
                     f"kubectl --namespace {self._pods.namespace} describe pod {self._pods.name(broker_id)}"
                 )
             await asyncio.sleep(POLL_S)
+        return pod
 
     async def wipe(self, broker_id: int) -> None:
-        """As `Target.wipe`, of a broker that was struck: its claims are deleted, and the pod that came back again."""
+        """As `Target.wipe`: deletes the claims of a struck broker, and the pod that still holds them."""
         if self.is_running(broker_id):
             raise FaultFailed(f"broker {broker_id} is running, so its disk cannot be replaced")
         await self._pods.delete_claims(broker_id)
-        pod = await self._pods.find(broker_id)
-        if pod is not None:
-            self._struck[broker_id] = pod["metadata"]["uid"]
-            await self._pods.delete(broker_id, is_killed=True)
+        if (pod := await self._pods.find(broker_id)) is not None:
+            await self._delete(broker_id, pod, is_abrupt=True)
 
     def runs_release(self, broker_id: int) -> bool:
         return False

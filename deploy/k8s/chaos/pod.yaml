@@ -10,6 +10,8 @@ metadata:
 spec:
   serviceAccountName: chaos
   enableServiceLinks: false
+  # `sleep` ignores SIGTERM as a first process.
+  terminationGracePeriodSeconds: 1
   securityContext:
     runAsNonRoot: true
     runAsUser: 10001
@@ -27,6 +29,17 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.namespace
+        # For --secure: the Secret `logcluster-chaos` has the `user` and `password` of a super user.
+        - name: LOGCLUSTER_CHAOS_USER
+          valueFrom:
+            secretKeyRef:
+              name: logcluster-chaos
+              key: user
+              optional: true
+        - name: LOGCLUSTER_CHAOS_PASSWORD_FILE
+          value: /run/secrets/chaos/password
+        - name: LOGCLUSTER_CHAOS_CA_FILE
+          value: /run/secrets/chaos/ca.crt
       resources:
         requests:
           cpu: 500m
@@ -44,7 +57,22 @@ spec:
           mountPath: /results
         - name: tmp
           mountPath: /tmp
+        - name: credentials
+          mountPath: /run/secrets/chaos
+          readOnly: true
   volumes:
+    - name: credentials
+      projected:
+        sources:
+          - secret:
+              name: logcluster-chaos
+              optional: true
+          - secret:
+              name: logcluster-tls
+              optional: true
+              items:
+                - key: ca.crt
+                  path: ca.crt
     - name: results
       emptyDir: {}
     - name: tmp

@@ -1,4 +1,4 @@
-# The suite may read its namespace, and delete pods and volume claims in it.
+# The suite may read its namespace, run commands in its pods, and delete pods and volume claims in it.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -13,7 +13,7 @@ rules:
     resources: ["pods"]
     verbs: ["get", "list", "watch", "delete"]
   - apiGroups: [""]
-    resources: ["pods/log"]
+    resources: ["pods/log", "services"]
     verbs: ["get"]
   - apiGroups: [""]
     resources: ["pods/exec"]

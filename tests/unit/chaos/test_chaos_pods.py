@@ -36,17 +36,27 @@ if words[:2] == ["get", "namespace"]:
         print(json.dumps(dict(metadata=dict(labels=state["labels"]))))
 elif words[:2] == ["get", "statefulset"]:
     template = dict(metadata=dict(name="data"))
-    print(json.dumps(dict(spec=dict(replicas=3, serviceName="nodes", volumeClaimTemplates=[template]))))
+    pods = dict(spec=dict(shareProcessNamespace=state["shares_processes"]))
+    print(json.dumps(dict(spec=dict(replicas=3, serviceName="nodes", template=pods, volumeClaimTemplates=[template]))))
+elif words[:2] == ["get", "service"]:
+    print("service/" + words[2] if state["has_services"] else "")
 elif words[:2] == ["get", "pod"]:
     pod = state["pods"][words[2]]
     pod["looks"] += 1
     ready = "True" if pod["looks"] > pod["ready_after"] else "False"
+    container = dict(name="logcluster", containerID=pod["container"], state=dict(running={{}}), lastState=pod["last"])
     print(json.dumps(dict(metadata=dict(uid=pod["uid"]), status=dict(
-        phase="Running", conditions=[dict(type="Ready", status=ready)]))))
+        phase="Running", conditions=[dict(type="Ready", status=ready)], containerStatuses=[container]))))
 elif words[:2] == ["delete", "pod"]:
     pod = state["pods"][words[2]]
-    pod["uid"] += "+"
-    pod["looks"], pod["ready_after"] = 0, 2
+    pod.update(uid=pod["uid"] + "+", container=pod["container"] + "+", last={{}}, looks=0, ready_after=2)
+elif words[0] == "exec" and "kill -9" in words[-1]:
+    pod = state["pods"][words[1]]
+    last = dict(terminated=dict(containerID=pod["container"], exitCode=state["exit_code"]))
+    pod.update(container=pod["container"] + "+", last=last, looks=0, ready_after=4)
+    status = 137
+elif words[0] == "exec" and words[-1] == "env":
+    print("LOGCLUSTER_QUORUM_TRAILING_ENTRIES=0")
 elif words[0] == "exec" and words[-3:] == ["ls", "-o", "json"]:
     print(json.dumps([dict(name=name) for name in state["topics"]]))
 elif words[0] == "exec" and "delete" in words:
@@ -66,7 +76,13 @@ class World:
             json.dumps(
                 {
                     "labels": {"logcluster-chaos": "allowed"},
-                    "pods": {name: {"uid": f"{name}-a", "looks": 0, "ready_after": 1} for name in names},
+                    "pods": {
+                        name: {"uid": f"{name}-a", "container": f"{name}-c", "last": {}, "looks": 0, "ready_after": 1}
+                        for name in names
+                    },
+                    "shares_processes": True,
+                    "has_services": True,
+                    "exit_code": 137,
                     "topics": ["orders", "old"],
                     "calls": [],
                 }
@@ -96,20 +112,25 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     return made
 
 
-async def test_a_killed_broker_is_waited_for_until_another_pod_is_ready(world: World, tmp_path: Path) -> None:
+async def test_kills_alternate_between_restarting_the_container_and_replacing_the_pod(
+    world: World, tmp_path: Path
+) -> None:
     target = PodTarget()
     await target.start(ClusterOptions(), tmp_path / "run")
     try:
         assert world.topics == [], "the cluster is the suite's"
-        assert target.bootstrap().startswith("logcluster-0.nodes.test:7070,logcluster-1.nodes.test:7070")
+        assert target.bootstrap().startswith("logcluster-0.test.svc:7070,logcluster-1.test.svc:7070")
         await target.kill(1)
         assert not target.is_running(1) and target.is_running(0)
         with pytest.raises(FaultFailed, match="broker 1 is not running"):
             await target.kill(1)
         await target.start_broker(1)
         assert target.is_running(1)
-        assert world.pods["logcluster-1"]["looks"] > 2, "ready, not only there"
-        assert world.deleted()[-1] == ["delete", "pod", "logcluster-1", "--grace-period=0", "--force", "--wait=false"]
+        assert world.pods["logcluster-1"]["looks"] > 4, "ready, not only there"
+        assert world.deleted() == []
+        await target.kill(1)
+        await target.start_broker(1)
+        assert [call[:4] for call in world.deleted()] == [["delete", "pod", "logcluster-1", "--grace-period=1"]]
         with pytest.raises(FaultFailed, match="is already running"):
             await target.start_broker(1)
     finally:
@@ -122,7 +143,7 @@ async def test_a_stopped_broker_gets_its_grace_and_a_wiped_one_an_empty_disk(wor
     await target.start(ClusterOptions(), tmp_path / "run")
     try:
         await target.terminate(0)
-        assert world.deleted()[-1] == ["delete", "pod", "logcluster-0", "--wait=true"]
+        assert world.deleted()[-1][:4] == ["delete", "pod", "logcluster-0", "--wait=true"]
         await target.start_broker(0, wait=False)
         with pytest.raises(FaultFailed, match="broker 2 is running"):
             await target.wipe(2)
@@ -131,7 +152,19 @@ async def test_a_stopped_broker_gets_its_grace_and_a_wiped_one_an_empty_disk(wor
         assert world.deleted()[-2][:3] == ["delete", "persistentvolumeclaim", "data-logcluster-2"]
         assert world.deleted()[-1][:3] == ["delete", "pod", "logcluster-2"]
         await target.start_broker(2)
-        assert world.pods["logcluster-2"]["uid"].endswith("++")
+        assert world.pods["logcluster-2"]["uid"].endswith("+")
+    finally:
+        await target.stop()
+
+
+async def test_a_broker_that_did_not_die_of_sigkill_invalidates_the_run(world: World, tmp_path: Path) -> None:
+    world.change(exit_code=0, has_services=False)
+    target = PodTarget()
+    await target.start(ClusterOptions(settings={"quorum": {"trailing_entries": 0}}), tmp_path / "run")
+    try:
+        assert target.bootstrap().startswith("logcluster-0.nodes.test.svc:7070,")
+        with pytest.raises(FaultFailed, match="exit code 0, not with 137"):
+            await target.kill(0)
     finally:
         await target.stop()
 
@@ -155,3 +188,9 @@ async def test_another_deployment_than_asked_for_is_refused(world: World, tmp_pa
         await PodTarget().start(ClusterOptions(brokers=5), tmp_path / "run")
     with pytest.raises(FaultFailed, match="pods have no fault hooks"):
         await PodTarget().start(ClusterOptions(is_disk_lazy=True), tmp_path / "run")
+    with pytest.raises(FaultFailed, match="environment: LOGCLUSTER_QUORUM_TRAILING_ENTRIES=7"):
+        await PodTarget().start(ClusterOptions(settings={"quorum": {"trailing_entries": 7}}), tmp_path / "run")
+    world.change(shares_processes=False)
+    with pytest.raises(FaultFailed, match="shareProcessNamespace"):
+        await PodTarget().start(ClusterOptions(), tmp_path / "run")
+    assert world.topics == ["orders", "old"]

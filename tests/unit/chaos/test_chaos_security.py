@@ -14,14 +14,14 @@ from chaos.interfaces import FaultFailed, Target
 from chaos.rights import NEEDED, rules_for
 from chaos.runner import Run
 from chaos.scenario import load
-from chaos.security import Security
+from chaos.security import Security, deployed_super_user
 from chaos.targets.base import capabilities
 from chaos.workloads import WORKLOADS
 from logcluster.model.rights import AclOperation, ResourceType
 
 MAIN = (
     *("leader-kill", "double-failover", "quick-reboot", "one-power-failure", "group-under-fire", "queue-under-fire"),
-    *("running-totals", "kafka-clients"),
+    *("running-totals", "kafka-clients", "lost-voter"),
 )
 
 
@@ -53,7 +53,7 @@ def test_the_stranger_may_do_nothing() -> None:
     assert rules_for("stranger", read_options("stranger", "{}")) == []
 
 
-@pytest.mark.parametrize(("target", "scenario"), [("pods", "leader-kill"), ("processes", "rolling-upgrade")])
+@pytest.mark.parametrize(("target", "scenario"), [("containers", "leader-kill"), ("processes", "rolling-upgrade")])
 async def test_a_cluster_that_cannot_have_users_is_refused(tmp_path: Path, target: str, scenario: str) -> None:
     run = Run(load(scenario), cast("Target", Nowhere(target)), tmp_path, seed=1, security=Security(tmp_path / "s"))
     with pytest.raises(FaultFailed, match="--secure requires --target"):
@@ -63,6 +63,25 @@ async def test_a_cluster_that_cannot_have_users_is_refused(tmp_path: Path, targe
 async def test_a_workload_of_which_nobody_knows_what_it_needs_is_named(tmp_path: Path) -> None:
     with pytest.raises(FaultFailed, match="crowd"):
         await Security(tmp_path).create_users("127.0.0.1:1", {"crowd": [{}], "append": [{}]})
+
+
+def test_a_deployment_supplies_the_authority_and_the_super_user(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("LOGCLUSTER_CHAOS_USER", "operator")
+    with pytest.raises(FaultFailed, match="set LOGCLUSTER_CHAOS_CA_FILE, LOGCLUSTER_CHAOS_PASSWORD_FILE"):
+        deployed_super_user()
+    monkeypatch.setenv("LOGCLUSTER_CHAOS_CA_FILE", str(tmp_path / "ca"))
+    monkeypatch.setenv("LOGCLUSTER_CHAOS_PASSWORD_FILE", str(tmp_path / "password"))
+    (tmp_path / "ca").touch()
+    with pytest.raises(FaultFailed, match=r"LOGCLUSTER_CHAOS_PASSWORD_FILE names .* not a file"):
+        deployed_super_user()
+    (tmp_path / "password").touch()
+    security = Security(tmp_path / "security", deployed=deployed_super_user())
+    assert security.settings(3) == {}
+    assert security.identity("root").user == "operator"
+    assert (security.identity("read").user, security.identity("read").ca_file) == ("read", str(tmp_path / "ca"))
+    assert security.identity("read").password_file != security.identity("root").password_file
 
 
 def test_keys_and_passwords_are_for_nobody_else(tmp_path: Path) -> None:
