@@ -19,6 +19,7 @@ COPY pyproject.toml hatch_build.py README.md CHANGELOG.md LICENSE ./
 COPY logcluster logcluster
 COPY proto proto
 COPY deploy/grafana deploy/grafana
+COPY deploy/helm deploy/helm
 COPY deploy/k8s deploy/k8s
 COPY deploy/prometheus deploy/prometheus
 COPY deploy/systemd deploy/systemd

@@ -142,6 +142,9 @@ def test_a_wheel_built_from_the_copied_files_has_the_license_and_generates_every
     assert license_file.read_bytes() == (ROOT / "LICENSE").read_bytes()
 
     (data,) = prefix.glob("*.data/data")
+    charts = [root / "helm" for root in (ROOT / "deploy", data / "share" / "logcluster")]
+    in_checkout, in_wheel = ({path.relative_to(root) for path in root.rglob("*") if path.is_file()} for root in charts)
+    assert in_wheel == in_checkout != set()
     installed = (
         f"import sys, sysconfig; sysconfig.get_config_vars()['base'] = {str(data)!r}; "
         f"import logcluster.__main__ as program; assert program.__file__.startswith({str(prefix)!r}); program.main()"

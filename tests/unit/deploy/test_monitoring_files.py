@@ -34,7 +34,7 @@ def test_wheel_has_the_license_and_the_deployment_files() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
 
     shared = project["tool"]["hatch"]["build"]["targets"]["wheel"]["shared-data"]
-    parts = ("k8s", "grafana", "prometheus", "systemd")
+    parts = ("helm", "k8s", "grafana", "prometheus", "systemd")
     assert shared == {f"deploy/{part}": f"share/logcluster/{part}" for part in parts}
     assert shared.keys() <= set(project["tool"]["hatch"]["build"]["targets"]["sdist"]["include"])
     assert project["project"]["license-files"] == ["LICENSE"]
