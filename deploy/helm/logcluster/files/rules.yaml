@@ -1,3 +1,4 @@
+# Copied from deploy/prometheus by scripts/generate-chart.
 # Alert rules for logcluster. Runbooks: docs/reference/runbooks.md. Tests: rules_test.yaml (promtool).
 # The rules expect the scrape job "logcluster" (prometheus.yaml). To monitor several clusters, give their targets a
 # "cluster" or "namespace" label. Severity "critical" should page; "warning" can wait for working hours.
