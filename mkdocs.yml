@@ -73,6 +73,7 @@ nav:
   - Operate:
       - deployment.md
       - kubernetes.md
+      - kustomize.md
       - security.md
       - certificates.md
       - tokens.md
@@ -86,6 +87,7 @@ nav:
       - reference/json-output.md
       - reference/settings.md
       - reference/node-limits.md
+      - reference/kubernetes.md
       - reference/errors.md
       - reference/permissions.md
       - reference/backup.md

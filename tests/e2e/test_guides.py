@@ -22,7 +22,8 @@ PAGES = {
     "docs/groups.md": "shared",
     "docs/kafka.md": "shared",
     "docs/installation.md": "own",
-    "docs/kubernetes.md": "own",
+    "docs/kubernetes.md": "../kubelet/test_kubelet_guide.py",
+    "docs/kustomize.md": "own",
     "docs/monitoring.md": "test_deployment_guide.py",
     "docs/operations.md": "fresh",
     "docs/recovery.md": "fresh",
@@ -39,7 +40,7 @@ PAGES = {
 shared: three running brokers without users or topics, which the page leaves running.
 fresh: three running brokers for this page alone, so it may create users or stop brokers.
 own: the page starts and removes its cluster, or needs none.
-A file name: that test of this folder follows the page.
+A path: that test, relative to this folder, follows the page.
 """
 
 pytestmark = pytest.mark.timeout(900)
@@ -99,7 +100,7 @@ def test_every_block_of_a_guide_is_executed_or_says_why_not() -> None:
     assert [page for page in guides if runnable(read(page)) and page not in PAGES] == []
     for page, kind in PAGES.items():
         if kind not in {"shared", "fresh", "own"}:
-            assert Path(page).name in Path(__file__).with_name(kind).read_text(encoding="utf-8")
+            assert Path(page).name in (Path(__file__).parent / kind).read_text(encoding="utf-8")
 
 
 def test_the_marks_of_a_page_are_recognized() -> None:
