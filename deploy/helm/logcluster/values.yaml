@@ -171,6 +171,7 @@ monitoring:
     # With users: a Secret with the key "password". The chart creates the user "monitor" with it. Requires tls.http.
     # Alternatively, set settings.security.open_metrics.
     passwordSecret: ""
+  # The rules cover every logcluster that a Prometheus scrapes, so enable them in one release only.
   prometheusRule:
     enabled: false
 

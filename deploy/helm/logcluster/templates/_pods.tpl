@@ -73,12 +73,11 @@ tolerations:
 {{- if .Values.scaling.rebalance -}}
 {{- $_ := set $variables "LOGCLUSTER_BALANCE_ON_NEW_BROKER" "true" -}}
 {{- end -}}
-{{- if .Values.admin.passwordSecret -}}
-{{/* Otherwise the cluster would be open until the hook has created the first user. */}}
-{{- $_ := set $variables "LOGCLUSTER_SECURITY_REQUIRE_AUTHENTICATION" (toJson (not .Values.external.allowAnonymous)) -}}
-{{- end -}}
 {{- if and .Values.external.allowAnonymous (ne .Values.external.type "none") -}}
 {{- $_ := set $variables "LOGCLUSTER_EXTERNAL_ALLOW_ANONYMOUS" "true" -}}
+{{- else if .Values.admin.passwordSecret -}}
+{{/* Otherwise the cluster would be open until the hook has created the first user. */}}
+{{- $_ := set $variables "LOGCLUSTER_SECURITY_REQUIRE_AUTHENTICATION" "true" -}}
 {{- end -}}
 {{- if eq .Values.tls.clientAuth "required" -}}
 {{- $_ := set $variables "LOGCLUSTER_TLS_CLIENT_AUTH" "required" -}}
