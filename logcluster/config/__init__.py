@@ -1,9 +1,10 @@
 """The configuration of a node, parsed once into frozen sections.
 
-Environment variables (`LOGCLUSTER_SECTION_KEY`) override `node.toml`, and `--set` overrides both. An unknown key or an
-invalid value fails at startup, with the key, the value and the limit.
+Environment variables (`LOGCLUSTER_SECTION_KEY`) override `node.toml`, the file that `LOGCLUSTER_OVERRIDES` names
+overrides both, and `--set` overrides everything. An unknown key or an invalid value fails at startup, with the key, the
+value and the limit.
 
-`sections` defines the settings, `file` reads TOML, `overrides` applies the other two sources, `values` validates each
+`sections` defines the settings, `file` reads TOML, `overrides` applies the other sources, `values` validates each
 value, and `checks` finds conflicts between values.
 """
 
@@ -23,6 +24,7 @@ from logcluster.config.file import read_toml
 from logcluster.config.overrides import (
     ENVIRONMENT_PREFIX,
     apply_override,
+    apply_overrides_file,
     apply_variable,
     resolve_placeholders,
     setting_types,
@@ -192,7 +194,7 @@ def load(
 
     Args:
         path: the file; None starts from nothing.
-        environment: where `LOGCLUSTER_SECTION_KEY` variables are looked for; None: nowhere.
+        environment: where `LOGCLUSTER_SECTION_KEY` and `LOGCLUSTER_OVERRIDES` are looked for; None: nowhere.
         overrides: each `section.key=value`, where the value is TOML (`7`, `true`, `["a"]`) or plain text.
 
     Raises:
@@ -217,6 +219,8 @@ def examine(
         with _collecting(mistakes):
             apply_variable(tree, NodeConfig, name, variables[name])
     sources |= {key: "environment" for key, name in environment_variables().items() if variables.get(name)}
+    with _collecting(mistakes):
+        sources |= dict.fromkeys(apply_overrides_file(tree, variables), "file")
     for override in overrides:
         with _collecting(mistakes):
             apply_override(tree, override)

@@ -39,8 +39,11 @@ _LOOK_ALIKES: Final = {
 }
 
 
-def read_toml(path: Path) -> dict[str, Any]:
+def read_toml(path: Path, *, named_by: str = "--config or LOGCLUSTER_CONFIG") -> dict[str, Any]:
     """Read and parse a TOML file.
+
+    Args:
+        named_by: the option or variable that gave the path.
 
     Raises:
         InvalidConfig: the file cannot be read or is not valid TOML; the message names the line and the cause.
@@ -48,9 +51,7 @@ def read_toml(path: Path) -> dict[str, Any]:
     try:
         data = path.read_bytes()
     except OSError as error:
-        raise InvalidConfig(
-            f"cannot read {path}: {error.strerror}", hint="check the path in --config or LOGCLUSTER_CONFIG"
-        ) from error
+        raise InvalidConfig(f"cannot read {path}: {error.strerror}", hint=f"check the path in {named_by}") from error
     text = _decoded(path, data).replace("\r\n", "\n").replace("\r", "\n")
     try:
         return tomllib.loads(text)

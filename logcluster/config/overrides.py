@@ -1,4 +1,4 @@
-"""Applies environment variables and `--set` options to the contents of the file, and resolves placeholder values."""
+"""Applies environment variables, the overrides file and `--set` options to `node.toml`, and resolves placeholders."""
 
 from __future__ import annotations
 
@@ -7,14 +7,17 @@ import re
 import tomllib
 from collections.abc import Mapping
 from functools import cache
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 from msgspec import inspect
 
+from logcluster.config.file import read_toml
 from logcluster.model.errors import InvalidConfig
 
 ENVIRONMENT_PREFIX: Final = "LOGCLUSTER_"
+OVERRIDES_VARIABLE: Final = "LOGCLUSTER_OVERRIDES"
 HOSTNAME: Final = "hostname"
 """As `node.id`: use the number at the end of the host name, which is the pod's ordinal in a StatefulSet."""
 BY_VOTERS: Final = "auto"
@@ -57,6 +60,22 @@ def apply_variable(tree: dict[str, Any], root: type[msgspec.Struct], name: str, 
     elif not isinstance(kind, inspect.StrType | inspect.LiteralType):
         value = _toml_value(text)
     _part(tree, section, name)[key] = value
+
+
+def apply_overrides_file(tree: dict[str, Any], environment: Mapping[str, str]) -> list[str]:
+    """Apply the file that `LOGCLUSTER_OVERRIDES` names, if any, and return its settings as `section.key`."""
+    path = environment.get(OVERRIDES_VARIABLE)
+    if not path:
+        return []
+    applied: list[str] = []
+    for section, values in read_toml(Path(path), named_by=OVERRIDES_VARIABLE).items():
+        if not isinstance(values, dict):
+            raise InvalidConfig(
+                f"{path}: {section} is not in a section", hint="write the section, such as [node], above the setting"
+            )
+        _part(tree, section, path).update(values)
+        applied += [f"{section}.{key}" for key in values]
+    return applied
 
 
 def resolve_placeholders(tree: dict[str, Any], environment: Mapping[str, str]) -> None:

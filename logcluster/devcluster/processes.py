@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 import logcluster
+from logcluster.config.overrides import OVERRIDES_VARIABLE
 from logcluster.devcluster.layout import NodePlan
 
 LOG_TAIL_BYTES: Final = 64 * 1024
@@ -89,8 +90,10 @@ def own_environment(inherited: Mapping[str, str]) -> dict[str, str]:
 
 
 def inherited_environment() -> dict[str, str]:
-    """Return the environment for nodes, without the TLS variables that are meant for the command line."""
-    return {name: value for name, value in os.environ.items() if not name.startswith(TLS_VARIABLES)}
+    """Return the environment for nodes, without the command line's TLS variables and another node's overrides."""
+    return {
+        name: value for name, value in os.environ.items() if not name.startswith((TLS_VARIABLES, OVERRIDES_VARIABLE))
+    }
 
 
 def spawn_node(
