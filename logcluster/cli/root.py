@@ -57,6 +57,7 @@ PARTS: Final = (
     Part(("bench",), "bench.commands", "app"),
     Part(("sim",), "sim.commands", "app"),
     Part(("generate",), "generate.commands", "app"),
+    Part(("kubernetes",), "kubernetes.commands", "app"),
     Part(("debug",), "debug.commands", "app"),
 )
 
