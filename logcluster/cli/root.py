@@ -47,6 +47,7 @@ PARTS: Final = (
     Part(("txn",), "admin.txn", "transactions"),
     Part(("partition",), "admin.brokers", "partitions"),
     Part(("broker",), "admin.brokers", "brokers"),
+    Part(("node",), "admin.node_status", "nodes"),
     Part(("cluster",), "admin.brokers", "clusters"),
     Part(("config",), "admin.config", "configs"),
     Part(("user",), "admin.users", "users"),

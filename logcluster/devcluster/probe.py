@@ -48,12 +48,17 @@ async def readiness(
 
 
 async def readiness_at(
-    host: str, port: int, *, timeout_ms: int = PROBE_TIMEOUT_MS, connection: socket.socket | None = None
+    host: str,
+    port: int,
+    *,
+    timeout_ms: int = PROBE_TIMEOUT_MS,
+    connection: socket.socket | None = None,
+    is_tls: bool = False,
 ) -> Readiness:
-    """Like `readiness`, for the node at this HTTP address."""
+    """Like `readiness`, for the node at this HTTP address. Unless `is_tls`, plaintext is tried first."""
     try:
         async with asyncio.timeout(timeout_ms / 1000):
-            status, body = await _get(host, port, "/readyz", connection)
+            status, body = await _get(host, port, "/readyz", connection, is_tls=is_tls)
     except (OSError, TimeoutError, ValueError, asyncio.IncompleteReadError):
         return Readiness(False)
     try:
@@ -63,9 +68,9 @@ async def readiness_at(
     return Readiness(status == 200, facts if isinstance(facts, dict) else {})
 
 
-async def _get(host: str, port: int, path: str, connection: socket.socket | None) -> tuple[int, bytes]:
+async def _get(host: str, port: int, path: str, connection: socket.socket | None, *, is_tls: bool) -> tuple[int, bytes]:
     try:
-        answer = await _ask(host, port, path, connection=connection)
+        answer = b"" if is_tls else await _ask(host, port, path, connection=connection)
     except ConnectionResetError:
         answer = b""
     if not answer.startswith(b"HTTP/") and connection is None:

@@ -179,7 +179,7 @@ def broker_states(brokers: Iterable[BrokerFacts]) -> list[Check]:
             step = "no action is needed during a restart; check that the broker comes back"
             results.append(warned("broker-state", subject, broker.state, step))
         else:
-            step = "start the broker, or check that it can reach the voters; its /readyz shows why it is not ready"
+            step = "start the broker, or check that it can reach the voters; run `logcluster node status` on it"
             results.append(failed("broker-state", subject, broker.state, step))
     return results
 

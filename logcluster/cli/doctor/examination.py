@@ -169,7 +169,7 @@ class Examination:
         answer, problem = await self._try(self._network.metadata(endpoint))
         if answer is None:
             self._is_refused = self._is_refused or is_refusal(problem)
-            step = "check that this is the gRPC port of a running broker; then check the broker's log and /readyz"
+            step = "check that this is the gRPC port of a running broker; then run `logcluster node status` there"
             return [*results, failed("bootstrap-grpc", subject, problem, self._next_step(problem, step))]
         self._answers[endpoint] = answer
         self._cluster_ids[subject] = answer.cluster_id
