@@ -29,5 +29,5 @@ def check_not_decommissioned(environment: Environment) -> None:
     if environment.filesystem.exists(join(config.data.dir, DECOMMISSIONED_FILE)):
         raise InvalidConfig(
             f"broker {config.node.id} was decommissioned, and cannot rejoin the cluster with {config.data.dir}",
-            hint=REUSE_HINT,
+            hint=f"{REUSE_HINT}; in Kubernetes, delete the pod, and its init container moves the old files aside",
         )

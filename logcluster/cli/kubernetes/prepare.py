@@ -50,9 +50,12 @@ async def prepare_replicas(
     if before.replicas <= target:
         await _abandon_shrink(settings, api, name, before)
         return None
+    if before.has_approval:
+        # A pod may have joined again since, and the checks below may refuse.
+        api.annotate_stateful_set(name, {APPROVED: None})
 
     def announce() -> None:
-        api.annotate_stateful_set(name, {SHRINKING: str(target), APPROVED: None})
+        api.annotate_stateful_set(name, {SHRINKING: str(target)})
 
     ordinals, reprieved = before.leaving(target), before.reprieved(target)
     removed = await decommission_pods(settings, ordinals, throttle, reprieved=reprieved, on_start=announce)

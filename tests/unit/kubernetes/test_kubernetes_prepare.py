@@ -89,6 +89,12 @@ def test_an_unreachable_cluster_refuses_a_shrink_long_before_the_timeout(kuberne
     assert kubernetes.annotations == {}
 
 
+def test_an_earlier_approval_does_not_outlive_a_refusal(kubernetes):
+    kubernetes.add_stateful_set(5, {APPROVED: "7:3"})
+    prepare(exit_code=5)
+    assert kubernetes.annotations == {}
+
+
 def test_an_abandoned_shrink_does_not_block_the_repair_of_a_cluster(kubernetes):
     kubernetes.add_stateful_set(3, {SHRINKING: "2"})
     assert "cannot cancel the abandoned shrink" in prepare()
