@@ -39,6 +39,7 @@ PARTS: Final = (
     Part(("doctor",), "doctor.commands", "register"),
     Part(("serve",), "serve.commands", "register"),
     Part(("dev",), "dev", "app"),
+    Part(("apply",), "apply", "register"),
     Part(("topic",), "admin.topics", "topics"),
     Part(("group",), "admin.group", "groups"),
     Part(("queue",), "admin.queue", "queues"),

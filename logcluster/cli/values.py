@@ -11,13 +11,9 @@ from typing import Final
 
 import typer
 
-_UNITS_MS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
-_SPAN: Final = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h|d|w)")
-_SPANS: Final = re.compile(rf"(?:{_SPAN.pattern})+")
+from logcluster.model.units import parse_duration_ms, parse_size_bytes
+
 _SECONDS: Final = re.compile(r"\d+(?:\.\d+)?")
-_SIZES: Final = {"": 1, "b": 1, "k": 1_000, "kb": 1_000, "kib": 1024, "m": 10**6, "mb": 10**6, "mib": 1024**2,
-                 "g": 10**9, "gb": 10**9, "gib": 1024**3, "t": 10**12, "tb": 10**12, "tib": 1024**4}  # fmt: skip
-_SIZE: Final = re.compile(r"(\d+(?:\.\d+)?)\s*([a-z]*)")
 
 
 def duration_ms(text: str) -> int:
@@ -29,9 +25,9 @@ def duration_ms(text: str) -> int:
     word = text.strip().lower()
     if _SECONDS.fullmatch(word):
         return round(float(word) * 1000)
-    if _SPANS.fullmatch(word) is None:
+    if (span_ms := parse_duration_ms(word)) is None:
         raise typer.BadParameter(f"{text!r} is not a duration; use a value such as 500ms, 10s, 2m, 1h30m or 7d")
-    return round(sum(float(number) * _UNITS_MS[unit] for number, unit in _SPAN.findall(word)))
+    return span_ms
 
 
 def size_bytes(text: str) -> int:
@@ -40,10 +36,9 @@ def size_bytes(text: str) -> int:
     Raises:
         typer.BadParameter: it is none of these.
     """
-    match = _SIZE.fullmatch(text.strip().lower())
-    if match is None or match[2] not in _SIZES:
+    if (size := parse_size_bytes(text)) is None:
         raise typer.BadParameter(f"{text!r} is not a size; use a value such as 100, 64KiB or 10MB")
-    return round(float(match[1]) * _SIZES[match[2]])
+    return size
 
 
 def settings_map(pairs: list[str] | None) -> dict[str, str]:

@@ -1,0 +1,120 @@
+"""Writes the state of a cluster as a file that plans no change when it is applied. Pure."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final
+
+import yaml
+
+from logcluster.apps.apply.reading import FileFormat
+from logcluster.apps.apply.spec import OPERATIONAL_KEYS, Kind, State
+from logcluster.core.metadata.config_keys import ConfigKey
+from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
+from logcluster.core.metadata.topic_config import CONFIG_KEYS
+from logcluster.model.rights import ANY, Acl, PatternType, Permission, ResourceType
+
+Document = dict[str, Any]
+_BARE_KEY: Final = re.compile(r"[A-Za-z0-9_-]+")
+
+
+def export_document(state: State) -> Document:
+    """Return the objects as plain values. If some may be hidden, the document is marked as partial."""
+    sections: dict[Kind, object] = {
+        Kind.TOPICS: {name: _topic(name, state) for name in sorted(state.topics) if name in state.topic_configs},
+        Kind.USERS: {
+            name: _without_empty(super_user=user.is_super, roles=list(user.roles), no_password=not user.mechanisms)
+            for name, user in sorted(state.users.items())
+        },
+        Kind.ACLS: _acls(state.acls),
+        Kind.QUOTAS: [
+            {
+                **{part: text or ANY for part, text in key._asdict().items() if text is not None},
+                **{name: int(value) if value.is_integer() else value for name, value in sorted(quotas.items())},
+            }
+            for key, quotas in sorted(state.quotas.items(), key=lambda item: repr(item[0]))
+        ],
+        Kind.QUEUES: {
+            group: config for group in state.queues if (config := _settings(state.queues[group], GROUP_CONFIG_KEYS))
+        },
+    }
+    readable = {kind.value: section for kind, section in sections.items() if (kind, None) not in state.denied}
+    return {"partial": True, **readable} if state.incomplete else readable
+
+
+def export_text(document: Document, file_format: FileFormat) -> str:
+    """Return the document as YAML or TOML."""
+    if file_format is FileFormat.TOML:
+        return "\n".join(_toml_lines(document)).lstrip("\n") + "\n"
+    dumper = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
+    return str(yaml.dump(document, Dumper=dumper, sort_keys=False, allow_unicode=True, width=1_000_000))
+
+
+def _without_empty(**fields: object) -> Document:
+    return {key: value for key, value in fields.items() if value}
+
+
+def _topic(name: str, state: State) -> Document:
+    partitions = state.topics[name].partitions
+    factors = {len(partition.target_replicas) for partition in partitions}
+    return _without_empty(
+        partitions=len(partitions),
+        replication_factor=factors.pop() if len(factors) == 1 else None,
+        config=_settings(state.topic_configs[name], CONFIG_KEYS),
+    )
+
+
+def _settings(config: Mapping[str, str], keys: Mapping[str, ConfigKey]) -> Document:
+    parsed = {key: keys[key].parse(config[key]) for key in sorted(config.keys() - OPERATIONAL_KEYS)}
+    return {key: config[key] if isinstance(value, tuple) else value for key, value in parsed.items()}
+
+
+def _acls(acls: Iterable[Acl]) -> list[Document]:
+    """One entry for the ACLs that differ only in their operation."""
+    entries: dict[tuple[object, ...], Document] = {}
+    for acl in sorted(acls):
+        is_cluster = acl.resource_type is ResourceType.CLUSTER
+        entry = {
+            "principal": acl.principal,
+            "operation": [],
+            acl.resource_type.name.lower(): is_cluster or acl.resource_name,
+            **_without_empty(
+                prefix=acl.pattern_type is PatternType.PREFIXED,
+                host=None if acl.host == ANY else acl.host,
+                deny=acl.permission is Permission.DENY,
+            ),
+        }
+        rest = tuple(value for field, value in acl._asdict().items() if field != "operation")
+        entries.setdefault(rest, entry)["operation"].append(acl.operation.name.lower().replace("_", "-"))
+    return list(entries.values())
+
+
+def _toml_lines(document: Document) -> Iterator[str]:
+    tables = {key: value for key, value in document.items() if value and isinstance(value, dict | list)}
+    yield from _toml_pairs({key: value for key, value in document.items() if key not in tables})
+    for kind, section in tables.items():
+        if isinstance(section, list):
+            for item in section:
+                yield from ("", f"[[{kind}]]", *_toml_pairs(item))
+        else:
+            for name, item in section.items():
+                yield from ("", f"[{kind}.{_toml_key(name)}]", *_toml_pairs(item))
+
+
+def _toml_pairs(table: Document, prefix: str = "") -> Iterator[str]:
+    for key, value in table.items():
+        if value and isinstance(value, dict):
+            yield from _toml_pairs(value, f"{key}.")
+        else:
+            yield f"{prefix}{_toml_key(key)} = {_toml_value(value)}"
+
+
+def _toml_key(key: str) -> str:
+    return key if _BARE_KEY.fullmatch(key) else _toml_value(key)
+
+
+def _toml_value(value: object) -> str:
+    """TOML writes strings, numbers, booleans, arrays and the empty table as JSON does."""
+    return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -1,0 +1,141 @@
+"""Compares a file with the state of a cluster, and lists the changes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from logcluster.apps.apply.changes import Change, Difference, Extra, Plan, Step
+from logcluster.apps.apply.document import Problem
+from logcluster.apps.apply.rights_planning import plan_rights
+from logcluster.apps.apply.spec import OPERATIONAL_KEYS, RESTORE_KEY, Kind, Spec, State, TopicSpec
+from logcluster.core.metadata.config_keys import ConfigKey
+from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
+from logcluster.core.metadata.topic_config import CONFIG_KEYS
+from logcluster.model.internal_topics import is_internal
+from logcluster.model.names import DEAD_LETTER_TOPICS
+
+
+def make_plan(spec: Spec, state: State, *, prune: bool) -> Plan:
+    """Return the changes that make the cluster match the file, and the reasons why it cannot."""
+    plan = Plan()
+    _check_visibility(plan, spec, state, prune=prune)
+    if Kind.TOPICS in spec.kinds:
+        for name, topic in spec.topics.items():
+            if (Kind.TOPICS, name) not in state.denied:
+                _plan_topic(plan, name, topic, state, prune=prune)
+        _plan_extra_topics(plan, spec, state, prune=prune)
+    if Kind.QUEUES in spec.kinds:
+        _plan_queues(plan, spec, state, prune=prune)
+    plan_rights(plan, spec, state, prune=prune)
+    plan.changes.sort(key=lambda change: change.step)
+    return plan
+
+
+def _check_visibility(plan: Plan, spec: Spec, state: State, *, prune: bool) -> None:
+    if prune and spec.partial_line is not None:
+        message = "--prune cannot be used with a partial file"
+        hint = "export as a super user, or remove this line if the file lists everything that should exist"
+        plan.problems.append(Problem(spec.partial_line, message, hint))
+    for (kind, name), error in state.denied.items():
+        line = spec.kinds.get(kind)
+        if name is not None:
+            declared = spec.topics.get(name) if kind is Kind.TOPICS else spec.queues.get(name)
+            line = declared and declared.line
+        if line is not None:
+            plan.problems.append(Problem(line, error.message, error.hint))
+    if prune:
+        who = state.caller.principal
+        for kind in sorted(state.incomplete & spec.kinds.keys()):
+            plan.warnings.append(f"only the {kind} that {who} may describe are pruned; others may exist")
+        if Kind.TOPICS in spec.kinds and Kind.QUEUES in state.incomplete:
+            plan.warnings.append(f"queue policies that {who} may not describe do not protect their dead-letter topics")
+
+
+def _plan_topic(plan: Plan, name: str, topic: TopicSpec, state: State, *, prune: bool) -> None:
+    def update(step: Step, key: str, fields: Mapping[str, Difference]) -> None:
+        plan.changes.append(Change(step, Kind.TOPICS, "update", name, topic.lines.get(key, topic.line), fields))
+
+    facts = state.topics.get(name)
+    if facts is None:
+        given = {"partitions": topic.partitions, "replication_factor": topic.replication_factor, **topic.config}
+        fields = {key: Difference(None, value) for key, value in given.items() if value is not None}
+        plan.changes.append(Change(Step.CREATE_TOPIC, Kind.TOPICS, "create", name, topic.line, fields))
+        return
+    present = state.topic_configs.get(name, {})
+    if fields := _settings(plan, Kind.TOPICS, name, topic.config, present, prune=prune):
+        update(Step.CONFIGURE_TOPIC, "config", fields)
+    # Targets count, so that a second run leaves the moves of the first alone.
+    factors = {len(partition.target_replicas) for partition in facts.partitions}
+    if topic.replication_factor is not None and (others := factors - {topic.replication_factor}):
+        difference = Difference(max(others), topic.replication_factor)
+        update(Step.SET_REPLICATION_FACTOR, "replication_factor", {"replication_factor": difference})
+    count = len(facts.partitions)
+    if topic.partitions is not None and topic.partitions > count:
+        update(Step.ADD_PARTITIONS, "partitions", {"partitions": Difference(count, topic.partitions)})
+    elif topic.partitions is not None and topic.partitions < count:
+        message = f"topic {name!r} has {count} partitions, and cannot be reduced to {topic.partitions}"
+        plan.problems.append(Problem(topic.lines["partitions"], message, f"set partitions to {count} or more"))
+
+
+def _plan_extra_topics(plan: Plan, spec: Spec, state: State, *, prune: bool) -> None:
+    policies: list[Mapping[str, str | None]] = [*state.queues.values(), *(q.config for q in spec.queues.values())]
+    dead_letter_topics = {policy.get("queue.dead.letter.topic") for policy in policies}
+    for name, facts in state.topics.items():
+        if name in spec.topics or facts.is_internal or is_internal(name):
+            continue
+        protection = None
+        if name in dead_letter_topics or name.startswith(DEAD_LETTER_TOPICS):
+            protection = "it holds dead letters"
+        elif state.topic_configs.get(name, {}).get(RESTORE_KEY):
+            protection = "it is being restored"
+        elif (Kind.TOPICS, name) in state.denied:
+            protection = f"{state.caller.principal} may not read its settings"
+        if prune and protection is None:
+            plan.changes.append(Change(Step.DELETE_TOPIC, Kind.TOPICS, "delete", name, spec.kinds[Kind.TOPICS]))
+        else:
+            plan.kept.append(Extra(Kind.TOPICS, name, protection=protection))
+
+
+def _plan_queues(plan: Plan, spec: Spec, state: State, *, prune: bool) -> None:
+    for group, queue in spec.queues.items():
+        present = state.queues.get(group, {})
+        if (Kind.QUEUES, group) in state.denied:
+            continue
+        if fields := _settings(plan, Kind.QUEUES, group, queue.config, present, prune=prune):
+            change = Change(
+                Step.CONFIGURE_QUEUE, Kind.QUEUES, "update" if present else "create", group, queue.line, fields
+            )
+            plan.changes.append(change)
+    for group, present in state.queues.items():
+        fields = {key: Difference(text, None) for key, text in present.items() if key not in OPERATIONAL_KEYS}
+        if group in spec.queues or not fields:
+            continue
+        if prune:
+            line = spec.kinds[Kind.QUEUES]
+            plan.changes.append(Change(Step.CONFIGURE_QUEUE, Kind.QUEUES, "delete", group, line, fields))
+        else:
+            plan.kept.append(Extra(Kind.QUEUES, group))
+
+
+def _settings(
+    plan: Plan, kind: Kind, name: str, wanted: Mapping[str, str | None], present: Mapping[str, str], *, prune: bool
+) -> dict[str, Difference]:
+    """The settings to change. One that the file omits is reset only when pruning: a default can delete records."""
+    keys: Mapping[str, ConfigKey] = CONFIG_KEYS if kind is Kind.TOPICS else GROUP_CONFIG_KEYS
+    fields = {
+        key: Difference(present.get(key), text)
+        for key, text in wanted.items()
+        if (key in present if text is None else not _is_same(keys[key], present.get(key, keys[key].default), text))
+    }
+    for key in sorted(present.keys() - wanted.keys() - OPERATIONAL_KEYS):
+        if prune:
+            fields[key] = Difference(present[key], None)
+        else:
+            plan.kept.append(Extra(kind, name, key))
+    return fields
+
+
+def _is_same(key: ConfigKey, one: str, other: str) -> bool:
+    if key.name == "queue.retry.errors":  # a mapping, whose keys Helm sorts
+        return sorted(key.canonical(one).split(",")) == sorted(key.canonical(other).split(","))
+    return key.parse(one) == key.parse(other)
