@@ -55,11 +55,13 @@ class AuthenticationServicer(authentication_pb2_grpc.AuthenticationServiceServic
         rights: Callable[[], RightsImage | None],
         now_ms: Callable[[], int],
         is_required: bool = False,
+        allows_external_anonymous: bool = False,
     ) -> None:
         self._authenticator = authenticator
         self._rights = rights
         self._users = UserIndex()
         self._is_required = is_required
+        self._allows_external_anonymous = allows_external_anonymous
         self._now_ms = now_ms
         self._proven: weakref.WeakKeyDictionary[ServerConnection, _Proven] = weakref.WeakKeyDictionary()
         authenticator.on_change(self.look_at_connections)
@@ -111,7 +113,7 @@ class AuthenticationServicer(authentication_pb2_grpc.AuthenticationServiceServic
             is_super=caller.is_node or (user is not None and user.is_super),
             address=caller.address,
             rights_apply=not rights.is_open,
-            requires_authentication=self._is_required,
+            requires_authentication=self._is_required or (caller.is_external and not self._allows_external_anonymous),
         )
 
     def look_at_connections(self) -> None:
@@ -151,8 +153,10 @@ def _peer(context: Any) -> Peer:
     caller = caller_of(context)
     connection = getattr(context, "connection", None)
     if isinstance(connection, ServerConnection):
-        return Peer(caller.listener, caller.address, connection.is_encrypted)
-    return Peer(caller.listener, caller.address, is_grpc_encrypted(cast("grpc.aio.ServicerContext[Any, Any]", context)))
+        is_encrypted = connection.is_encrypted
+    else:
+        is_encrypted = is_grpc_encrypted(cast("grpc.aio.ServicerContext[Any, Any]", context))
+    return Peer(caller.listener, caller.address, is_encrypted, caller.is_external)
 
 
 def judge_grpc_calls(callers: GrpcCallers, authenticator: Authenticator) -> None:
@@ -182,7 +186,7 @@ async def authorized(authenticator: Authenticator, authorization: str, caller: C
         Overloaded, BrokerNotAvailable: as `Authenticator.verify_password`.
         Cancellation: atomic.
     """
-    peer = Peer(caller.listener, caller.address, is_encrypted)
+    peer = Peer(caller.listener, caller.address, is_encrypted, caller.is_external)
     scheme, _, value = authorization.partition(" ")
     match scheme.lower():
         case "session":

@@ -29,6 +29,7 @@ from logcluster.model.errors import InvalidRequest, InvalidTopic, LogClusterErro
 from logcluster.model.ids import TopicId
 from logcluster.model.internal_topics import is_internal
 from logcluster.runtime.scope import TaskScope
+from logcluster.wire.external_addresses import external_from_pb
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2 as pb, controller_pb2_grpc
 from logcluster.wire.records import snapshot_to_pb
 from logcluster.wire.status import error_detail
@@ -166,6 +167,7 @@ def _heartbeat(request: pb.BrokerSessionRequest) -> Heartbeat:
         waiting_use={item.topic_prefix: item.size_bytes for item in request.waiting_use},
         demands_proof_of_nodes=request.demands_proof_of_nodes,
         machine=request.machine,
+        external=external_from_pb(request.external),
     )
 
 

@@ -162,7 +162,9 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
         partitions = request.partitions
         check_partition_count(partitions)
         is_committed_only = request.isolation == pb.ISOLATION_READ_COMMITTED
-        client = ClientLocation(request.rack_id) if request.rack_id else None
+        client = (
+            ClientLocation(request.rack_id, is_external=caller_of(context).is_external) if request.rack_id else None
+        )
         if len(partitions) < PARTITIONS_PER_TURN:
             items = [_fetch_partition(item, is_committed_only, client) for item in partitions]
         else:

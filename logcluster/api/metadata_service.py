@@ -21,6 +21,7 @@ from logcluster.model.errors import InvalidRequest, LogClusterError, NotReady
 from logcluster.model.internal_topics import is_internal
 from logcluster.rpc.callers import caller_of
 from logcluster.runtime.loop_budget import LoopBudget
+from logcluster.wire.external_addresses import external_to_pb
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2 as pb, metadata_pb2_grpc
 from logcluster.wire.status import error_detail
 
@@ -75,7 +76,8 @@ class MetadataServicer(metadata_pb2_grpc.MetadataServiceServicer):
             controller_id=self._client.controller_id,
             metadata_offset=image.offset,
             brokers=[
-                _broker(image.brokers[broker_id], disk_full=broker_id in full) for broker_id in sorted(image.brokers)
+                _broker(image.brokers[broker_id], disk_full=broker_id in full, is_external=caller.is_external)
+                for broker_id in sorted(image.brokers)
             ],
         )
         for lost in lost_leaders:
@@ -180,20 +182,23 @@ def _add_leaders(response: pb.GetMetadataResponse, image: MetadataImage, lost: p
     )
 
 
-def _broker(broker: BrokerRegistration, *, disk_full: bool) -> pb.Broker:
+def _broker(broker: BrokerRegistration, *, disk_full: bool, is_external: bool) -> pb.Broker:
     if broker.is_fenced:
         state = pb.BROKER_STATE_FENCED
     elif broker.in_controlled_shutdown:
         state = pb.BROKER_STATE_SHUTTING_DOWN
     else:
         state = pb.BROKER_STATE_ACTIVE
+    address = broker.external if is_external else broker
     return pb.Broker(
         broker_id=broker.broker_id,
-        host=broker.host,
-        grpc_port=broker.grpc_port,
-        lane_port=broker.lane_port,
-        http_port=broker.http_port,
-        kafka_port=broker.kafka_port,
+        host=address.host,
+        grpc_port=address.grpc_port,
+        lane_port=address.lane_port,
+        http_port=0 if is_external else broker.http_port,
+        kafka_port=address.kafka_port,
+        external=external_to_pb(broker.external) if broker.external.host else None,
+        is_external=is_external,
         rack=broker.rack,
         machine=broker.machine_name,
         broker_epoch=broker.broker_epoch,

@@ -114,7 +114,7 @@ def complete_brokers(context: typer.Context, incomplete: str) -> Offered:
 
     async def ask(client: Client) -> Offered:
         return [
-            (str(facts.broker_id), f"{facts.grpc_endpoint} {facts.state}")
+            (str(facts.broker_id), f"{facts.grpc_endpoint} {facts.state}" if facts.host else facts.state)
             for facts in await client.admin.list_brokers()
         ]
 

@@ -283,7 +283,7 @@ class Client:
     async def _connect_again(self) -> AsyncIterator[Context]:
         """Another client like this one, for another event loop."""
         known = () if self._context is None else tuple(self._context.cache.brokers.values())
-        addresses = dict.fromkeys((*self._bootstrap, *(broker.grpc_endpoint for broker in known)))
+        addresses = dict.fromkeys((*self._bootstrap, *(broker.grpc_endpoint for broker in known if broker.host)))
         async with Client(
             tuple(addresses),
             transport=self._transport,

@@ -22,11 +22,13 @@ from logcluster.client.unreachable import unreachable
 from logcluster.model.errors import (
     BrokerNotAvailable,
     LogClusterError,
+    NotReady,
     RequestTimedOut,
     TlsHandshakeFailed,
     UnavailableError,
     UnsupportedVersion,
 )
+from logcluster.model.external import no_external_address
 from logcluster.model.ids import Endpoint
 from logcluster.rpc.grpc_carrier import is_grpc_lost
 from logcluster.rpc.lane.calls import ClientCall
@@ -199,13 +201,15 @@ class Connections:
         """The services of a broker.
 
         Raises:
-            BrokerNotAvailable: the metadata does not name the broker.
+            BrokerNotAvailable: the metadata does not name the broker, or has no address that this client can use.
             InvalidRequest: the client was opened in another event loop, or by the parent of this process.
         """
         self.origin.check()
         broker = self._cache.brokers.get(broker_id)
         if broker is None:
             raise BrokerNotAvailable(f"broker {broker_id} is not registered", broker_id=broker_id)
+        if broker.is_external and not broker.host:
+            raise no_external_address(BrokerNotAvailable, broker_id)
         return self._stubs_at(*self._address(broker))
 
     def note_failure(self, broker_id: int, error: LogClusterError | None = None) -> None:
@@ -232,7 +236,7 @@ class Connections:
         return stubs
 
     def _active_brokers(self) -> list[tuple[Carrier, Endpoint]]:
-        return [self._address(broker) for broker in self._cache.brokers.values() if broker.is_active]
+        return [self._address(broker) for broker in self._cache.brokers.values() if broker.is_active and broker.host]
 
     def _candidates(self) -> list[tuple[Carrier, Endpoint]]:
         """Whom to ask what any broker knows: those that did not fail lately first, bootstrap addresses last."""
@@ -264,6 +268,10 @@ class Connections:
         failures: list[LogClusterError] = []
 
         async def explain(error: LogClusterError) -> None:
+            if isinstance(error, NotReady) or not isinstance(error, UnavailableError | UnsupportedVersion):
+                # A broker has responded, so the earlier failures were only wrong guesses of its lane port.
+                failures.clear()
+                return
             if (refusal := next(filter(has_no_place, failures), None)) is not None:
                 raise refusal from error
             trouble = await self._tls_trouble(failures)

@@ -31,6 +31,7 @@ from logcluster.model.limits import TOPIC_NAME_LENGTH_MAX
 from logcluster.model.rights import AclOperation, ResourceType
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.scope import TaskScope
+from logcluster.wire.external_addresses import external_from_pb
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2
 from logcluster.wire.move_messages import read_move
 from logcluster.wire.status import error_from_detail
@@ -106,6 +107,8 @@ def routes_from_wire(response: metadata_pb2.GetMetadataResponse) -> Answer:
                 is_disk_full=broker.disk_full,
                 machine=broker.machine,
                 is_decommissioning=broker.decommissioning,
+                external=external_from_pb(broker.external) if broker.HasField("external") else None,
+                is_external=broker.is_external,
             )
             for broker in response.brokers
         ),

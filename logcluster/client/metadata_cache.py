@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from logcluster.model.errors import LogClusterError
+from logcluster.model.external import ExternalAddress
 from logcluster.model.ids import Endpoint
 from logcluster.model.moves import PartitionMove
 from logcluster.model.probes import probe
@@ -34,7 +35,7 @@ class BrokerFacts:
     broker_id: int
     """The broker id."""
     host: str
-    """The advertised host name or address."""
+    """The advertised host name or address. Empty if this client cannot reach the broker; see `is_external`."""
     grpc_port: int
     """The port of the gRPC listener."""
     lane_port: int
@@ -55,6 +56,11 @@ class BrokerFacts:
     """The machine of the broker; brokers on one machine fail together. Empty if the cluster does not report it."""
     is_decommissioning: bool = False
     """Whether the broker is being removed from the cluster. It then gets no new replicas."""
+    external: ExternalAddress | None = None
+    """The address for clients outside the cluster's network, if the broker has one."""
+    is_external: bool = False
+    """Whether this client is connected to an external port. `host` and the ports then repeat `external`, and
+    `http_port` is 0."""
 
     @property
     def is_active(self) -> bool:

@@ -55,6 +55,7 @@ from logcluster.config.sections import (
 )
 from logcluster.config.values import Tree, parse_voter, take_values
 from logcluster.model.errors import InvalidConfig
+from logcluster.model.external import NO_EXTERNAL_ADDRESS, ExternalAddress
 from logcluster.model.ids import Endpoint
 
 
@@ -134,6 +135,12 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
             return {}
         keys = [key for key in EXTERNAL_PORT_KEYS if getattr(self.listeners, key)]
         return {key: getattr(self.external, key) for key in keys}
+
+    @property
+    def external_address(self) -> ExternalAddress:
+        """The address that clients on the external ports are given for this broker."""
+        ports = {key: self.external.advertised(key) for key in self.external_ports}
+        return ExternalAddress(self.external.host, **ports) if ports else NO_EXTERNAL_ADDRESS
 
     @property
     def bound_ports(self) -> dict[str, int]:

@@ -28,6 +28,8 @@ class Caller(NamedTuple):
     """It proved to be a node of this cluster, by a certificate or by the cluster's secret."""
     roles: tuple[str, ...] = ()
     """Those that its token names; roles of users stand in the metadata."""
+    is_external: bool = False
+    """It connected to an external port, so it is given external addresses and cannot act as a node."""
 
 
 NOBODY: Final = Caller(principal=ANONYMOUS, listener="", address="", client_id="")

@@ -62,7 +62,11 @@ class NodeAuthentication:
             tokens=self._tokens,
         )
         self._servicer = AuthenticationServicer(
-            self.authenticator, rights=rights, now_ms=clock.now_ms, is_required=config.security.require_authentication
+            self.authenticator,
+            rights=rights,
+            now_ms=clock.now_ms,
+            is_required=config.security.require_authentication,
+            allows_external_anonymous=config.external.allow_anonymous,
         )
 
     def on_first_user(self, ask_again: Callable[[], None]) -> None:

@@ -105,6 +105,7 @@ class BrokerCore:
             kafka_port=listeners.kafka_port,
             rack=config.node.rack,
             machine=config.node.machine,
+            external=config.external_address,
             feature_level_max=environment.feature_level_max,
             demands_proof_of_nodes=config.demands_proof_of_nodes,
         )

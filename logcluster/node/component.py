@@ -30,12 +30,14 @@ class Listener:
         setting: the port's key in `[listeners]`, for the error message if the port cannot be bound.
         start: binds a host and a port.
         stop: closes the port, and waits at most the given number of milliseconds for requests in progress.
+        start_external: after `start`, binds the port with the same key in `[external]`. `stop` closes both.
     """
 
     setting: str
     port: int
     start: Callable[[str, int], Awaitable[object]]
     stop: Callable[[int], Awaitable[None]]
+    start_external: Callable[[str, int], Awaitable[object]] | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 
 from logcluster.api.kafka.admin.acls import AclRequests
 from logcluster.api.kafka.admin.broker_settings import broker_settings
@@ -45,6 +46,7 @@ from logcluster.config.sections import GroupsSection, KafkaSection
 from logcluster.core.metadata.feature_levels import NEGATIVE_OFFSETS_LEVEL, TRANSACTIONS_LEVEL
 from logcluster.metrics.node_sources import kafka_source, server_source
 from logcluster.metrics.requests import RequestMeasures
+from logcluster.model.caller import Caller
 from logcluster.node.component import Component, Listener
 from logcluster.node.context import NodeContext
 from logcluster.node.groups import Groups
@@ -94,7 +96,8 @@ class Kafka(Component):
 
     def listeners(self) -> Sequence[Listener]:
         port = self._context.config.listeners.kafka_port
-        return (Listener("kafka_port", port, self.listener.start, self.listener.stop),)
+        start = self.listener.start
+        return (Listener("kafka_port", port, start, self.listener.stop, partial(start, is_external=True)),)
 
     async def start(self) -> None:
         self._context.loader.subscribe(self._fetch)
@@ -147,8 +150,8 @@ class Kafka(Component):
         ):
             yield from requests.served()
 
-    def _broker_settings(self) -> list[ConfigEntry]:
-        return broker_settings(self._context.settings, self._context.image())
+    def _broker_settings(self, caller: Caller) -> list[ConfigEntry]:
+        return broker_settings(self._context.settings, self._context.image(), is_external=caller.is_external)
 
     def _consumer_groups(self, groups: GroupRequests) -> ConsumerGroupRequests:
         context = self._context

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import Final
 
 from logcluster.api.authentication_service import judge_grpc_calls
@@ -56,25 +58,35 @@ class NodeListeners:
         Raises:
             InvalidConfig: a port cannot be bound.
         """
-        section, http = self._context.config.listeners, self._http
+        section, http, grpc, lane = self._context.config.listeners, self._http, self.grpc, self.lane
         listeners: list[Listener] = []
         if http is not None:
             listeners.append(Listener("http_port", section.http_port, http.start, lambda _grace_ms: http.stop()))
-        if self.grpc is not None:
-            listeners.append(Listener("grpc_port", section.grpc_port, self.grpc.start, self.grpc.stop))
+        if grpc is not None:
+            listeners.append(Listener("grpc_port", section.grpc_port, grpc.start, grpc.stop, grpc.start_external))
         for component in self._context.components:
             listeners += component.listeners()
-        listeners.append(Listener("lane_port", section.lane_port, self.lane.start, self.lane.stop))
+        listeners.append(
+            Listener("lane_port", section.lane_port, lane.start, lane.stop, partial(lane.start, is_external=True))
+        )
+        external_ports = self._context.config.external_ports
         for listener in listeners:
-            try:
-                await listener.start(section.host, listener.port)
-            except (OSError, RuntimeError) as error:
-                raise InvalidConfig(
-                    f"cannot listen on {section.host}:{listener.port} (listeners.{listener.setting}): {error}",
-                    hint="stop the process that uses the port, or choose another port",
-                    port=listener.port,
-                ) from error
+            key = listener.setting
+            await _bind(listener.start, section.host, listener.port, f"listeners.{key}")
             stack.push_async_callback(listener.stop, DRAIN_GRACE_MS)
+            if listener.start_external is not None and key in external_ports:
+                await _bind(listener.start_external, section.host, external_ports[key], f"external.{key}")
+
+
+async def _bind(start: Callable[[str, int], Awaitable[object]], host: str, port: int, setting: str) -> None:
+    try:
+        await start(host, port)
+    except (OSError, RuntimeError) as error:
+        raise InvalidConfig(
+            f"cannot listen on {host}:{port} ({setting}): {error}",
+            hint="stop the process that uses the port, or choose another port",
+            port=port,
+        ) from error
 
 
 def _lane_server(context: NodeContext, metrics: NodeMetrics) -> LaneServer:
@@ -103,7 +115,8 @@ def _lane_server(context: NodeContext, metrics: NodeMetrics) -> LaneServer:
 
 def _grpc_server(context: NodeContext, metrics: NodeMetrics) -> GrpcServer:
     config, security, measures = context.config, context.security, RequestMeasures("grpc")
-    is_relayed = config.demands_proof_of_nodes or security.plain_callers is not None
+    limits_unauthenticated = config.demands_proof_of_nodes or bool(config.external_ports)
+    is_relayed = limits_unauthenticated or security.plain_callers is not None
     server = build_grpc_server(
         clock=context.clock,
         interceptors=(
@@ -117,7 +130,7 @@ def _grpc_server(context: NodeContext, metrics: NodeMetrics) -> GrpcServer:
         plain_callers=security.plain_callers,
         budget=context.request_budget,
         callers=security.grpc_callers,
-        limits_unauthenticated=config.demands_proof_of_nodes,
+        limits_unauthenticated=limits_unauthenticated,
     )
     metrics.add(server_source({"grpc": server}))
     if metrics.is_measuring:

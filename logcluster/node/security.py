@@ -66,6 +66,7 @@ class NodeSecurity:
             rights=rights,
             demands_proof_of_nodes=self._config.demands_proof_of_nodes,
             requires_authentication=self._config.security.require_authentication,
+            allows_external_anonymous=self._config.external.allow_anonymous,
             on_refused=Refusals(self._clock).note,
         )
 

@@ -71,6 +71,11 @@ def failed(name: str, subject: str, found: str, next_step: str) -> Check:
     return Check(name, subject, Status.FAILED, found, next_step)
 
 
+def host_setting(broker: BrokerFacts) -> str:
+    """Name the setting from which the host comes that this client was given."""
+    return "external.host" if broker.is_external else "listeners.advertised_host"
+
+
 def advertised_host(subject: str, broker: BrokerFacts, addresses: Sequence[str], *, is_far: bool) -> Check:
     """Check that clients can use the host that a broker advertises.
 
@@ -80,7 +85,8 @@ def advertised_host(subject: str, broker: BrokerFacts, addresses: Sequence[str],
     """
     name = "advertised-dns"
     shown = f"{broker.host} resolves to {', '.join(addresses)}" if list(addresses) != [broker.host] else broker.host
-    step = f"set listeners.advertised_host of broker {broker.broker_id} to a name that clients and brokers can reach"
+    users = "outside clients" if broker.is_external else "clients and brokers"
+    step = f"set {host_setting(broker)} of broker {broker.broker_id} to a name that {users} can reach"
     parsed = [ipaddress.ip_address(address.partition("%")[0]) for address in addresses]
     if any(address.is_unspecified for address in parsed):
         return failed(name, subject, f"{shown}: clients cannot connect to a wildcard address", step)

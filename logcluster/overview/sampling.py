@@ -80,6 +80,8 @@ class Sampler:
         )
 
     async def _sample_broker(self, facts: BrokerFacts) -> BrokerSnapshot:
+        if facts.is_external:
+            return await self._sample_status(facts, "no metrics: the HTTP port has no external address")
         try:
             async with asyncio.timeout(self._timeout_s):
                 metrics = parse_metrics(await self._pages.fetch(facts.host, facts.http_port, "/metrics"))
@@ -87,6 +89,10 @@ class Sampler:
         except (OSError, TimeoutError) as error:
             reason = f"no metrics from {facts.host}:{facts.http_port}: {str(error) or 'timed out'}"
         # The HTTP port may be blocked, for example by a network policy, while the broker is healthy.
+        return await self._sample_status(facts, reason)
+
+    async def _sample_status(self, facts: BrokerFacts, reason: str) -> BrokerSnapshot:
+        """Sample a broker whose metrics are unavailable for the given reason."""
         memory_bytes = None
         is_reachable = True
         try:

@@ -41,6 +41,8 @@ class GrpcCallers:
         self.authorize = authorize
         self.origin_of: Callable[[int], str | None] = lambda port: None
         """From where somebody came who stands at this port of this machine, if it was passed on."""
+        self.is_internal: Callable[[int], bool] | None = None
+        """Set if the server has an external port. A call whose connection has already closed counts as external."""
         self._running: dict[asyncio.Timeout, _Running] = {}
         self.certificates.on_blocked(self._look_at_certificates)
 
@@ -107,7 +109,9 @@ class GrpcCallers:
         if port.isdecimal():
             address = self.origin_of(int(port)) or address
         caller = self.certificates.caller(certificate, listener="grpc", address=address)
-        return certificate, caller._replace(client_id=client_id_in(context.invocation_metadata() or ()))
+        is_external = self.is_internal is not None and not (port.isdecimal() and self.is_internal(int(port)))
+        client_id = client_id_in(context.invocation_metadata() or ())
+        return certificate, caller._replace(client_id=client_id, is_external=is_external)
 
     def _look_at_certificates(self) -> None:
         for timer, running in list(self._running.items()):

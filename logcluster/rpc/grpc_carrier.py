@@ -105,6 +105,7 @@ class GrpcServer:
         self.boundary = boundary
         self.forwarder: GrpcForwarder | None = None
         """Stands at the port if it serves both TLS and plain text, or limits unauthenticated callers."""
+        self._external: GrpcForwarder | None = None
         self.callers = callers
         self._make_forwarder = forwarder
         self._is_mixed = is_mixed
@@ -144,7 +145,8 @@ class GrpcServer:
         inside = Endpoint(LOOPBACK, 0)
         inner_port = self._bind(inside, self._credentials)
         plain_port = self._bind(inside, None) if self._is_mixed else inner_port
-        self.forwarder = make_forwarder(plain_port=plain_port, tls_port=inner_port)
+        self._make_forwarder = partial(make_forwarder, plain_port=plain_port, tls_port=inner_port)
+        self.forwarder = self._make_forwarder()
         self.callers.origin_of = self.forwarder.origin_of
         await self._server.start()
         self._is_started = True
@@ -153,6 +155,19 @@ class GrpcServer:
         except OSError:
             await self._server.stop(None)
             raise
+
+    async def start_external(self, host: str, port: int) -> int:
+        """After `start`, relay a second port to the same server, and return the bound port.
+
+        gRPC does not tell a handler the local port of its call, so both ports must be relayed.
+
+        Raises:
+            OSError: the address cannot be bound.
+        """
+        assert self._make_forwarder is not None, "an external port requires `limits_unauthenticated`"
+        self._external = self._make_forwarder(is_external=True)
+        self.callers.is_internal = self._external.is_internal
+        return await self._external.open(host, port)
 
     async def set_serving(self, service: str, is_serving: bool) -> None:
         """Tell the standard health service; the empty name speaks for the whole server."""
@@ -173,11 +188,12 @@ class GrpcServer:
         """Say NOT_SERVING, refuse new calls, wait up to `grace_ms` for the open ones, cancel the rest. Idempotent."""
         if self._health is not None:
             await self._health.enter_graceful_shutdown()
-        if self.forwarder is not None:
-            self.forwarder.close()
+        forwarders = [one for one in (self.forwarder, self._external) if one is not None]
+        for forwarder in forwarders:
+            forwarder.close()
         await self._server.stop(grace_ms / 1000 if grace_ms > 0 else None)
-        if self.forwarder is not None:
-            await self.forwarder.end()
+        for forwarder in forwarders:
+            await forwarder.end()
 
     def statistics(self) -> dict[str, int]:
         return self.boundary.statistics()

@@ -36,8 +36,11 @@ class Link:
         unauthenticated_calls: the timers that abort these calls when the allowance is exhausted.
     """
 
-    def __init__(self, address: str, transport: asyncio.WriteTransport, budget: RequestBudget) -> None:
+    def __init__(
+        self, address: str, transport: asyncio.WriteTransport, budget: RequestBudget, *, is_external: bool = False
+    ) -> None:
         self.address = address
+        self.is_external = is_external
         self.is_authenticated = False
         self.unauthenticated_calls: dict[asyncio.Timeout, None] = {}
         self._transport = transport
@@ -90,6 +93,7 @@ class GrpcForwarder:
         plain_port, tls_port: the server's loopback ports; equal if it serves only one kind.
         links: receives the open connections, keyed by the source port that the server sees.
         plain_callers: notified of connections without TLS.
+        is_external: whether this is the external port.
     """
 
     def __init__(
@@ -101,7 +105,9 @@ class GrpcForwarder:
         budget: RequestBudget,
         clock: Clock,
         plain_callers: PlainCallers | None = None,
+        is_external: bool = False,
     ) -> None:
+        self._is_external = is_external
         self._ports = {False: plain_port, True: tls_port}
         self._plain_callers = plain_callers
         self._links = links
@@ -134,6 +140,11 @@ class GrpcForwarder:
         link = self._links.get(port)
         return None if link is None else link.address
 
+    def is_internal(self, port: int) -> bool:
+        """Whether the connection that the server sees at this port is known to have come through the internal port."""
+        link = self._links.get(port)
+        return link is not None and not link.is_external
+
     async def _forward(self, accepted: socket.socket, is_tls: bool) -> None:
         address = address_of(accepted)
         if not is_tls and self._plain_callers is not None:
@@ -161,7 +172,7 @@ class GrpcForwarder:
     ) -> None:
         """Pass bytes on in both directions until one side ends."""
         port = inner[1].get_extra_info("sockname")[1]
-        self._links[port] = link = Link(address, outer[1].transport, self._budget)
+        self._links[port] = link = Link(address, outer[1].transport, self._budget, is_external=self._is_external)
         try:
             ways = [
                 self._scope.spawn(self._pass_on(outer[0], inner[1], link), name="in"),

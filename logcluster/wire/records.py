@@ -45,6 +45,7 @@ from logcluster.model.ids import TopicId
 from logcluster.model.invariants import InvariantViolation
 from logcluster.model.steps import Steps
 from logcluster.wire.balance_records import balance_record_from_pb, balance_record_to_pb
+from logcluster.wire.external_addresses import external_from_pb, external_to_pb
 from logcluster.wire.gen.logcluster.internal.v1 import records_pb2 as pb
 from logcluster.wire.message_steps import cut
 from logcluster.wire.move_records import assignment_from_pb, assignment_to_pb, move_from_pb, move_to_pb
@@ -338,6 +339,7 @@ def _small_record_to_pb(record: MetadataRecord) -> pb.MetadataRecord:
                     draining=record.draining,
                     drain_until_restart=record.drain_until_restart,
                     machine=record.machine,
+                    external=None if record.external is None else external_to_pb(record.external),
                 )
             )
         case TopicRecord(name=name, topic_id=topic_id):
@@ -423,6 +425,7 @@ def _broker_change_from_pb(message: pb.BrokerChangeRecord) -> BrokerChangeRecord
         draining=message.draining if message.HasField("draining") else None,
         drain_until_restart=message.drain_until_restart if message.HasField("drain_until_restart") else None,
         machine=message.machine if message.HasField("machine") else None,
+        external=external_from_pb(message.external) if message.HasField("external") else None,
     )
 
 

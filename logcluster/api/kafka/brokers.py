@@ -8,6 +8,7 @@ from typing import NamedTuple, Protocol
 from logcluster.api.kafka.codec.partitions import Leader
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.registrations import BrokerRegistration
+from logcluster.model.caller import Caller
 from logcluster.model.ids import TopicId
 
 NO_BROKER_ID = -1
@@ -36,11 +37,21 @@ class KafkaBrokers:
 
     Args:
         broker_id: the id of this broker.
+        is_external: use the external addresses, and omit the brokers that have none.
     """
 
-    def __init__(self, image: Callable[[], MetadataImage], *, broker_id: int) -> None:
+    def __init__(self, image: Callable[[], MetadataImage], *, broker_id: int, is_external: bool = False) -> None:
         self._image = image
         self.broker_id = broker_id
+        self._is_external = is_external
+        self.external: KafkaBrokers = (
+            self if is_external else KafkaBrokers(image, broker_id=broker_id, is_external=True)
+        )
+        """The view of clients on the external port."""
+
+    def seen_by(self, caller: Caller) -> KafkaBrokers:
+        """The endpoints on the caller's side of the network. Every response with an address must use this."""
+        return self.external if caller.is_external else self
 
     @property
     def image(self) -> MetadataImage:
@@ -49,8 +60,7 @@ class KafkaBrokers:
 
     def all(self) -> list[KafkaBroker]:
         """Those that are there and listen for these clients, by id."""
-        brokers = self.image.brokers
-        return [_broker(brokers[broker_id]) for broker_id in sorted(brokers) if _is_reachable(brokers[broker_id])]
+        return [broker for broker_id in sorted(self.image.brokers) if (broker := self.find(broker_id)) is not None]
 
     @property
     def controller_id(self) -> int:
@@ -65,12 +75,12 @@ class KafkaBrokers:
     def fenced(self) -> list[KafkaBroker]:
         """Those that would listen for these clients, and are away or not trusted at present, by id."""
         brokers = self.image.brokers.values()
-        return sorted(_broker(broker) for broker in brokers if broker.kafka_port and broker.is_fenced)
+        return sorted(found for broker in brokers if broker.is_fenced and (found := self._endpoint(broker)) is not None)
 
     def find(self, broker_id: int) -> KafkaBroker | None:
         """One of them."""
         broker = self.image.brokers.get(broker_id)
-        return _broker(broker) if broker is not None and _is_reachable(broker) else None
+        return None if broker is None or broker.is_fenced else self._endpoint(broker)
 
     def topic_name(self, topic_id: bytes) -> str | None:
         """The name of a topic; None: none has this id, or this broker does not know yet."""
@@ -84,10 +94,8 @@ class KafkaBrokers:
             return []
         return [broker for broker_id in sorted(broker_ids) if (broker := self.find(broker_id)) is not None]
 
-
-def _is_reachable(broker: BrokerRegistration) -> bool:
-    return bool(broker.kafka_port) and not broker.is_fenced
-
-
-def _broker(broker: BrokerRegistration) -> KafkaBroker:
-    return KafkaBroker(broker.broker_id, broker.host, broker.kafka_port, broker.rack or None)
+    def _endpoint(self, broker: BrokerRegistration) -> KafkaBroker | None:
+        address = broker.external if self._is_external else broker
+        if not address.kafka_port:
+            return None
+        return KafkaBroker(broker.broker_id, address.host, address.kafka_port, broker.rack or None)

@@ -23,7 +23,7 @@ from logcluster.api.kafka.requests import Answer, Buffer, Handler, HangUp, Refus
 from logcluster.api.kafka.session import SASL_AUTHENTICATE_KEY, SASL_HANDSHAKE_KEY, Session
 from logcluster.api.kafka.throttle import Throttle
 from logcluster.broker.authentication.identity import Identity, Peer
-from logcluster.model.caller import ANONYMOUS, NOBODY, Caller
+from logcluster.model.caller import NOBODY
 from logcluster.model.errors import LogClusterError
 from logcluster.rpc.callers import CLIENT_ID_LENGTH_MAX, host_of
 from logcluster.rpc.lane.connection import write_parts
@@ -108,8 +108,8 @@ class KafkaConnection(LaneProtocol):
         space: see `FrameReader`.
     """
 
-    def __init__(self, listener: KafkaListener, space: memoryview) -> None:
-        self.caller = NOBODY
+    def __init__(self, listener: KafkaListener, space: memoryview, *, is_external: bool = False) -> None:
+        self.caller = NOBODY._replace(is_external=is_external)
         self.is_closed = False
         self._listener = listener
         self._throttle = Throttle(listener.quotas, self._start_waiting)
@@ -149,8 +149,10 @@ class KafkaConnection(LaneProtocol):
         tls = transport.get_extra_info("ssl_object")
         name = transport.get_extra_info("peername")
         address = str(name[0]) if isinstance(name, tuple) and name else host_of(str(name))
-        self.session = Session(Peer(listener="kafka", address=address, is_encrypted=tls is not None))
-        self.caller = Caller(principal=ANONYMOUS, listener="kafka", address=address, client_id="")
+        self.session = Session(
+            Peer("kafka", address, is_encrypted=tls is not None, is_external=self.caller.is_external)
+        )
+        self.caller = self.caller._replace(listener="kafka", address=address)
         self._listener.connection_opened(self)
         try:
             if tls is not None:
@@ -304,8 +306,8 @@ class KafkaConnection(LaneProtocol):
             raise FrameError(f"unsupported API key {key}")
         api = served.api
         turns = self._listener.turns
-        if self.session.identity is not None and key not in BEFORE_SESSION and self._listener.has_ended(self.session):
-            raise FrameError("the SASL session has expired; the client must re-authenticate")
+        if key not in BEFORE_SESSION:
+            self._listener.check_session(self.session, self.caller)
         if not api.serves(version):
             if api is API_VERSIONS:
                 return Request(

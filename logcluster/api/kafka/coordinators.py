@@ -65,7 +65,7 @@ class CoordinatorRequests:
             places = await self._locate(key_type, keys, caller)
         except LogClusterError as error:
             return [error] * len(keys)
-        return [self._broker(place) for place in places]
+        return [self._broker(place, caller) for place in places]
 
     async def _locate(self, key_type: int, keys: list[str], caller: Caller) -> list[Place]:
         if key_type == GROUP:
@@ -77,10 +77,10 @@ class CoordinatorRequests:
             return await self._queues.locate_states(caller, map(_queue, keys))
         raise InvalidRequest(f"unknown coordinator type {key_type}")
 
-    def _broker(self, place: Place) -> KafkaBroker | LogClusterError:
+    def _broker(self, place: Place, caller: Caller) -> KafkaBroker | LogClusterError:
         if isinstance(place, LogClusterError):
             return place
-        broker = self._brokers.find(place.broker_id)
+        broker = self._brokers.seen_by(caller).find(place.broker_id)
         return broker or CoordinatorNotAvailable(f"broker {place.broker_id} has no Kafka listener")
 
 

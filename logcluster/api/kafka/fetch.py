@@ -67,7 +67,10 @@ class FetchRequests:
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         """Answer those who wait when there are other brokers than before."""
-        if delta.changed_broker_ids and (brokers := self._brokers.all()) != self._known:
+        if (
+            delta.changed_broker_ids
+            and (brokers := [*self._brokers.all(), *self._brokers.external.all()]) != self._known
+        ):
             self._known = brokers
             self._settled_ms = self._clock.monotonic_ms() + UNSETTLED_MS
             self._fetch.end_some_waits()
@@ -83,7 +86,8 @@ class FetchRequests:
             return await run_in_turns(
                 write_fetched((), request.version, error_code=FETCH_SESSION_ID_NOT_FOUND), request.turns
             )
-        writer = _Writer(asked, self._redirects_of(request) if asked.rack else None, self._clock)
+        redirects = self._redirects_of(request) if asked.rack else None
+        writer = _Writer(asked, redirects, self._clock, is_external=request.caller.is_external)
         items = [writer.wanted(item) for item in asked.partitions if item.topic]
         unknown = [writer.unknown(item) for item in asked.partitions if not item.topic]
         size_bytes_max = max(asked.size_bytes_max, 1)  # 0 would mean the default
@@ -109,7 +113,7 @@ class FetchRequests:
         parts += unknown
         if len(parts) < len(asked.partitions):
             await self._add_others(request, writer, items, parts)
-        answer = write_fetched(parts, request.version, endpoints=self._brokers.leaders(parts))
+        answer = write_fetched(parts, request.version, endpoints=self._brokers.seen_by(request.caller).leaders(parts))
         return await run_in_turns(answer, request.turns)
 
     def _redirects_of(self, request: Request) -> Redirects:
@@ -137,8 +141,8 @@ class _Writer:
         redirects: those of the connection, or None if the client has no rack.
     """
 
-    def __init__(self, asked: FetchRequest, redirects: Redirects | None, clock: Clock) -> None:
-        self._client = ClientLocation(asked.rack, is_kafka=True)
+    def __init__(self, asked: FetchRequest, redirects: Redirects | None, clock: Clock, *, is_external: bool) -> None:
+        self._client = ClientLocation(asked.rack, is_kafka=True, is_external=is_external)
         self._redirects = redirects
         self._clock = clock
         self._is_committed_only = asked.is_committed_only

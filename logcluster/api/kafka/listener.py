@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import ssl as ssl_module
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Final
 
 from logcluster.api.kafka.api_versions import ApiVersions
-from logcluster.api.kafka.codec.frames import SPACE_SIZE_BYTES
+from logcluster.api.kafka.codec.frames import SPACE_SIZE_BYTES, FrameError
 from logcluster.api.kafka.connection import SILENT_ROUNDS_MAX, KafkaConnection
 from logcluster.api.kafka.requests import Served
 from logcluster.api.kafka.sasl import SaslRequests
@@ -41,7 +42,7 @@ log = get_logger("kafka")
 
 
 class KafkaListener:
-    """Serves one port. Call `start` and `stop` once each.
+    """Serves the Kafka port and its external counterpart, which share all limits.
 
     Args:
         served: the APIs other than ApiVersions, with their handlers.
@@ -110,7 +111,7 @@ class KafkaListener:
         self._clock = clock
         self._ssl = ssl
         self._network = network or TcpNetwork()
-        self._listener: Listener | None = None
+        self._listeners: list[Listener] = []
         self._connections: dict[KafkaConnection, None] = {}
         self._rounds: Rounds[KafkaConnection] = Rounds(idle_ms_max // SILENT_ROUNDS_MAX, KafkaConnection.look)
         self._space = memoryview(bytearray(SPACE_SIZE_BYTES))
@@ -123,14 +124,19 @@ class KafkaListener:
         for key, served in self.served.items():
             self.measures[key] = measures.measure_of(served.api.name, is_stream=False)
 
-    async def start(self, host: str, port: int) -> int:
+    async def start(self, host: str, port: int, *, is_external: bool = False) -> int:
         """Listen; returns the port bound.
+
+        Args:
+            is_external: marks the callers of this port; see `Caller.is_external`.
 
         Raises:
             OSError: the address cannot be bound.
         """
-        self._listener = await self._network.listen(self._connection_made, host, port, ssl_context=self._ssl)
-        return self._listener.port
+        accept = partial(KafkaConnection, self, self._space, is_external=is_external)
+        listener = await self._network.listen(accept, host, port, ssl_context=self._ssl)
+        self._listeners.append(listener)
+        return listener.port
 
     async def stop(self, grace_ms: int) -> None:
         """Take no more connections and requests, wait up to `grace_ms` for what is being answered, and close.
@@ -138,8 +144,8 @@ class KafkaListener:
         Cancellation: the listener stays stopping; call again with 0 to finish at once.
         """
         self._is_stopping = True
-        if self._listener is not None:
-            self._listener.close()
+        for listener in self._listeners:
+            listener.close()
         for connection in self._connections:
             connection.finish()
         deadline_ms = self._clock.monotonic_ms() + grace_ms
@@ -162,9 +168,6 @@ class KafkaListener:
         }
 
     # -- what connections use ------------------------------------------------------------------------------------
-
-    def _connection_made(self) -> KafkaConnection:
-        return KafkaConnection(self, self._space)
 
     def connection_opened(self, connection: KafkaConnection) -> None:
         """Take a connection in, if there is a place for it."""
@@ -199,9 +202,17 @@ class KafkaListener:
         assert self._authentication is not None, "authentication requires an authenticator"
         return self._authentication.caller(identity, peer, client_id)
 
-    def has_ended(self, session: Session) -> bool:
-        """Whether its client has to authenticate again."""
-        return session.has_ended(self._clock.now_ms())
+    def check_session(self, session: Session, caller: Caller) -> None:
+        """Return if the client may send requests other than those that authenticate it.
+
+        Raises:
+            FrameError: it may not. As on Kafka's SASL listeners, the connection ends: a Metadata response has no error
+                message, and would look like an empty cluster.
+        """
+        if session.identity is not None and session.has_ended(self._clock.now_ms()):
+            raise FrameError("the SASL session has expired; the client must re-authenticate")
+        if caller.is_external and (refusal := self._access.external_refusal(caller, Operation.CONNECT)) is not None:
+            raise FrameError(refusal.message)
 
     def _look_again(self) -> None:
         """Rights have changed: end connections of those who are shut out."""

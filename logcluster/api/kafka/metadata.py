@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from logcluster.api.encoded_partitions import EncodedPartitions
 from logcluster.api.kafka.authorized_operations import NOT_ASKED, bits
@@ -66,17 +66,19 @@ class KafkaMetadataRequests:
         self._was_in = False
         """Whether the cluster has taken this broker in since it started."""
         self._encoded = {
-            layout: EncodedPartitions(self._turns, partial(encode_partitions, layout=layout), cost=CHUNK_COST)
+            (layout, is_external): self._cache(layout=layout, is_external=is_external)
             for layout in LAYOUTS
+            for is_external in (False, True)
         }
         self._encoded_of_all = {
-            layout: EncodedPartitions(
-                self._turns, partial(encode_partitions, layout=layout, without_leader=NONE), cost=CHUNK_COST
-            )
-            for layout in LAYOUTS
+            (layout, is_external): self._cache(layout=layout, is_external=is_external, without_leader=NONE)
+            for layout, is_external in self._encoded
             if layout < WITH_LEADER_EPOCH
         }
         """For who asks for all topics. kafkajs does when it connects, and fails if any partition has an error."""
+
+    def _cache(self, **options: Any) -> EncodedPartitions:
+        return EncodedPartitions(self._turns, partial(encode_partitions, **options), cost=CHUNK_COST)
 
     def served(self) -> tuple[Served, ...]:
         """What is answered here."""
@@ -89,8 +91,11 @@ class KafkaMetadataRequests:
         # Who has no right here is told so for each topic. It knows this broker, and learns of no other.
         is_let_in = await self._enter(caller)
         # All of one moment: a leader or controller that is not among the brokers is an error to clients.
-        image, brokers, controller_id = self._brokers.image, self._brokers.all(), self._brokers.controller_id
+        seen = self._brokers.seen_by(caller)
+        image, brokers, controller_id = seen.image, seen.all(), seen.controller_id
         online = frozenset(broker_id for broker_id, broker in image.brokers.items() if not broker.is_fenced)
+        if caller.is_external:
+            online = frozenset(broker.broker_id for broker in brokers)
         topics: list[bytes] = []
         wanted = map(AskedTopic, self._metadata.topic_names(caller, image)) if asked.topics is None else asked.topics
         for one in dict.fromkeys(wanted):
@@ -145,10 +150,10 @@ class KafkaMetadataRequests:
         except LogClusterError as error:
             is_own = asked.name is not None and is_internal(asked.name)
             return TopicAnswer(asked.name, asked.topic_id, error_code(error), is_own, NOT_ASKED)
-        layout = layout_of(request.version)
-        encoded = self._encoded[layout]
+        key = layout_of(request.version), request.caller.is_external
+        encoded = self._encoded[key]
         if wanted.topics is None:
-            encoded = self._encoded_of_all.get(layout, encoded)
+            encoded = self._encoded_of_all.get(key, encoded)
         return TopicAnswer(
             name=topic.name,
             topic_id=topic.topic_id,

@@ -129,7 +129,8 @@ class ProduceRequests:
                 ack.record_errors = record_errors(ack.records, error, self._turns)
 
     def _write(self, acks: list[PartitionAck], request: Request) -> Steps[bytes]:
-        return write_produced(acks, request.version, self._brokers.leaders(acks), throttle_ms=request.throttle_ms)
+        leaders = self._brokers.seen_by(request.caller).leaders(acks)
+        return write_produced(acks, request.version, leaders, throttle_ms=request.throttle_ms)
 
 
 def _append(

@@ -211,7 +211,13 @@ class Authenticator:
     def caller(self, identity: Identity, peer: Peer, client_id: str) -> Caller:
         """Whom requests come from that somebody makes who proved to be `identity`."""
         return Caller(
-            identity.principal, peer.listener, peer.address, client_id, is_node=identity.is_node, roles=identity.roles
+            identity.principal,
+            peer.listener,
+            peer.address,
+            client_id,
+            is_node=identity.is_node,
+            roles=identity.roles,
+            is_external=peer.is_external,
         )
 
     def on_change(self, callback: Callable[[], None]) -> None:
@@ -268,10 +274,10 @@ class Authenticator:
         if rights is None:
             raise errors.BrokerNotAvailable("this node has not loaded the cluster's users yet")
         if rights.is_open:
-            raise errors.AuthenticationFailed(
-                "the cluster has no users",
-                hint=("connect without a user and password, or create the first user: `logcluster user create NAME`"),
-            )
+            hint = "connect without a user and password, or create the first user: `logcluster user create NAME`"
+            if peer.is_external:
+                hint = "create the first user through an internal port: `logcluster user create NAME`"
+            raise errors.AuthenticationFailed("the cluster has no users", hint=hint)
         self._check_attempts(peer, name)
         user = rights.users.get(name)
         if user is not None:
@@ -352,6 +358,8 @@ def may_send_passwords(peer: Peer) -> bool:
     """Nobody can listen: the connection is encrypted, or does not leave the machine."""
     if peer.is_encrypted:
         return True
+    if peer.is_external:  # a loopback address may be that of a proxy
+        return False
     try:
         address = ip_address(peer.address.partition("%")[0])
     except ValueError:

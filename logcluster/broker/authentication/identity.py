@@ -14,6 +14,8 @@ class Peer(NamedTuple):
     """As in `Caller`."""
     is_encrypted: bool
     """With TLS: passwords may be sent as they are."""
+    is_external: bool = False
+    """As in `Caller`."""
 
 
 class Identity(NamedTuple):

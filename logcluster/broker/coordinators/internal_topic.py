@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final, Protocol, TypeVar
 
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.model.caller import Caller
 from logcluster.model.errors import CoordinatorNotAvailable, InvalidReplicationFactor, LogClusterError
+from logcluster.model.external import NO_EXTERNAL_ADDRESS, ExternalAddress, no_external_address
 from logcluster.model.hashing import partition_of
 from logcluster.model.internal_topics import INTERNAL_TOPIC_CONFIG
 from logcluster.model.probes import probe
@@ -65,6 +67,23 @@ class CoordinatorAddress:
     topic: str
     partition: int
     leader_epoch: int
+    external: ExternalAddress = NO_EXTERNAL_ADDRESS
+
+
+def as_seen_by(
+    caller: Caller, places: list[CoordinatorAddress | LogClusterError]
+) -> list[CoordinatorAddress | LogClusterError]:
+    """Give a caller on an external port the coordinators' external addresses, or an error for those without one."""
+    if not caller.is_external:
+        return places
+    return [place if isinstance(place, LogClusterError) else _from_outside(place) for place in places]
+
+
+def _from_outside(place: CoordinatorAddress) -> CoordinatorAddress | LogClusterError:
+    external = place.external
+    if not external.host:
+        return no_external_address(CoordinatorNotAvailable, place.broker_id)
+    return replace(place, host=external.host, grpc_port=external.grpc_port, lane_port=external.lane_port)
 
 
 class InternalTopic:
@@ -185,4 +204,5 @@ def coordinator_of(image: MetadataImage, topic_name: str, key: str) -> Coordinat
         topic=topic_name,
         partition=index,
         leader_epoch=registration.leader_epoch,
+        external=broker.external,
     )

@@ -30,6 +30,7 @@ from logcluster.model.errors import (
     StaleBrokerEpoch,
     UnsupportedVersion,
 )
+from logcluster.model.external import NO_EXTERNAL_ADDRESS, ExternalAddress
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.invariants import InvariantViolation
 from logcluster.model.probes import probe
@@ -37,6 +38,7 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.scope import TaskScope
+from logcluster.wire.external_addresses import external_to_pb
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2, controller_pb2_grpc
 from logcluster.wire.status import error_from_rpc
 
@@ -66,6 +68,7 @@ class BrokerIdentity:
     rack: str = ""
     machine: str = ""
     """Empty: brokers with the same address are on one machine."""
+    external: ExternalAddress = NO_EXTERNAL_ADDRESS
     feature_level_max: int = FEATURE_LEVEL_MAX
     demands_proof_of_nodes: bool = False
 
@@ -383,6 +386,7 @@ class BrokerLifecycle:
                 takes_snapshot_parts=True,
                 demands_proof_of_nodes=self._identity.demands_proof_of_nodes,
                 machine=self._identity.machine,
+                external=external_to_pb(self._identity.external) if self._identity.external.host else None,
             )
             try:
                 async with asyncio.timeout(self._heartbeat_interval_ms / 1000):

@@ -118,6 +118,7 @@ class Access:
         demands_proof_of_nodes: only callers that authenticated as nodes are nodes. Otherwise any caller may act as a
             node while the cluster has no users.
         requires_authentication: anonymous callers may only authenticate.
+        allows_external_anonymous: if false, anonymous callers on external ports may only authenticate.
         on_refused: called with the caller, operation and resource of each denied request, except describe operations.
     """
 
@@ -127,10 +128,12 @@ class Access:
         rights: Callable[[], RightsImage | None] = lambda: _WITHOUT_USERS,
         demands_proof_of_nodes: bool = False,
         requires_authentication: bool = False,
+        allows_external_anonymous: bool = False,
         on_refused: Callable[[Caller, str, str], None] | None = None,
     ) -> None:
         self._rights = rights
         self._demands_proof = demands_proof_of_nodes
+        self._allows_external_anonymous = allows_external_anonymous
         self._on_refused = on_refused
         self._authorizer = Authorizer(_WITHOUT_USERS, requires_authentication=requires_authentication)
         self._decided_by: RightsImage | None = None
@@ -184,6 +187,22 @@ class Access:
         """Whether this principal is anonymous on a node that requires authentication."""
         return self._authorizer.must_authenticate(principal)
 
+    def external_refusal(self, caller: Caller, operation: Operation) -> LogClusterError | None:
+        """Return why an external port denies the operation, regardless of users and ACLs; None if it does not."""
+        if not caller.is_external or operation is Operation.AUTHENTICATE:
+            return None
+        if operation is Operation.ACT_AS_NODE:
+            return ClusterAuthorizationFailed(
+                "external ports do not serve calls between nodes",
+                principal=caller.principal,
+                hint="use the node's `listeners.lane_port`, also in `quorum.voters`",
+            )
+        return _external_anonymous_refusal(operation) if self._is_kept_out(caller) else None
+
+    def _is_kept_out(self, caller: Caller) -> bool:
+        is_anonymous = caller.principal == ANONYMOUS and not caller.is_node
+        return caller.is_external and is_anonymous and not self._allows_external_anonymous
+
     def sees_all(self, caller: Caller) -> bool:
         """Whether the caller may see everything without being asked for: so that long lists need no look at each thing.
 
@@ -192,7 +211,7 @@ class Access:
         """
         if not self._is_known():
             self._check_without_metadata(caller, Operation.DESCRIBE_CLUSTER)
-        return caller.is_node or self._authorizer.may_do_all(caller.principal)
+        return caller.is_node or (self._authorizer.may_do_all(caller.principal) and not self._is_kept_out(caller))
 
     def allowed_operations(
         self, caller: Caller, resource_type: ResourceType, name: str = ""
@@ -240,6 +259,8 @@ class Access:
 
     def _check_without_metadata(self, caller: Caller, operation: Operation) -> None:
         """Decide before the metadata are known: nodes have to come in, for without them they never will be."""
+        if self.external_refusal(caller, operation) is not None:
+            raise self._refuse(caller, operation, "")
         if operation is Operation.AUTHENTICATE or caller.is_node:
             return
         if operation is Operation.SEE_STATUS and not self._authorizer.must_authenticate(caller.principal):
@@ -254,6 +275,8 @@ class Access:
     def _refuse(self, caller: Caller, operation: Operation, name: str) -> LogClusterError:
         if self._on_refused is not None and operation not in _LOOKING:
             self._on_refused(caller, operation.name.lower(), name)
+        if (refusal := self.external_refusal(caller, operation)) is not None:
+            return refusal
         if self._authorizer.must_authenticate(caller.principal) and operation is not Operation.ACT_AS_NODE:
             return _anonymous_refusal(operation)
         wanted, kind = NEEDS.get(operation, ((None, _CLUSTER),))[-1]
@@ -275,6 +298,8 @@ class Access:
         return decision
 
     def _judge(self, caller: Caller, operation: Operation, name: str) -> bool:
+        if self.external_refusal(caller, operation) is not None:
+            return False
         if operation is Operation.AUTHENTICATE or caller.is_node:
             return True
         if operation is Operation.ACT_AS_NODE:
@@ -288,6 +313,8 @@ class Access:
         )
 
     def _decide(self, caller: Caller, operation: AclOperation, resource_type: ResourceType, name: str) -> bool:
+        if self._is_kept_out(caller):
+            return False
         name = CLUSTER_NAME if resource_type is _CLUSTER else name
         return self._authorizer.decide(_question(caller, operation, resource_type, name)).is_allowed
 
@@ -322,6 +349,16 @@ def _anonymous_refusal(operation: Operation) -> LogClusterError:
         principal=ANONYMOUS,
         hint="connect with a password, a token or a certificate. To create the first user: "
         "`logcluster --user __node --password-file SECRET_FILE user create NAME`",
+    )
+
+
+def _external_anonymous_refusal(operation: Operation) -> LogClusterError:
+    kind = NEEDS[operation][-1][1] if operation in NEEDS else _CLUSTER
+    return DENIAL_TYPES[kind](
+        "external ports require authentication unless `external.allow_anonymous` is set, but the client is anonymous",
+        principal=ANONYMOUS,
+        hint="connect with a password, a token or a certificate. Create the first user through an internal port: "
+        "`logcluster user create NAME`",
     )
 
 

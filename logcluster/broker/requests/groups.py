@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Protocol, TypeVar
 
-from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, as_seen_by
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
 from logcluster.broker.requests.visibility import (
@@ -156,7 +156,8 @@ class GroupRequests:
 
         Cancellation: the internal topic may be made.
         """
-        return await self._access.ask_for_allowed(caller, Operation.DESCRIBE_GROUP, groups, self._host.locate)
+        places = await self._access.ask_for_allowed(caller, Operation.DESCRIBE_GROUP, groups, self._host.locate)
+        return as_seen_by(caller, places)
 
     async def heartbeat(self, caller: Caller, request: Heartbeat, *, timeout_ms: int) -> HeartbeatResult:
         """Join, stay, leave; who may not read a topic that it names does not. Cancellation: it may be done."""

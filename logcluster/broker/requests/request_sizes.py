@@ -20,7 +20,7 @@ def large_request_refusal(caller: Caller, *, access: Access, may_have_users: boo
         if access.may(caller, Operation.CONNECT):
             return None
     except LogClusterError as error:
-        return BrokerNotAvailable(error.message, hint=error.hint) if may_have_users else None
+        return BrokerNotAvailable(error.message, hint=error.hint) if may_have_users or caller.is_external else None
     return ClusterAuthorizationFailed(
         f"requests are limited to {UNAUTHENTICATED_REQUEST_BYTES_MAX:,} bytes until the client has authenticated",
         principal=caller.principal,

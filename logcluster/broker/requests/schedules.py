@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence, Sized
 from typing import Protocol
 
-from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, as_seen_by
 from logcluster.broker.coordinators.schedules.host import NamedPartition, NewSchedule, ScheduleListing
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.quotas import Quotas
@@ -75,7 +75,8 @@ class ScheduleRequests:
         _check_count(partitions)
         for partition in partitions:
             self._access.check(caller, Operation.DESCRIBE_TOPIC, partition.topic)
-        return await self._host.locate(partitions)
+        places = await self._host.locate(partitions)
+        return as_seen_by(caller, places)
 
     async def schedule(
         self,

@@ -10,7 +10,7 @@ from contextlib import aclosing
 from dataclasses import replace
 from typing import Final, NamedTuple, Protocol
 
-from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, as_seen_by
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
 from logcluster.broker.requests.groups import may_see_group
@@ -161,7 +161,8 @@ class TransactionRequests:
     async def locate(self, caller: Caller, ids: Sequence[str]) -> list[CoordinatorAddress | LogClusterError]:
         """The coordinator of each id, or an error. Cancellation: the internal topic may be created."""
         check_id_count(ids)
-        return await self._access.ask_for_allowed(caller, Operation.DESCRIBE_TRANSACTIONAL_ID, ids, self._host.locate)
+        places = await self._access.ask_for_allowed(caller, Operation.DESCRIBE_TRANSACTIONAL_ID, ids, self._host.locate)
+        return as_seen_by(caller, places)
 
     async def init(self, caller: Caller, request: InitTransactions, *, timeout_ms: int) -> ProducerKey:
         """Start or resume an instance of a producer. Cancellation: it may have started."""

@@ -12,6 +12,7 @@ from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, n
 from logcluster.cli.connection import client_within, move_columns, partition_row
 from logcluster.cli.output import done, note, print_facts, print_json, print_rows
 from logcluster.cli.terminal import echo
+from logcluster.model.ids import Endpoint
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client
@@ -31,13 +32,17 @@ BrokerArgument = Annotated[int, typer.Argument(metavar="ID", help="Broker id.")]
 
 
 def _broker_row(facts: BrokerFacts) -> dict[str, object]:
+    external = facts.external
     return {
         "broker_id": facts.broker_id,
         "state": facts.state,
-        "grpc": str(facts.grpc_endpoint),
+        "grpc": str(facts.grpc_endpoint) if facts.host else None,
         "lane_port": facts.lane_port,
         "http_port": facts.http_port,
         "kafka_port": facts.kafka_port or None,
+        "external": None if external is None else str(Endpoint(external.host, external.grpc_port)),
+        "external_lane_port": None if external is None else external.lane_port,
+        "external_kafka_port": None if external is None else external.kafka_port or None,
         "rack": facts.rack or None,
         "machine": facts.machine or None,
         "disk_full": facts.is_disk_full,
@@ -54,7 +59,10 @@ async def broker_ls(settings: Settings) -> None:
         {**_broker_row(facts), "is_controller": facts.broker_id == cluster.controller_id}
         for facts in sorted(cluster.brokers, key=lambda broker: broker.broker_id)
     ]
-    print_rows(settings, rows)
+    hidden = {"external_lane_port", "external_kafka_port"}
+    if not any(facts.external for facts in cluster.brokers):
+        hidden.add("external")
+    print_rows(settings, rows, [column for row in rows[:1] for column in row if column not in hidden])
 
 
 async def _broker(client: Client, broker_id: int) -> BrokerFacts:

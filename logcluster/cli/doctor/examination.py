@@ -28,7 +28,8 @@ from logcluster.cli.doctor.access import (
     rights,
 )
 from logcluster.cli.doctor.network import Carrier, Network, reason_of
-from logcluster.model.errors import LogClusterError, UnsupportedVersion
+from logcluster.model.errors import BrokerNotAvailable, LogClusterError, UnsupportedVersion
+from logcluster.model.external import no_external_address
 from logcluster.model.ids import Endpoint
 from logcluster.overview.backlog_checks import QUESTIONS, Question, not_answered
 from logcluster.overview.balance_checks import balance
@@ -40,6 +41,7 @@ from logcluster.overview.cluster_checks import (
     cluster_ids,
     count,
     failed,
+    host_setting,
     machines,
     moves,
     needs_min_in_sync,
@@ -112,7 +114,9 @@ class Examination:
             return [*results, *(not_checked(name, why) for name in ("advertised", "cluster-id", *OF_THE_CLUSTER))]
         asked, newest = [endpoint for endpoint, _ in answers], answers[0][1]
         brokers = sorted(newest.brokers, key=lambda broker: broker.broker_id)
-        results += await self._access(asked[0], nodes=[broker.grpc_endpoint for broker in brokers if broker.is_active])
+        results += await self._access(
+            asked[0], nodes=[broker.grpc_endpoint for broker in brokers if broker.is_active and broker.host]
+        )
         results += await self._all([self._advertised(broker) for broker in brokers])
         results.append(cluster_ids(self._cluster_ids))
         results += await self._quorum(asked, brokers)
@@ -187,9 +191,14 @@ class Examination:
 
     async def _advertised(self, broker: BrokerFacts) -> list[Check]:
         subject = f"broker {broker.broker_id}"
+        if broker.is_external and not broker.host:
+            error = no_external_address(BrokerNotAvailable, broker.broker_id)
+            return [
+                failed("advertised", subject, "has no external address, so outside clients cannot use it", error.hint)
+            ]
         addresses, problem = await self._try(self._network.resolve(broker.host))
         if addresses is None:
-            step = f"set listeners.advertised_host of broker {broker.broker_id} to a name that its clients can resolve"
+            step = f"set {host_setting(broker)} of broker {broker.broker_id} to a name that its clients can resolve"
             results = [failed("advertised-dns", subject, f"{broker.host} {problem}", step)]
         else:
             results = [advertised_host(subject, broker, addresses, is_far=self._is_far)]
@@ -200,9 +209,10 @@ class Examination:
     async def _port(self, broker: BrokerFacts, carrier: Carrier, endpoint: Endpoint) -> Check:
         """Check that an advertised address belongs to the broker that advertises it."""
         name, subject = f"advertised-{carrier}", f"broker {broker.broker_id}"
+        port_setting = f"external.advertised_{carrier}_port" if broker.is_external else f"{carrier}_port"
         step = (
             f"start broker {broker.broker_id} if it is down; otherwise make {endpoint} reachable from here, or correct "
-            f"its listeners.advertised_host and {carrier}_port"
+            f"its {host_setting(broker)} and {port_setting}"
         )
         _, problem = await self._try(self._network.connect(endpoint))
         if problem:
@@ -235,7 +245,8 @@ class Examination:
             await self._clock.sleep_ms(RECHECK_MS)
             now, _ = await self._first(asked, self._network.quorum)
         unreachable = {}
-        for voter in first.voters:
+        # Voters have only internal addresses, which are not meant to be reachable from outside.
+        for voter in () if any(broker.is_external for broker in brokers) else first.voters:
             _, problem = await self._try(self._network.identity(Endpoint(voter.host, voter.port), "lane"))
             if problem:
                 unreachable[voter.node_id] = problem
@@ -271,6 +282,8 @@ class Examination:
         for broker in brokers:
             if not broker.is_active:
                 continue
+            if not broker.host:
+                return not_checked("transactions", f"broker {broker.broker_id} has no external address")
             part, problem = await self._try(self._network.open_transactions(broker.grpc_endpoint))
             if part is None and UnsupportedVersion.__name__ not in problem:  # an older broker coordinates none
                 return not_checked("transactions", f"broker {broker.broker_id}: {problem}")

@@ -122,22 +122,28 @@ def certificate(files: TlsSection, now_ms: int) -> Check:
 
 
 def certificate_host(config: NodeConfig) -> list[Check]:
-    """Warn if the node's certificate does not cover the host that it advertises. `certificate` reports a bad file."""
+    """Warn if the node's certificate does not cover a host that it advertises. `certificate` reports a bad file."""
     from logcluster.rpc.certificate_names import covers, host_names
 
-    path, host = config.tls.cert_file, config.listeners.public_host
+    path = config.tls.cert_file
     try:
         names = host_names(Path(path).read_bytes())
     except (OSError, ValueError):
         return []
-    if covers(names, host):
-        return []
-    found = f"{path} does not cover the advertised host {host}; it covers {', '.join(names) or 'no host'}"
-    step = (
-        f"reissue the certificate with {host} as a subject alternative name, or correct listeners.advertised_host; "
-        "otherwise clients and other nodes will reject this node"
-    )
-    return [warned("tls-certificate", path, found, step)]
+    hosts = [("advertised", config.listeners.public_host, "listeners.advertised_host", "clients and other nodes")]
+    if config.external_ports:
+        hosts.append(("external", config.external.host, "external.host", "outside clients"))
+    return [
+        warned(
+            "tls-certificate",
+            path,
+            f"{path} does not cover the {kind} host {host}; it covers {', '.join(names) or 'no host'}",
+            f"reissue the certificate with {host} as a subject alternative name, or correct {setting}; "
+            f"otherwise {users} will reject this node",
+        )
+        for kind, host, setting, users in hosts
+        if not covers(names, host)
+    ]
 
 
 def certificate_usage(files: TlsSection) -> list[Check]:

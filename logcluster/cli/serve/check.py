@@ -105,7 +105,7 @@ async def machine_checks(examined: Examined, config: NodeConfig, *, timeout_ms: 
     if not examined.mistakes:
         for other in config.each_process[1:]:
             found += beside(other, wrong)
-        found += left_behind(config)
+        found += left_behind(config) + external_access(config)
     if config.tls.is_on and not any(key.startswith("tls.") for key in wrong):
         found += certificates(config.tls) + certificate_usage(config.tls)
         found += certificate_host(config) if wrong.isdisjoint({"listeners.advertised_host", "listeners.host"}) else []
@@ -138,10 +138,17 @@ def event_loop(kind: str) -> list[Check]:
 
 def listeners(config: NodeConfig, wrong: frozenset[str]) -> list[Check]:
     """Whether each port of one broker is free."""
-    from logcluster.config.sections import PORT_KEYS
+    return [listener(config.listeners.host, port, key) for key, port in config.bound_ports.items() if key not in wrong]
 
-    ports = {key: getattr(config.listeners, key) for key in PORT_KEYS if f"listeners.{key}" not in wrong}
-    return [listener(config.listeners.host, port, key) for key, port in ports.items() if port]
+
+def external_access(config: NodeConfig) -> list[Check]:
+    """Warn if the external ports require authentication, but no client has a way to authenticate."""
+    has_logins = config.demands_proof_of_nodes or config.security.oidc_issuer or config.tls.client_auth == "required"
+    if not config.external_ports or config.external.allow_anonymous or has_logins:
+        return []
+    found = "the external ports require authentication, but users cannot be created until the nodes authenticate"
+    step = "set security.secret_file on every node and create a user, or set external.allow_anonymous"
+    return [warned("listeners", "", found, step)]
 
 
 def beside(config: NodeConfig, wrong: frozenset[str]) -> list[Check]:
@@ -232,7 +239,7 @@ def listener(host: str, port: int, key: str) -> Check:
             probe.bind(address)
     except OSError as error:
         why, step = {
-            errno.EADDRINUSE: ("is in use by another process", f"stop that process, or change listeners.{key}"),
+            errno.EADDRINUSE: ("is in use by another process", f"stop that process, or change {key}"),
             errno.EADDRNOTAVAIL: (
                 "is not an address of this machine",
                 (
@@ -242,10 +249,10 @@ def listener(host: str, port: int, key: str) -> Check:
             ),
             errno.EACCES: (
                 "requires privileges that this user does not have",
-                f"set listeners.{key} to a port above 1023",
+                f"set {key} to a port above 1023",
             ),
         }.get(error.errno or 0, (f"cannot be bound: {error.strerror}", "correct listeners.host"))
-        return failed(name, subject, f"listeners.{key}: {subject} {why}", step)
+        return failed(name, subject, f"{key}: {subject} {why}", step)
     return passed(name, subject, "free")
 
 

@@ -37,7 +37,7 @@ from logcluster.core.controller.requests import (
 )
 from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState, PartitionKey
-from logcluster.core.metadata.feature_levels import MACHINES_LEVEL
+from logcluster.core.metadata.feature_levels import EXTERNAL_ADDRESSES_LEVEL, MACHINES_LEVEL
 from logcluster.core.metadata.image_records import registration_record
 from logcluster.core.metadata.records import (
     BrokerChangeRecord,
@@ -54,6 +54,7 @@ from logcluster.model.errors import (
     NotFound,
     Overloaded,
 )
+from logcluster.model.external import ExternalAddress
 from logcluster.model.limits import BROKERS_MAX
 from logcluster.model.probes import probe
 
@@ -211,7 +212,11 @@ class Brokers:
             if not records and self._sessions.note_full(broker.broker_id, is_full=request.disk_full):
                 begun = BulkChangePurpose.MAKE_ROOM
                 records = self._bulk_changes.lead_where_there_is_room(broker.broker_id)
-        records = [*self._note_machine(broker, request.machine), *records]
+        records = [
+            *self._note_machine(broker, request.machine),
+            *self._note_external(broker, request.external),
+            *records,
+        ]
         may_shut_down = request.want_shutdown and self.may_shut_down(request.broker_id)
         if may_shut_down:
             probe("controller.shutdown.granted")
@@ -224,6 +229,12 @@ class Brokers:
         if machine == broker.machine or self._state.image.feature_level < MACHINES_LEVEL:
             return []
         return [BrokerChangeRecord(broker_id=broker.broker_id, broker_epoch=broker.broker_epoch, machine=machine)]
+
+    def _note_external(self, broker: BrokerRegistration, external: ExternalAddress) -> list[MetadataRecord]:
+        """Record a changed external address. Heartbeats carry it, so it takes effect as soon as the level allows."""
+        if external == broker.external or self._state.image.feature_level < EXTERNAL_ADDRESSES_LEVEL:
+            return []
+        return [BrokerChangeRecord(broker_id=broker.broker_id, broker_epoch=broker.broker_epoch, external=external)]
 
     def may_shut_down(self, broker_id: int) -> bool:
         """Have all active brokers applied the entry by which this one's controlled shutdown began?"""

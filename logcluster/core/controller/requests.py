@@ -14,6 +14,7 @@ from logcluster.core.controller.move_requests import AlterReassignments, Complet
 from logcluster.core.controller.rights_requests import RightsRequest, RightsResponse
 from logcluster.core.metadata.records import MetadataRecord
 from logcluster.model.errors import LogClusterError
+from logcluster.model.external import NO_EXTERNAL_ADDRESS, ExternalAddress
 from logcluster.model.ids import TopicId
 
 
@@ -78,6 +79,7 @@ class Heartbeat:
     demands_proof_of_nodes: bool = False
     machine: str = ""
     """What the broker calls its machine; empty: it does not say."""
+    external: ExternalAddress = NO_EXTERNAL_ADDRESS
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -65,6 +65,8 @@ NODE_SETTINGS_LEVEL: Final = 3
 """From here on every node applies dynamic settings."""
 NEGATIVE_OFFSETS_LEVEL: Final = 3
 """From here on a group may store negative offsets; older brokers would pass them on to native clients."""
+EXTERNAL_ADDRESSES_LEVEL: Final = 3
+"""From here on the metadata has the brokers' external addresses; older nodes would drop them from snapshots."""
 
 
 def level_needed(record: MetadataRecord) -> int:
@@ -90,7 +92,7 @@ def level_needed(record: MetadataRecord) -> int:
             return RIGHTS_LEVEL
         case TopicRecord(name=name) if name.startswith(ONCE_INTERNAL_PREFIX) and not is_internal(name):
             return UNDERSCORES_LEVEL
-        case BrokerChangeRecord(machine=str()):
-            return MACHINES_LEVEL
+        case BrokerChangeRecord() if record.machine is not None or record.external is not None:
+            return MACHINES_LEVEL if record.external is None else EXTERNAL_ADDRESSES_LEVEL
         case _:
             return FEATURE_LEVEL_MIN

@@ -40,6 +40,7 @@ from logcluster.core.metadata.records import (
 from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration, check_partition
 from logcluster.core.metadata.rights_image import RightsDraft, RightsImage
 from logcluster.model.errors import CoordinatorNotAvailable, UnsupportedVersion
+from logcluster.model.external import NO_EXTERNAL_ADDRESS
 from logcluster.model.ids import TopicId
 from logcluster.model.invariants import InvariantViolation, invariant
 from logcluster.model.limits import DELETED_TOPIC_IDS_REMEMBERED_MAX
@@ -555,6 +556,7 @@ class MetadataDraft:
             is_draining=before is not None and before.is_draining and not before.is_drain_until_restart,
             # Until its first heartbeat says where it runs now.
             machine="" if before is None else before.machine,
+            external=NO_EXTERNAL_ADDRESS if before is None else before.external,
             is_decommissioning=record.broker_id in self._balance.leaving,
         )
         self._changes.brokers[record.broker_id] = None
@@ -576,6 +578,7 @@ class MetadataDraft:
             is_draining=is_draining,
             is_drain_until_restart=is_draining and until_restart,
             machine=before.machine if record.machine is None else record.machine,
+            external=before.external if record.external is None else record.external,
         )
         self._changes.brokers[record.broker_id] = None
 

@@ -71,7 +71,7 @@ def registration_record(broker: BrokerRegistration) -> RegisterBrokerRecord:
 
 def _broker_records(broker: BrokerRegistration) -> list[MetadataRecord]:
     records: list[MetadataRecord] = [registration_record(broker)]
-    if broker.in_controlled_shutdown or broker.is_draining or broker.machine:
+    if broker.in_controlled_shutdown or broker.is_draining or broker.machine or broker.external.host:
         records.append(
             BrokerChangeRecord(
                 broker_id=broker.broker_id,
@@ -80,6 +80,7 @@ def _broker_records(broker: BrokerRegistration) -> list[MetadataRecord]:
                 draining=broker.is_draining,
                 drain_until_restart=broker.is_drain_until_restart,
                 machine=broker.machine or None,
+                external=broker.external if broker.external.host else None,
             )
         )
     return records

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from logcluster.core.metadata.balance_intents import BalanceIntents
+from logcluster.model.external import ExternalAddress
 from logcluster.model.ids import TopicId
 from logcluster.model.moves import PartitionMove
 from logcluster.model.rights import Acl, QuotaKey, User
@@ -65,6 +66,7 @@ class BrokerChangeRecord:
     draining: bool | None = None
     drain_until_restart: bool | None = None
     machine: str | None = None
+    external: ExternalAddress | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from logcluster.model.external import NO_EXTERNAL_ADDRESS, ExternalAddress
 from logcluster.model.ids import TopicId
 from logcluster.model.invariants import invariant
 from logcluster.model.moves import PartitionMove
@@ -34,6 +35,8 @@ class BrokerRegistration:
     """As its configuration calls the machine; empty: it does not say."""
     is_decommissioning: bool = False
     """It is being removed from the cluster: it gets no new replicas, and leads only as a last resort."""
+    external: ExternalAddress = NO_EXTERNAL_ADDRESS
+    """For clients on external ports only. Nodes always use `host`."""
 
     @property
     def is_active(self) -> bool:

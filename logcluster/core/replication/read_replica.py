@@ -29,6 +29,7 @@ class ClientLocation(NamedTuple):
 
     rack: str
     is_kafka: bool = False
+    is_external: bool = False
 
 
 def is_suitable(broker: BrokerRegistration | None, in_sync_replicas: Sequence[int], client: ClientLocation) -> bool:
@@ -40,6 +41,7 @@ def is_suitable(broker: BrokerRegistration | None, in_sync_replicas: Sequence[in
         and broker.is_active
         and not broker.is_draining
         and (broker.kafka_port > 0 or not client.is_kafka)
+        and (bool(broker.external.host) or not client.is_external)
     )
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import ssl as ssl_module
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final
 
 import grpc
@@ -127,13 +128,17 @@ class LaneServer:
 
     # Life.
 
-    async def start(self, host: str, port: int) -> int:
-        """Listen and return the bound port; may be called for several addresses.
+    async def start(self, host: str, port: int, *, is_external: bool = False) -> int:
+        """Listen and return the bound port; may be called for several addresses, which share all limits.
+
+        Args:
+            is_external: marks the callers of this port; see `Caller.is_external`.
 
         Raises:
             OSError: the address cannot be bound.
         """
-        listener = await self._network.listen(self._connection_made, host, port, ssl_context=self._ssl)
+        accept = partial(ServerConnection, self, is_external=is_external)
+        listener = await self._network.listen(accept, host, port, ssl_context=self._ssl)
         self._listeners.append(listener)
         return listener.port
 
@@ -257,9 +262,6 @@ class LaneServer:
         self._connections.pop(connection, None)
         self._rounds.remove(connection)
         self.slots.left(connection)
-
-    def _connection_made(self) -> ServerConnection:
-        return ServerConnection(self)
 
 
 def _wake(waiter: asyncio.Future[None]) -> None:

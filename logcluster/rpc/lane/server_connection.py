@@ -56,12 +56,12 @@ _UNKNOWN_METHOD: Final = _Refusal("", frames.encode_status(StatusCode.UNIMPLEMEN
 class ServerConnection(LaneConnection[ServerCall | DirectCall]):
     """A connection whose peer opens calls."""
 
-    def __init__(self, server: LaneServer) -> None:
+    def __init__(self, server: LaneServer, *, is_external: bool = False) -> None:
         super().__init__(options=server.options, is_server=True)
         self.server = server
         self.is_refused = False
         """The connection limit was reached. The client closes the connection after the GOAWAY."""
-        self.caller = NOBODY
+        self.caller = NOBODY._replace(is_external=is_external)
         """Who opens calls here; what it calls itself is known from the first one on."""
         self._admission: Admission | None = Admission()
         """None: it is served."""
@@ -103,7 +103,8 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         self.server.connection_opened(self)
 
     def on_ready(self) -> None:
-        self.caller = self.server.certificates.caller(self._certificate, listener="lane", address=host_of(self.peer))
+        caller = self.server.certificates.caller(self._certificate, listener="lane", address=host_of(self.peer))
+        self.caller = caller._replace(is_external=self.caller.is_external)
         self._size_write_buffer()
         if self.server.is_stopping:
             self.send(frames.GOAWAY, 0, b"shutting down")
@@ -428,7 +429,7 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         self.caller = caller
         self._unsent_bytes = 0
         self._size_write_buffer()
-        if caller.is_node:
+        if caller.is_node and not caller.is_external:
             self.server.slots.is_node(self)
         self.bind_again()
 
@@ -510,7 +511,8 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
             if self._guarded(NODES_ONLY) is None:
                 server.slots.is_node(self)
         refusal = self._guarded(path)
-        if refusal is not None and method is not None:
+        # An unknown internal method must not earn a node slot either.
+        if refusal is not None and (method is not None or path.startswith(NODES_ONLY)):
             return _Refusal(path, error_status(refusal))
         if not self.is_refused and not server.admits(self, path):
             self.is_refused = True

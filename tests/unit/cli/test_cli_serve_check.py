@@ -202,6 +202,24 @@ def warnings_of(told) -> str:
     return "\n".join(row["found"] for row in told["checks"] if row["status"] == "warning")
 
 
+def test_the_external_ports_certificate_and_logins_are_checked(node: NodePlan, tmp_path: Path) -> None:
+    certificate, key = Files(tmp_path).issue("node", node.host)
+    files = {"cert_file": certificate, "key_file": key, "ca_file": certificate}
+    settings = [f"--set=tls.{setting}={path}" for setting, path in files.items()]
+    settings += [
+        f"--set=external.{kind}_port={node.ports.kafka + step}" for step, kind in enumerate(("grpc", "kafka"), 1)
+    ]
+    with socket.create_server((node.host, 0)) as taken:
+        settings += ["--set=external.host=outside.example", f"--set=external.lane_port={taken.getsockname()[1]}"]
+        _, told = check(node, *settings)
+        _, without_secret = check(node, *settings, '--set=security.secret_file=""')
+
+    assert [found.partition(":")[0] for found in mistakes(told)] == ["external.lane_port"]
+    assert "does not cover the external host outside.example" in warnings_of(told)
+    assert "users cannot be created" not in warnings_of(told)
+    assert "users cannot be created" in warnings_of(without_secret)
+
+
 def test_an_advertised_address_that_contradicts_the_voters_is_a_warning(node: NodePlan, monkeypatch) -> None:
     resolve = socket.getaddrinfo
     monkeypatch.setattr(socket, "getaddrinfo", lambda _, *rest, **options: resolve("127.0.0.1", *rest, **options))

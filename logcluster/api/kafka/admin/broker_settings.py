@@ -21,6 +21,7 @@ from logcluster.core.controller.topics import REPLICATION_FACTOR_DEFAULT
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from logcluster.model.errors import InvalidConfig, InvalidRequest
+from logcluster.model.ids import Endpoint
 
 _OF_NODE: Final = {
     "auto.create.topics.enable": "kafka.auto_create_topics_enable",
@@ -161,7 +162,7 @@ def cluster_defaults(image: MetadataImage) -> list[ConfigEntry]:
     )
 
 
-def broker_settings(settings: LiveSettings, image: MetadataImage) -> list[ConfigEntry]:
+def broker_settings(settings: LiveSettings, image: MetadataImage, *, is_external: bool = False) -> list[ConfigEntry]:
     """Return the configs of this broker, sorted by name."""
     config, defined = settings.static, all_settings()
     dynamic = {*image.settings_of(None), *image.settings_of(config.node.id)}
@@ -183,26 +184,33 @@ def broker_settings(settings: LiveSettings, image: MetadataImage) -> list[Config
         )
         for name, value in _FIXED.items()
     ]
-    return sorted([*of_node, *(entry._replace(is_read_only=True) for entry in (*entries, *_listeners(config)))])
+    entries += _listeners(config, is_external=is_external)
+    return sorted([*of_node, *(entry._replace(is_read_only=True) for entry in entries)])
 
 
-def _listeners(config: NodeConfig) -> list[ConfigEntry]:
-    """The Kafka listener in Kafka's notation. The same port also serves clients that authenticate with SASL."""
+def _listeners(config: NodeConfig, *, is_external: bool) -> list[ConfigEntry]:
+    """The caller's listener in Kafka's notation. The same port also serves clients that authenticate with SASL."""
     listeners, protocol = config.listeners, "SSL" if config.tls.is_on else "PLAINTEXT"
-    hosts = {
-        "advertised.listeners": (listeners.public_host, "listeners.advertised_host"),
-        "listeners": (listeners.host, "listeners.host"),
-    }
+    if is_external:
+        bound = Endpoint(listeners.host, config.external.kafka_port)
+        advertised = Endpoint(config.external.host, config.external.advertised("kafka_port"))
+        sources = "external.host and external.advertised_kafka_port", "listeners.host and external.kafka_port"
+    else:
+        advertised = Endpoint(listeners.public_host, listeners.kafka_port)
+        bound = Endpoint(listeners.host, listeners.kafka_port)
+        sources = "listeners.advertised_host and listeners.kafka_port", "listeners.host and listeners.kafka_port"
     return [
         ConfigEntry(
             name=name,
-            value=f"{protocol}://{f'[{host}]' if ':' in host else host}:{listeners.kafka_port}",
+            value=f"{protocol}://{endpoint}",
             default="",
             source=ConfigSource.STATIC_BROKER,
             type=ConfigType.LIST,
-            documentation=f"Set by {setting} and listeners.kafka_port in the node's configuration.",
+            documentation=f"Set by {source} in the node's configuration.",
         )
-        for name, (host, setting) in hosts.items()
+        for name, endpoint, source in zip(
+            ("advertised.listeners", "listeners"), (advertised, bound), sources, strict=True
+        )
     ]
 
 

@@ -42,18 +42,19 @@ class ClusterRequests:
         self._metadata.connect(caller)
         if request.endpoint_type != BROKERS:
             raise InvalidRequest("unsupported endpoint type: only broker endpoints can be described")
-        fenced = self._brokers.fenced() if request.include_fenced_brokers else []
+        brokers = self._brokers.seen_by(caller)
+        fenced = brokers.fenced() if request.include_fenced_brokers else []
         broker = DESCRIBE_CLUSTER.response.DescribeClusterBroker
         return DESCRIBE_CLUSTER.response(
             cluster_id=self._brokers.image.cluster_id,
-            controller_id=self._brokers.controller_id,
+            controller_id=brokers.controller_id,
             endpoint_type=request.endpoint_type,
             authorized_operations=self._metadata.cluster_operations(caller)
             if request.include_cluster_authorized_operations
             else None,
             brokers=[
                 broker(broker_id=one.broker_id, host=one.host, port=one.port, rack=one.rack, is_fenced=one in fenced)
-                for one in sorted([*self._brokers.all(), *fenced])
+                for one in sorted([*brokers.all(), *fenced])
             ],
         )
 

@@ -44,7 +44,7 @@ class ConfigRequests:
 
     Args:
         changes: sends changes to the active controller.
-        broker_settings: the settings of this broker.
+        broker_settings: the settings of this broker, with the addresses for a caller.
         on_settings_changed: called after a change of broker configs, before the response.
     """
 
@@ -53,7 +53,7 @@ class ConfigRequests:
         changes: AdminRequests,
         brokers: KafkaBrokers,
         *,
-        broker_settings: Callable[[], list[ConfigEntry]],
+        broker_settings: Callable[[Caller], list[ConfigEntry]],
         metadata: MetadataRequests,
         on_settings_changed: Callable[[Caller, AlterSettings], Awaitable[None]] | None = None,
     ) -> None:
@@ -109,12 +109,12 @@ class ConfigRequests:
             case Resource.GROUP:
                 return OF_GROUPS.entries(self._changes.group_config(caller, name))
             case Resource.BROKER:
-                return self._metadata.broker_config(caller, lambda: self._broker_entries(name))
+                return self._metadata.broker_config(caller, lambda: self._broker_entries(caller, name))
             case _:
                 raise InvalidRequest(f"unsupported config resource type {kind}")
 
-    def _broker_entries(self, name: str) -> list[ConfigEntry]:
-        return self._broker_settings() if self._is_this_broker(name) else cluster_defaults(self._brokers.image)
+    def _broker_entries(self, caller: Caller, name: str) -> list[ConfigEntry]:
+        return self._broker_settings(caller) if self._is_this_broker(name) else cluster_defaults(self._brokers.image)
 
     def _is_this_broker(self, name: str) -> bool:
         """An empty name stands for the cluster-wide defaults instead.
@@ -131,7 +131,7 @@ class ConfigRequests:
         topics, groups = self._metadata.configured_names(caller, self._brokers.image)
         names: dict[int, Iterable[str]] = {
             Resource.TOPIC: topics,
-            Resource.BROKER: (str(broker.broker_id) for broker in self._brokers.all()),
+            Resource.BROKER: (str(broker.broker_id) for broker in self._brokers.seen_by(caller).all()),
             Resource.GROUP: groups,
         }
         resource = LIST_CONFIG_RESOURCES.response.ConfigResource

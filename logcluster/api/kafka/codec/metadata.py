@@ -20,6 +20,8 @@ from logcluster.model.steps import Steps
 METADATA: Final = Api(key=3, name="Metadata", version_min=0, version_max=13, flexible_from=9, throttled_from=3)
 WITH_CREATION: Final = 4
 WITH_OFFLINE_REPLICAS: Final = 5
+LISTENER_NOT_FOUND: Final = 72
+"""Kafka's error for a leader that has no address on the client's listener."""
 WITH_LEADER_EPOCH: Final = 7
 WITH_OPERATIONS: Final = 8
 WITH_TOPIC_IDS: Final = 10
@@ -107,6 +109,7 @@ def encode_partitions(
     *,
     layout: int,
     without_leader: int = LeaderNotAvailable.code,
+    is_external: bool = False,
 ) -> bytes:
     """Partitions as a topic's answer has them.
 
@@ -114,6 +117,7 @@ def encode_partitions(
         online: brokers that are registered and not fenced.
         layout: see `layout_of`.
         without_leader: the error of partitions that have none.
+        is_external: `online` has only the brokers with an external address, and other leaders are not named.
     """
     extra = layout >= METADATA.flexible_from  # compact lengths are one more
     pieces: list[bytes] = []
@@ -121,11 +125,10 @@ def encode_partitions(
         if partition is None:
             continue
         leader_id, replicas, in_sync = partition.leader_id, partition.replicas, partition.in_sync_replicas
-        fields = [
-            0 if leader_id is not None else without_leader,
-            partition.partition,
-            NO_BROKER_ID if leader_id is None else leader_id,
-        ]
+        error = 0 if leader_id is not None else without_leader
+        if is_external and leader_id is not None and leader_id not in online:
+            leader_id, error = None, LISTENER_NOT_FOUND if layout >= WITH_LEADER_EPOCH else without_leader
+        fields = [error, partition.partition, NO_BROKER_ID if leader_id is None else leader_id]
         if layout >= WITH_LEADER_EPOCH:
             fields.append(partition.leader_epoch)
         fields += (len(replicas) + extra, *replicas, len(in_sync) + extra, *in_sync)

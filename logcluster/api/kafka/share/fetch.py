@@ -240,7 +240,11 @@ class ShareFetchRequests:
         for key, part in parts.items():
             topics.setdefault(key.topic_id, []).append(part)
         leader_ids = dict.fromkeys(leader["leader_id"] for key in errors if (leader := self._leader(key, errors)))
-        brokers = [broker for leader_id in leader_ids if (broker := self._brokers.find(leader_id)) is not None]
+        brokers = [
+            broker
+            for leader_id in leader_ids
+            if (broker := self._brokers.seen_by(worker.caller).find(leader_id)) is not None
+        ]
         return api.response(
             acquisition_lock_timeout_ms=worker.lock_duration_ms,
             responses=[kind(topic_id=to_uuid(topic_id), partitions=told) for topic_id, told in topics.items()],

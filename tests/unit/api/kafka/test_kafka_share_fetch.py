@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any, Self
+from unittest.mock import patch
 
 import pytest
-from kafka_messages import Connection, ask
+from kafka_messages import CALLER, Connection, ask
 from support.broker.coordinator_bench import TOPIC_ID, in_virtual_time
 from support.broker.queue_broker import QueueBroker, values_of_batches
 from support.broker.queue_requests import queue_requests
+from support.core.controller_bench import Bench
 
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import to_uuid
@@ -21,6 +24,7 @@ from logcluster.model.errors import (
     QueueSessionNotFound,
     UnknownTopicId,
 )
+from logcluster.model.external import ExternalAddress
 
 GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
 TOPIC = to_uuid(TOPIC_ID)
@@ -247,6 +251,27 @@ async def test_a_client_is_told_who_leads() -> None:
         told = await member.fetch()
         assert told.error_code == NotLeaderOrFollower.code
         assert (told.current_leader.leader_id, told.current_leader.leader_epoch) == (2, 2)
+
+
+@in_virtual_time
+async def test_an_outside_client_is_given_the_external_address_of_the_leader() -> None:
+    async with ShareBroker() as broker:
+        member = Member(broker)
+        await member.fetch()
+        broker.lead(2)
+        leader = replace(Bench(3).image.brokers[2], kafka_port=9092, external=ExternalAddress("outside", 1, 2, 3))
+        broker.image = replace(broker.image, brokers={**broker.image.brokers, 2: leader})
+        with patch("kafka_messages.CALLER", CALLER._replace(is_external=True, principal="shop")):
+            answer = await ask(
+                SHARE_FETCH, broker.served, 2, connection=Connection(), group_id="g", member_id="m2",
+                share_session_epoch=0, topics=[_first_partition()],
+            )  # fmt: skip
+        assert [(one.host, one.port) for one in answer.node_endpoints] == [("outside", 3)]
+
+
+def _first_partition() -> Any:
+    kind = SHARE_FETCH.request.FetchTopic
+    return kind(topic_id=TOPIC, partitions=[kind.FetchPartition(partition_index=0, acknowledgement_batches=[])])
 
 
 @in_virtual_time

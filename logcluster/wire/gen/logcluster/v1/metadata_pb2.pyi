@@ -181,8 +181,11 @@ class Broker(_message.Message):
     KAFKA_PORT_FIELD_NUMBER: _builtins.int
     MACHINE_FIELD_NUMBER: _builtins.int
     DECOMMISSIONING_FIELD_NUMBER: _builtins.int
+    EXTERNAL_FIELD_NUMBER: _builtins.int
+    IS_EXTERNAL_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     host: _builtins.str
+    """The host and ports that this client should use; see `is_external`."""
     grpc_port: _builtins.int
     lane_port: _builtins.int
     http_port: _builtins.int
@@ -199,6 +202,14 @@ class Broker(_message.Message):
     """
     decommissioning: _builtins.bool
     """True if the broker is being removed from the cluster. It gets no new replicas."""
+    is_external: _builtins.bool
+    """True if the request arrived on an external port. `host` and the ports then repeat `external`,
+    and `http_port` is 0. If `host` is empty, the client cannot reach this broker.
+    """
+    @_builtins.property
+    def external(self) -> Global___ExternalAddress:
+        """Absent if the broker has no external ports."""
+
     def __init__(
         self,
         *,
@@ -214,14 +225,47 @@ class Broker(_message.Message):
         kafka_port: _builtins.int = ...,
         machine: _builtins.str = ...,
         decommissioning: _builtins.bool = ...,
+        external: Global___ExternalAddress | None = ...,
+        is_external: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["external", b"external"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "decommissioning", b"decommissioning", "disk_full", b"disk_full", "grpc_port", b"grpc_port", "host", b"host", "http_port", b"http_port", "kafka_port", b"kafka_port", "lane_port", b"lane_port", "machine", b"machine", "rack", b"rack", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "decommissioning", b"decommissioning", "disk_full", b"disk_full", "external", b"external", "grpc_port", b"grpc_port", "host", b"host", "http_port", b"http_port", "is_external", b"is_external", "kafka_port", b"kafka_port", "lane_port", b"lane_port", "machine", b"machine", "rack", b"rack", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Broker: _TypeAlias = Broker  # noqa: Y015
+
+@_typing.final
+class ExternalAddress(_message.Message):
+    """The address at which clients outside the cluster's network reach a broker."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    HOST_FIELD_NUMBER: _builtins.int
+    GRPC_PORT_FIELD_NUMBER: _builtins.int
+    LANE_PORT_FIELD_NUMBER: _builtins.int
+    KAFKA_PORT_FIELD_NUMBER: _builtins.int
+    host: _builtins.str
+    grpc_port: _builtins.int
+    lane_port: _builtins.int
+    kafka_port: _builtins.int
+    """0 if the Kafka listener is disabled."""
+    def __init__(
+        self,
+        *,
+        host: _builtins.str = ...,
+        grpc_port: _builtins.int = ...,
+        lane_port: _builtins.int = ...,
+        kafka_port: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["grpc_port", b"grpc_port", "host", b"host", "kafka_port", b"kafka_port", "lane_port", b"lane_port"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExternalAddress: _TypeAlias = ExternalAddress  # noqa: Y015
 
 @_typing.final
 class Topic(_message.Message):

@@ -10,6 +10,7 @@ from google.protobuf.internal import containers as _containers
 from logcluster.wire.gen.logcluster.internal.v1 import raft_pb2 as _raft_pb2
 from logcluster.wire.gen.logcluster.internal.v1 import records_pb2 as _records_pb2
 from logcluster.wire.gen.logcluster.v1 import errors_pb2 as _errors_pb2
+from logcluster.wire.gen.logcluster.v1 import metadata_pb2 as _metadata_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -249,6 +250,7 @@ class BrokerSessionRequest(_message.Message):
     WAITING_USE_FIELD_NUMBER: _builtins.int
     DEMANDS_PROOF_OF_NODES_FIELD_NUMBER: _builtins.int
     MACHINE_FIELD_NUMBER: _builtins.int
+    EXTERNAL_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     broker_epoch: _builtins.int
     metadata_offset: _builtins.int
@@ -289,6 +291,10 @@ class BrokerSessionRequest(_message.Message):
         coordinates.
         """
 
+    @_builtins.property
+    def external(self) -> _metadata_pb2.ExternalAddress:
+        """Absent if the broker has no external ports."""
+
     def __init__(
         self,
         *,
@@ -307,10 +313,11 @@ class BrokerSessionRequest(_message.Message):
         waiting_use: _abc.Iterable[Global___StorageUse] | None = ...,
         demands_proof_of_nodes: _builtins.bool = ...,
         machine: _builtins.str = ...,
+        external: _metadata_pb2.ExternalAddress | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["external", b"external"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "demands_proof_of_nodes", b"demands_proof_of_nodes", "disk_full", b"disk_full", "failed_replicas", b"failed_replicas", "feature_level_max", b"feature_level_max", "log_directory_failed", b"log_directory_failed", "machine", b"machine", "metadata_offset", b"metadata_offset", "metadata_term", b"metadata_term", "sequence", b"sequence", "storage_use", b"storage_use", "takes_snapshot_parts", b"takes_snapshot_parts", "waiting_use", b"waiting_use", "want_shutdown", b"want_shutdown"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "demands_proof_of_nodes", b"demands_proof_of_nodes", "disk_full", b"disk_full", "external", b"external", "failed_replicas", b"failed_replicas", "feature_level_max", b"feature_level_max", "log_directory_failed", b"log_directory_failed", "machine", b"machine", "metadata_offset", b"metadata_offset", "metadata_term", b"metadata_term", "sequence", b"sequence", "storage_use", b"storage_use", "takes_snapshot_parts", b"takes_snapshot_parts", "waiting_use", b"waiting_use", "want_shutdown", b"want_shutdown"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -7,6 +7,7 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
+from logcluster.wire.gen.logcluster.v1 import metadata_pb2 as _metadata_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -402,6 +403,7 @@ class BrokerChangeRecord(_message.Message):
     DRAINING_FIELD_NUMBER: _builtins.int
     DRAIN_UNTIL_RESTART_FIELD_NUMBER: _builtins.int
     MACHINE_FIELD_NUMBER: _builtins.int
+    EXTERNAL_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     broker_epoch: _builtins.int
     fenced: _builtins.bool
@@ -413,6 +415,10 @@ class BrokerChangeRecord(_message.Message):
     """The name of the broker's machine. If empty, the address identifies the machine. Requires
     feature level 2.
     """
+    @_builtins.property
+    def external(self) -> _metadata_pb2.ExternalAddress:
+        """The broker's external address. An empty host removes it. Requires feature level 3."""
+
     def __init__(
         self,
         *,
@@ -423,10 +429,11 @@ class BrokerChangeRecord(_message.Message):
         draining: _builtins.bool | None = ...,
         drain_until_restart: _builtins.bool | None = ...,
         machine: _builtins.str | None = ...,
+        external: _metadata_pb2.ExternalAddress | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_drain_until_restart", b"_drain_until_restart", "_draining", b"_draining", "_fenced", b"_fenced", "_in_controlled_shutdown", b"_in_controlled_shutdown", "_machine", b"_machine", "drain_until_restart", b"drain_until_restart", "draining", b"draining", "fenced", b"fenced", "in_controlled_shutdown", b"in_controlled_shutdown", "machine", b"machine"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_drain_until_restart", b"_drain_until_restart", "_draining", b"_draining", "_fenced", b"_fenced", "_in_controlled_shutdown", b"_in_controlled_shutdown", "_machine", b"_machine", "drain_until_restart", b"drain_until_restart", "draining", b"draining", "external", b"external", "fenced", b"fenced", "in_controlled_shutdown", b"in_controlled_shutdown", "machine", b"machine"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_drain_until_restart", b"_drain_until_restart", "_draining", b"_draining", "_fenced", b"_fenced", "_in_controlled_shutdown", b"_in_controlled_shutdown", "_machine", b"_machine", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "drain_until_restart", b"drain_until_restart", "draining", b"draining", "fenced", b"fenced", "in_controlled_shutdown", b"in_controlled_shutdown", "machine", b"machine"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_drain_until_restart", b"_drain_until_restart", "_draining", b"_draining", "_fenced", b"_fenced", "_in_controlled_shutdown", b"_in_controlled_shutdown", "_machine", b"_machine", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "drain_until_restart", b"drain_until_restart", "draining", b"draining", "external", b"external", "fenced", b"fenced", "in_controlled_shutdown", b"in_controlled_shutdown", "machine", b"machine"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__drain_until_restart: _TypeAlias = _typing.Literal["drain_until_restart"]  # noqa: Y015
     _WhichOneofArgType__drain_until_restart: _TypeAlias = _typing.Literal["_drain_until_restart", b"_drain_until_restart"]  # noqa: Y015

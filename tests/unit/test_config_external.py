@@ -1,0 +1,59 @@
+"""The `[external]` section: which ports it opens and advertises, and what it rejects."""
+
+from __future__ import annotations
+
+import pytest
+
+from logcluster.config import NodeConfig, load
+from logcluster.model.errors import InvalidConfig
+from logcluster.model.external import NO_EXTERNAL_ADDRESS
+
+BASE = ("cluster.id=c", "node.id=2", 'quorum.voters=["2@a:7071"]', "data.dir=/d", "external.host=outside")
+
+
+def configured(*overrides: str) -> NodeConfig:
+    return load(None, (*BASE, *overrides))
+
+
+def test_the_kafka_port_follows_the_internal_one_and_advertised_ports_default_to_the_bound_ones() -> None:
+    assert configured().external_address == ("outside", 7170, 7171, 0)
+    config = configured("listeners.kafka_port=9092", "external.advertised_lane_port=30001")
+    assert config.external_address == ("outside", 7170, 30001, 9192)
+    assert config.external_ports == {"grpc_port": 7170, "lane_port": 7171, "kafka_port": 9192}
+
+
+@pytest.mark.parametrize("override", ['external.host=""', 'node.roles=["controller"]'])
+def test_the_section_is_ignored_without_a_host_or_the_broker_role(override: str) -> None:
+    config = configured(override, "external.grpc_port=7070")
+    assert (config.external_ports, config.external_address) == ({}, NO_EXTERNAL_ADDRESS)
+
+
+def test_each_process_shifts_the_bound_and_the_advertised_ports() -> None:
+    third = configured("node.processes=3", "external.advertised_grpc_port=30000").each_process[2]
+    assert third.external_ports == {"grpc_port": 7190, "lane_port": 7191}
+    assert third.external_address == ("outside", 30020, 7191, 0)
+
+
+@pytest.mark.parametrize("host", ["broker-0.example.com", "broker.example.com.", "10.0.0.7", "2001:db8::7"])
+def test_names_and_addresses_are_accepted(host: str) -> None:
+    assert configured(f'external.host="{host}"').external_address.host == host
+
+
+@pytest.mark.parametrize(
+    ("overrides", "message"),
+    [
+        (["external.host=outside:7070"], "is not a host name or address"),
+        (["external.host=tcp://outside"], "is not a host name or address"),
+        (['external.host="[::1]"'], "is not a host name or address"),
+        (['external.host="0.0.0.0"'], "clients cannot connect"),
+        (['external.host="::"'], "clients cannot connect"),
+        (["external.lane_port=7072"], "listeners.http_port and external.lane_port are both 7072"),
+        (["external.advertised_grpc_port=7171"], "advertised_grpc_port and external.advertised_lane_port are both"),
+        (["node.processes=11"], "two processes would listen on port 7170"),
+        (["node.processes=2", "external.advertised_grpc_port=7181"], "two processes would advertise port 7181"),
+        (["node.processes=2", "external.advertised_grpc_port=65530"], "would use port 65540"),
+    ],
+)
+def test_mistakes_are_named(overrides: list[str], message: str) -> None:
+    with pytest.raises(InvalidConfig, match=message):
+        configured(*overrides)
