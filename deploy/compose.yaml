@@ -2,22 +2,31 @@
 #   docker compose -f deploy/compose.yaml up --build --detach --wait
 #   docker compose -f deploy/compose.yaml exec logcluster-0 logcluster cluster health
 #   docker compose -f deploy/compose.yaml down            # keeps the volumes; --volumes deletes them
-# Brokers advertise their container names, so clients must run on the same network.
+# Clients on the host connect to 127.0.0.1:7070, or with Kafka's protocol to 127.0.0.1:9092. Clients in containers on
+# the same network connect to logcluster-0 on the same ports.
 name: logcluster
 
-x-node: &node
+x-container: &container
   image: logcluster:0.6.0
-  build:
-    context: ..
-    dockerfile: deploy/Dockerfile
+  read_only: true
+  cap_drop: ["ALL"]
+  security_opt: ["no-new-privileges:true"]
+
+x-node: &node
+  <<: *container
+  pull_policy: never  # the service `secret` builds the image
+  depends_on:
+    secret:
+      condition: service_completed_successfully
   environment: &environment
     LOGCLUSTER_CLUSTER_ID: compose
     LOGCLUSTER_QUORUM_VOTERS: 0@logcluster-0:7071,1@logcluster-1:7071,2@logcluster-2:7071
-  read_only: true
+    LOGCLUSTER_SECURITY_SECRET_FILE: /run/logcluster/cluster.secret
+    LOGCLUSTER_EXTERNAL_HOST: 127.0.0.1
+    # The ports are published on loopback only. Remove this before you publish them on another address.
+    LOGCLUSTER_EXTERNAL_ALLOW_ANONYMOUS: "true"
   tmpfs:
     - /tmp:size=64m
-  cap_drop: ["ALL"]
-  security_opt: ["no-new-privileges:true"]
   networks: ["cluster"]
   restart: unless-stopped
   # Controlled shutdown: 10 s to move partition leadership, 2 s for the quorum, and the rest to close the logs.
@@ -34,32 +43,61 @@ x-node: &node
     start_period: 60s
 
 services:
+  # Creates the cluster secret on the first start. Users can be created only if the nodes authenticate.
+  secret:
+    <<: *container
+    build:
+      context: ..
+      dockerfile: deploy/Dockerfile
+    entrypoint:
+      - python
+      - -c
+      - |
+        from pathlib import Path
+        from logcluster.rpc.cluster_secret import make_secret_file
+        make_secret_file(Path("cluster.secret"))
+    network_mode: none
+    # A new volume takes its owner from this directory of the image, which is also the working directory.
+    volumes: ["secret:/var/lib/logcluster"]
   logcluster-0:
     <<: *node
     hostname: logcluster-0
     environment:
       <<: *environment
       LOGCLUSTER_LISTENERS_ADVERTISED_HOST: logcluster-0
-    volumes: ["data-0:/var/lib/logcluster"]
+      LOGCLUSTER_EXTERNAL_ADVERTISED_GRPC_PORT: "7070"
+      LOGCLUSTER_EXTERNAL_ADVERTISED_LANE_PORT: "7071"
+      LOGCLUSTER_EXTERNAL_ADVERTISED_KAFKA_PORT: "9092"
+    ports: ["127.0.0.1:7070:7170", "127.0.0.1:7071:7171", "127.0.0.1:9092:9192"]
+    volumes: ["data-0:/var/lib/logcluster", "secret:/run/logcluster:ro"]
   logcluster-1:
     <<: *node
     hostname: logcluster-1
     environment:
       <<: *environment
       LOGCLUSTER_LISTENERS_ADVERTISED_HOST: logcluster-1
-    volumes: ["data-1:/var/lib/logcluster"]
+      LOGCLUSTER_EXTERNAL_ADVERTISED_GRPC_PORT: "7080"
+      LOGCLUSTER_EXTERNAL_ADVERTISED_LANE_PORT: "7081"
+      LOGCLUSTER_EXTERNAL_ADVERTISED_KAFKA_PORT: "9102"
+    ports: ["127.0.0.1:7080:7170", "127.0.0.1:7081:7171", "127.0.0.1:9102:9192"]
+    volumes: ["data-1:/var/lib/logcluster", "secret:/run/logcluster:ro"]
   logcluster-2:
     <<: *node
     hostname: logcluster-2
     environment:
       <<: *environment
       LOGCLUSTER_LISTENERS_ADVERTISED_HOST: logcluster-2
-    volumes: ["data-2:/var/lib/logcluster"]
+      LOGCLUSTER_EXTERNAL_ADVERTISED_GRPC_PORT: "7090"
+      LOGCLUSTER_EXTERNAL_ADVERTISED_LANE_PORT: "7091"
+      LOGCLUSTER_EXTERNAL_ADVERTISED_KAFKA_PORT: "9112"
+    ports: ["127.0.0.1:7090:7170", "127.0.0.1:7091:7171", "127.0.0.1:9112:9192"]
+    volumes: ["data-2:/var/lib/logcluster", "secret:/run/logcluster:ro"]
 
 networks:
   cluster:
 
 volumes:
+  secret:
   data-0:
   data-1:
   data-2:

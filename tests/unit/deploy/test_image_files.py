@@ -84,14 +84,13 @@ def test_the_configuration_of_the_image_lacks_only_what_differs() -> None:
 
 
 def test_compose_starts_three_nodes_that_agree() -> None:
-    services = COMPOSE["services"]
+    services = {name: service for name, service in COMPOSE["services"].items() if name != "secret"}
     configs = []
     for name, service in services.items():
         assert service["hostname"] == name
         assert service["read_only"] is True
         assert service["cap_drop"] == ["ALL"]
-        (volume,) = service["volumes"]
-        assert volume.split(":")[0] in COMPOSE["volumes"]
+        assert {volume.split(":")[0] for volume in service["volumes"]} <= COMPOSE["volumes"].keys()
         configs.append(
             load(
                 ROOT / "deploy" / "k8s" / "base" / "node" / "node.toml",
@@ -99,6 +98,9 @@ def test_compose_starts_three_nodes_that_agree() -> None:
             )
         )
         assert configs[-1].listeners.advertised_host == name
+        external = configs[-1].external
+        published = [f"127.0.0.1:{external.advertised(key)}:{port}" for key, port in configs[-1].external_ports.items()]
+        assert service["ports"] == published, "anonymous access is allowed, so only on loopback"
     assert [config.node.id for config in configs] == [0, 1, 2]
     assert all(config.is_controller and config.is_broker for config in configs)
     voters = configs[0].voter_endpoints()
