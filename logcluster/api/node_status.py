@@ -33,9 +33,19 @@ class NodeStatus:
 
     Args:
         facts: called for each request; must not block.
+        is_stop_announced: whether `broker drain --self` is running on this node.
     """
 
-    def __init__(self, *, node_id: int, cluster_id: str, clock: Clock, facts: Callable[[], NodeFacts]) -> None:
+    def __init__(
+        self,
+        *,
+        node_id: int,
+        cluster_id: str,
+        clock: Clock,
+        facts: Callable[[], NodeFacts],
+        is_stop_announced: Callable[[], bool] = bool,
+    ) -> None:
+        self._is_stop_announced = is_stop_announced
         self._node_id = node_id
         self._cluster_id = cluster_id
         self._clock = clock
@@ -63,6 +73,7 @@ class NodeStatus:
             pid=stats.pid,
             cpu_time_ms=stats.cpu_time_ms,
             interpreter=str(running_interpreter()),
+            stop_announced=self._is_stop_announced(),
         )
 
     def readiness(self) -> dict[str, object]:

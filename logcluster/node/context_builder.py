@@ -31,6 +31,7 @@ from logcluster.node.transactions import TransactionLink
 from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.lane.network import LaneOptions
 from logcluster.runtime.loop_budget import LoopBudget
+from logcluster.runtime.stop_notice import has_stop_notice
 from logcluster.runtime.turn_end import TurnEnd
 
 
@@ -104,7 +105,13 @@ class ContextBuilder:
             feature_level_max=environment.feature_level_max,
             components=components,
             on_fault=environment.on_fault,
-            status=NodeStatus(node_id=config.node.id, cluster_id=config.cluster.id, clock=clock, facts=facts),
+            status=NodeStatus(
+                node_id=config.node.id,
+                cluster_id=config.cluster.id,
+                clock=clock,
+                facts=facts,
+                is_stop_announced=lambda: has_stop_notice(config.data.dir),
+            ),
             facts=facts,
             clock=clock,
             entropy=environment.entropy,

@@ -130,6 +130,14 @@ class ControllerClient:
         await self._discover()
         return self._reported
 
+    async def is_majority_down(self) -> bool:
+        """Probe the voters, and return whether too few of them respond to elect a controller."""
+        voters = list(self._reported or self._configured)
+        async with TaskScope("count-voters") as scope:
+            probes = [scope.spawn(self._probe_one(node_id), name=f"node-{node_id}") for node_id in voters]
+            responding = [probe for probe in probes if (await probe).term >= 0]
+        return 2 * len(responding) <= len(voters)
+
     async def _discover(self) -> None:
         if self._discovery is None or self._discovery.done():
             self._discovery = self._scope.spawn(self._probe_voters(), name="discover")

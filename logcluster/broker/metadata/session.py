@@ -46,6 +46,8 @@ log = get_logger("lifecycle")
 
 RECONNECT_PAUSE_MS: Final = 20
 REGISTER_PAUSE_MS: Final = 100
+QUORUM_CHECK_MS: Final = 1_000
+"""How often a controlled shutdown without a session checks that a controller can still be elected."""
 DUPLICATE_PATIENCE_MS: Final = 3_000
 """Added to two session timeouts: a controller failover starts the session of the earlier process again."""
 UNANSWERED_MAX: Final = 1_000
@@ -165,14 +167,28 @@ class BrokerLifecycle:
             return True
         try:
             async with asyncio.timeout(timeout_ms / 1000):
-                await self._may_shut_down.wait()
+                is_granted = await self._wait_for_grant()
         except TimeoutError:
             log.warning("controlled_shutdown_timed_out", broker_epoch=self.broker_epoch, timeout_ms=timeout_ms)
+            return False
+        if not is_granted:
+            log.info("controlled_shutdown_skipped", broker_epoch=self.broker_epoch)
             return False
         failpoint("broker.shutdown.after_granted")
         duration_ms = self._clock.monotonic_ms() - started_ms
         log.info("controlled_shutdown_ended", broker_epoch=self.broker_epoch, duration_ms=duration_ms)
         return True
+
+    async def _wait_for_grant(self) -> bool:
+        """Return True when the controller grants the shutdown, or False when there can be no controller."""
+        while not self._may_shut_down.is_set():
+            try:
+                async with asyncio.timeout(QUORUM_CHECK_MS / 1000):
+                    await self._may_shut_down.wait()
+            except TimeoutError:
+                if not self.is_connected and await self._client.is_majority_down():
+                    break
+        return self._may_shut_down.is_set()
 
     @property
     def silence_ms(self) -> int | None:

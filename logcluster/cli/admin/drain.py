@@ -8,29 +8,34 @@ With `--self`, a node drains itself just before its restart, typically in a pod'
 the command exits, in case no restart follows; the controlled shutdown then moves any leadership that has returned. This
 drain starts only when the other replicas are in sync, so the slow part comes first. It also expires when the node
 restarts, so killing the command leaves nothing behind. It does not affect a drain that an operator requested.
+It ends early if the whole cluster is stopping (`cluster_stop`).
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from logcluster.cli.admin.cluster_stop import wait_for_cluster_stop
 from logcluster.cli.command import Settings, command
 from logcluster.cli.connection import open_client
 from logcluster.cli.local_node import CONFIG_VARIABLE, own_configuration, own_settings
 from logcluster.cli.output import done, note
+from logcluster.model.errors import LogClusterError
+from logcluster.runtime.stop_notice import stop_notice
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client
     from logcluster.client.metadata_cache import TopicFacts
 
 POLL_MS: Final = 200
+UNDO_TIMEOUT_MS: Final = 1_000
 NAMES_SHOWN_MAX: Final = 5
 MIN_IN_SYNC: Final = "min.insync.replicas"
 
@@ -140,6 +145,9 @@ async def broker_drain(
     `min.insync.replicas` in-sync replicas without it. With --self and `node.processes`, all of the node's brokers are
     excluded from that count. Partitions that have too few other replicas are reported and not waited for. If --timeout
     expires, the command lists the remaining partitions and exits with code 7.
+
+    With --self, the command succeeds without draining once every other broker is down or is being stopped too, so
+    that stopping the whole cluster does not wait for the timeout.
     """
     if is_self == (broker_id is not None):
         raise typer.BadParameter("specify either a broker id or --self")
@@ -153,38 +161,48 @@ async def broker_drain(
             return
         broker_ids: Sequence[int] = [one.node.id for one in node.each_process]
         settings = own_settings(settings, node)
+        announced = [] if undo else [one.data.dir for one in node.each_process]
     else:
         assert broker_id is not None
-        broker_ids = [broker_id]
+        broker_ids, announced = [broker_id], []
     async with AsyncExitStack() as stack:
+        for directory in announced:
+            stack.enter_context(stop_notice(directory))
         client = await stack.enter_async_context(open_client(settings))
         broker_ids = await _registered(client, broker_ids)
         if undo:
             for one in broker_ids:
                 await client.admin.drain_broker(one, drain=False)
-            _report(
-                settings,
-                broker_ids,
-                leaders=0,
-                is_draining=False,
-                text=f"{_brokers_text(broker_ids)} can lead partitions again",
-            )
+            text = f"{_brokers_text(broker_ids)} can lead partitions again"
+            _report(settings, broker_ids, text, draining=False, leaders_remaining=0)
             return
         watch = Watch(settings, client, broker_ids, until_restart=is_self)
         if is_self:
-            await watch.until(lambda seen: not seen.short)
-            for one in broker_ids:
-                stack.push_async_callback(client.admin.drain_broker, one, drain=False, until_restart=True)
+            await _drain_self(settings, client, watch, broker_ids)
+            return
         leaders = await watch.drain()
         if wait:
             leaders = await watch.until_free()
-        does = (
-            "are draining; partitions they still lead"
-            if len(broker_ids) > 1
-            else "is draining; partitions it still leads"
-        )
-        text = f"{_brokers_text(broker_ids)} {does}: {leaders}"
-        _report(settings, broker_ids, leaders=leaders, is_draining=not is_self, text=text)
+        _report(settings, broker_ids, _draining_text(broker_ids, leaders), draining=True, leaders_remaining=leaders)
+
+
+async def _drain_self(settings: Settings, client: Client, watch: Watch, broker_ids: Sequence[int]) -> None:
+    """Drain the local brokers and undo it, unless the whole cluster turns out to be stopping."""
+    from logcluster.runtime.clock import SystemClock
+    from logcluster.runtime.scope import TaskScope
+
+    # Failures are raised by `result` below, so the scope need not log them.
+    async with TaskScope("drain", on_fault=lambda _name, _error: None) as scope:
+        draining = scope.spawn(watch.drain_and_undo(), name="drain")
+        stopping = scope.spawn(wait_for_cluster_stop(client, broker_ids, SystemClock()), name="cluster-stop")
+        finished, _ = await asyncio.wait([draining, stopping], return_when=asyncio.FIRST_COMPLETED)
+    if draining in finished:
+        leaders = draining.result()
+        _report(settings, broker_ids, _draining_text(broker_ids, leaders), draining=False, leaders_remaining=leaders)
+        return
+    stopping.result()
+    text = f"not draining {_brokers_text(broker_ids)}: every other broker is down or stopping too"
+    _report(settings, broker_ids, text, draining=False, leaders_remaining=watch.led_count, cluster_stopping=True)
 
 
 async def _registered(client: Client, broker_ids: Sequence[int]) -> Sequence[int]:
@@ -215,6 +233,27 @@ class Watch:
         self._clock = SystemClock()
         self._deadline_ms = self._clock.monotonic_ms() + settings.timeout_ms
         self._min_in_sync: dict[str, int] = {}
+        self.led_count = 0
+        """How many partitions the brokers led at the last poll."""
+
+    async def drain_and_undo(self) -> int:
+        """Wait for the other replicas, drain like `until_free`, and end the drain whatever the outcome."""
+        await self.until(lambda seen: not seen.short)
+        try:
+            await self.drain()
+            leaders = await self.until_free()
+        except BaseException:
+            # There may be no controller left to ask. The drain then ends when the broker restarts.
+            with suppress(TimeoutError, LogClusterError):
+                async with asyncio.timeout(UNDO_TIMEOUT_MS / 1000):
+                    await self._undo()
+            raise
+        await self._undo()
+        return leaders
+
+    async def _undo(self) -> None:
+        for broker_id in self._broker_ids:
+            await self._client.admin.drain_broker(broker_id, drain=False, until_restart=True)
 
     async def drain(self) -> int:
         """Request the drain, and return how many partitions the brokers still lead. May be repeated."""
@@ -277,6 +316,7 @@ class Watch:
             )
             if is_hosted and topic.name not in self._min_in_sync:
                 self._min_in_sync[topic.name] = await self._ask_min_in_sync(topic.name)
+        self.led_count = sum(one.leader_id in self._broker_ids for topic in topics for one in topic.partitions)
         return drain_blockers(topics, self._min_in_sync, *self._broker_ids)
 
     async def _ask_min_in_sync(self, topic: str) -> int:
@@ -288,11 +328,18 @@ class Watch:
             return 1  # deleted a moment ago
 
 
-def _report(settings: Settings, broker_ids: Sequence[int], *, leaders: int, is_draining: bool, text: str) -> None:
-    facts: dict[str, object] = {"broker_id": broker_ids[0], "draining": is_draining, "leaders_remaining": leaders}
+def _report(settings: Settings, broker_ids: Sequence[int], text: str, **outcome: object) -> None:
+    facts: dict[str, object] = {"broker_id": broker_ids[0], **outcome}
     if len(broker_ids) > 1:
         facts["broker_ids"] = list(broker_ids)
     done(settings, facts, text)
+
+
+def _draining_text(broker_ids: Collection[int], leaders: int) -> str:
+    does = (
+        "are draining; partitions they still lead" if len(broker_ids) > 1 else "is draining; partitions it still leads"
+    )
+    return f"{_brokers_text(broker_ids)} {does}: {leaders}"
 
 
 def _brokers_text(broker_ids: Collection[int]) -> str:

@@ -18,6 +18,7 @@ from logcluster.core.metadata.records import (
     TopicRecord,
 )
 from logcluster.model.errors import (
+    Disconnected,
     DuplicateBrokerRegistration,
     InconsistentClusterId,
     InvalidConfig,
@@ -285,6 +286,30 @@ async def test_a_shutdown_waits_for_the_controllers_word():
     async with mute.lifecycle:
         await mute.lifecycle.wait_active(timeout_ms=5_000)
         assert not await mute.lifecycle.shut_down(timeout_ms=50)
+
+
+@pytest.mark.parametrize("is_majority_down", [True, False])
+async def test_a_shutdown_waits_for_an_election_only_if_one_is_possible(is_majority_down, monkeypatch):
+    monkeypatch.setattr("logcluster.broker.metadata.session.QUORUM_CHECK_MS", 1)
+    world = World()
+    world.client.outcomes = [8]
+    elected = asyncio.Event()
+
+    def answer(request):
+        if request.want_shutdown and not elected.is_set():
+            return Disconnected("the controller has stopped")
+        return pb.BrokerSessionResponse(may_shut_down=request.want_shutdown)
+
+    async def count_voters():
+        if not is_majority_down:
+            elected.set()
+        return is_majority_down
+
+    world.client.script = answer
+    world.client.is_majority_down = count_voters
+    async with world.lifecycle, asyncio.timeout(30):
+        await world.lifecycle.wait_active(timeout_ms=5_000)
+        assert await world.lifecycle.shut_down(timeout_ms=60_000) is not is_majority_down
 
 
 async def test_a_broker_without_its_log_directory_waits_for_nobody():

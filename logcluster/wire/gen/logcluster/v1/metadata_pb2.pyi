@@ -523,6 +523,7 @@ class GetNodeStatusResponse(_message.Message):
     CPU_TIME_MS_FIELD_NUMBER: _builtins.int
     INTERPRETER_FIELD_NUMBER: _builtins.int
     DISK_AVAILABLE_BYTES_FIELD_NUMBER: _builtins.int
+    STOP_ANNOUNCED_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     cluster_id: _builtins.str
     state: _builtins.str
@@ -542,6 +543,10 @@ class GetNodeStatusResponse(_message.Message):
     """The Python interpreter, for example "CPython 3.13.2, optimised"."""
     disk_available_bytes: _builtins.int
     """The free space on the disk of the log directory, less the reserve, as last measured."""
+    stop_announced: _builtins.bool
+    """Whether `logcluster broker drain --self` is running on the node, which means that it is about to
+    be stopped.
+    """
     @_builtins.property
     def reasons(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -563,10 +568,11 @@ class GetNodeStatusResponse(_message.Message):
         cpu_time_ms: _builtins.int = ...,
         interpreter: _builtins.str = ...,
         disk_available_bytes: _builtins.int | None = ...,
+        stop_announced: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "_disk_available_bytes", b"_disk_available_bytes", "controller_id", b"controller_id", "disk_available_bytes", b"disk_available_bytes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "_disk_available_bytes", b"_disk_available_bytes", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "cpu_time_ms", b"cpu_time_ms", "disk_available_bytes", b"disk_available_bytes", "interpreter", b"interpreter", "leader_count", b"leader_count", "metadata_offset", b"metadata_offset", "node_id", b"node_id", "partition_count", b"partition_count", "pid", b"pid", "ready", b"ready", "reasons", b"reasons", "resident_size_bytes", b"resident_size_bytes", "state", b"state", "uptime_ms", b"uptime_ms", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "_disk_available_bytes", b"_disk_available_bytes", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "cpu_time_ms", b"cpu_time_ms", "disk_available_bytes", b"disk_available_bytes", "interpreter", b"interpreter", "leader_count", b"leader_count", "metadata_offset", b"metadata_offset", "node_id", b"node_id", "partition_count", b"partition_count", "pid", b"pid", "ready", b"ready", "reasons", b"reasons", "resident_size_bytes", b"resident_size_bytes", "state", b"state", "stop_announced", b"stop_announced", "uptime_ms", b"uptime_ms", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__controller_id: _TypeAlias = _typing.Literal["controller_id"]  # noqa: Y015
     _WhichOneofArgType__controller_id: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id"]  # noqa: Y015
