@@ -120,6 +120,7 @@ if TYPE_CHECKING:
         DecommissionStatus as DecommissionStatus,
     )
     from logcluster.model.errors import *  # noqa: F403
+    from logcluster.model.external import ExternalAddress as ExternalAddress
     from logcluster.model.ids import Endpoint as Endpoint, TopicPartition as TopicPartition
     from logcluster.model.moves import MoveOrigin as MoveOrigin, PartitionMove as PartitionMove
     from logcluster.model.queues import QueueStall as QueueStall
@@ -165,6 +166,7 @@ _NAMES = {
     "Delivery": "logcluster.client.queue.delivery",
     "ElectionResult": "logcluster.client.admin.descriptions",
     "Endpoint": "logcluster.model.ids",
+    "ExternalAddress": "logcluster.model.external",
     "FailedRecord": "logcluster.client.group.failures",
     "GroupAdmin": "logcluster.client.admin.groups",
     "GroupConsumer": "logcluster.client.group.consumer",

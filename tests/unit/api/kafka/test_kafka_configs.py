@@ -59,7 +59,7 @@ class Configured:
             metadata=MetadataRequests(access=Access()),
         ).served()
 
-    def broker_settings(self) -> Any:
+    def broker_settings(self, _caller: object) -> Any:
         image, settings = self.cluster.image, LiveSettings(CONFIG)
         settings.update(resolve(CONFIG, cluster=image.settings_of(None), own=image.settings_of(1)))
         return broker_settings(settings, image)

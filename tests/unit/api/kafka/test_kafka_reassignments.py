@@ -74,7 +74,7 @@ class Tool:
         configs = ConfigRequests(
             SimpleNamespace(change=lambda _caller, change: self.cluster.submit(change)),
             self.cluster.brokers,
-            broker_settings=list,
+            broker_settings=lambda _caller: [],
             metadata=MetadataRequests(access=Access()),
             on_settings_changed=self.requests.apply_throttle_settings,
         )
