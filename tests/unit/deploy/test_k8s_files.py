@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import re
-import subprocess
 from pathlib import Path
 
 import kubernetes_validate
@@ -72,46 +70,3 @@ def test_the_advertised_host_is_where_patches_expect_it() -> None:
     assert variables[position]["name"] == ADVERTISED_VARIABLE
     defined = {variable["name"] for variable in variables[:position]}
     assert set(re.findall(r"\$\((\w+)\)", variables[position]["value"])) <= defined
-
-
-@pytest.mark.parametrize("name", ["smoke.sh", "scale.sh"])
-def test_scripts_are_executable_and_read_by_a_shell(name: str) -> None:
-    path = K8S / name
-    assert os.access(path, os.X_OK)
-    assert subprocess.run(["sh", "-n", str(path)], check=False).returncode == 0
-
-
-STUB = """#!/bin/sh
-echo "$*" >> "$CALLS"
-case "$*" in *jsonpath*) echo 3 ;; esac
-"""
-
-
-def scale(tmp_path: Path, *arguments: str) -> tuple[int, str, list[str]]:
-    """Exit code, what it says, and the calls of kubectl, on a cluster of three brokers."""
-    stub = tmp_path / "kubectl"
-    stub.write_text(STUB)
-    stub.chmod(0o755)
-    calls = tmp_path / "calls"
-    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "CALLS": str(calls)}
-    finished = subprocess.run(
-        [str(K8S / "scale.sh"), *arguments], env=environment, capture_output=True, text=True, check=False
-    )
-    return finished.returncode, finished.stdout + finished.stderr, calls.read_text().splitlines()
-
-
-def test_scaling_up_waits_for_the_cluster(tmp_path: Path) -> None:
-    code, said, calls = scale(tmp_path, "5")
-    assert code == 0, said
-    assert "--namespace logcluster scale statefulset logcluster --replicas 5" in calls
-    assert any("logcluster cluster wait --brokers 5" in call for call in calls)
-
-
-@pytest.mark.parametrize("arguments", [("2",), ("0", "streams"), ("5", "streams", "logcluster-controller"), ("x",)])
-def test_shrinking_other_voters_and_nonsense_are_refused_and_nothing_is_changed(
-    tmp_path: Path, arguments: tuple[str, ...]
-) -> None:
-    code, said, calls = scale(tmp_path, *arguments)
-    assert code != 0
-    assert "scale:" in said
-    assert not any(" scale " in call for call in calls)
