@@ -20,7 +20,12 @@ copy_service() {
       "managedFields": null, "annotations": {"kubectl.kubernetes.io/last-applied-configuration": null}},
     "spec": {"clusterIP": null, "clusterIPs": null, "healthCheckNodePort": null, "loadBalancerIP": null},
     "status": null}')
-  printf '%s\n' "$copy" | sed -e '/"nodePort":/d' -e "s/\"$name-0\([-.\"]\)/\"$name-$1\1/g" | kube apply -f - >&2
+  # Each broker has ten node ports. Kubernetes chooses those of a load balancer.
+  shift_by=
+  case $copy in *'"type": "NodePort"'*) shift_by=$(($1 * brokers_per_pod * 10)) ;; esac
+  printf '%s\n' "$copy" | sed "s/\"$name-0\([-.\"]\)/\"$name-$1\1/g" |
+    awk -v by="$shift_by" '$1 == "\"nodePort\":" { if (by == "") next; $2 = ($2 + by) "," } { print }' |
+    kube apply -f - >&2
 }
 
 grow() {

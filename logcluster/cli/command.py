@@ -73,6 +73,8 @@ class Settings:
     has_timeout: bool = False
     has_tls: bool = False
     """Whether to connect with TLS, using the files below."""
+    tls_option: bool | None = None
+    """True for `--tls`, False for `--no-tls`, and None if the command line has neither."""
     tls_ca: str | None = None
     tls_cert: str | None = None
     tls_key: str | None = None
@@ -251,6 +253,8 @@ def with_options(
         settings = replace(settings, has_tls=is_wanted is not False, is_tls_refused=is_wanted is False, **files)
     if "tls_cert" in files:
         settings = replace(settings, has_own_certificate=True)
+    if is_wanted is not None:
+        settings = replace(settings, tls_option=is_wanted)
     if bootstrap is not None:
         check_bootstrap(bootstrap)
         settings = replace(settings, bootstrap=bootstrap, has_bootstrap=True)

@@ -1,11 +1,14 @@
-# Admits other nodes, pods and namespaces labelled logcluster-client=true, and the namespace "monitoring". Probes come
-# from the kubelet, which network plugins always allow.
+# Generated from the Helm chart by scripts/generate-manifests. Do not edit.
+# Admits other nodes, pods and namespaces labeled logcluster-client=true, and the monitoring namespace. Probes come from
+# the kubelet, which network plugins always allow.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: logcluster
   labels:
     app.kubernetes.io/name: logcluster
+  annotations:
+    logcluster.io/brokers-per-pod: "1"
 spec:
   podSelector:
     matchLabels:
@@ -34,7 +37,7 @@ spec:
     - from:
         - namespaceSelector:
             matchLabels:
-              kubernetes.io/metadata.name: monitoring
+              kubernetes.io/metadata.name: "monitoring"
       ports:
         - port: http
   egress:
@@ -51,3 +54,8 @@ spec:
           protocol: UDP
         - port: 53
           protocol: TCP
+    # The Kubernetes API, which no selector can match.
+    - ports:
+        - port: 443
+        - port: 6443
+        - port: 8443

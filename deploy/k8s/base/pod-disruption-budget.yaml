@@ -1,4 +1,5 @@
-# Evict one broker at a time. Readiness makes the next eviction wait until the previous broker is in sync.
+# Generated from the Helm chart by scripts/generate-manifests. Do not edit.
+# Evict one pod at a time. Readiness makes the next eviction wait until the previous pod is in sync.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

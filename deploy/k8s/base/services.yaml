@@ -1,3 +1,4 @@
+# Generated from the Helm chart by scripts/generate-manifests. Do not edit.
 # Gives each pod a DNS name immediately, because nodes must reach each other before any of them is ready.
 apiVersion: v1
 kind: Service
@@ -5,6 +6,8 @@ metadata:
   name: logcluster-headless
   labels:
     app.kubernetes.io/name: logcluster
+  annotations:
+    logcluster.io/brokers-per-pod: "1"
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -39,7 +42,6 @@ spec:
     - name: grpc
       port: 7070
       targetPort: grpc
-    # The Python client expects the lane port at the gRPC port + 1.
     - name: lane
       port: 7071
       targetPort: lane

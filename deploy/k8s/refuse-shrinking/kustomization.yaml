@@ -1,6 +1,6 @@
-# Makes the API server reject any scale-down, whether by kubectl or by an autoscaler. Requires Kubernetes 1.30. The
-# objects are cluster-wide, so an administrator applies them once:
-#   kubectl apply -k deploy/k8s/refuse-shrinking
+# Generated from the Helm chart by scripts/generate-manifests. Do not edit.
+# Makes the API server reject any scale-down that scale.sh has not approved.
+# Requires Kubernetes 1.30, and the right to create cluster-wide objects.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,7 +1,12 @@
+# Generated from the Helm chart by scripts/generate-manifests. Do not edit.
+# Rejects a scale-down unless the brokers were decommissioned first. The approval names the StatefulSet's generation, so
+# it is valid for one change only.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: logcluster-refuse-shrinking
+  labels:
+    app.kubernetes.io/name: logcluster
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -13,18 +18,30 @@ spec:
   matchConditions:
     - name: is-logcluster
       expression: request.name in ['logcluster', 'logcluster-controller']
+  variables:
+    - name: before
+      expression: "has(oldObject.spec.replicas) ? oldObject.spec.replicas : 0"
+    - name: after
+      expression: "has(object.spec.replicas) ? object.spec.replicas : 0"
+    - name: approval
+      expression: oldObject.metadata.?annotations[?'logcluster.io/approved-shrink'].orValue('')
   validations:
     - expression: >-
-        !has(oldObject.spec.replicas) || (has(object.spec.replicas) && object.spec.replicas >= oldObject.spec.replicas)
+        variables.after >= variables.before ||
+        (variables.approval != '' &&
+        variables.approval == string(oldObject.metadata.generation) + ':' + string(variables.after))
       message: >-
-        logcluster cannot shrink: the partitions on the removed nodes would each lose a replica. Decommission those
-        brokers first. Nothing was changed. See docs/kubernetes.md, "Scaling".
+        logcluster cannot shrink this way: the partitions on the removed nodes would each lose a replica. Lower
+        brokers.replicas with helm upgrade, or run scale.sh, which both decommission the brokers first. Nothing was
+        changed. See docs/kubernetes.md, "Scaling".
       reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: logcluster-refuse-shrinking
+  labels:
+    app.kubernetes.io/name: logcluster
 spec:
   policyName: logcluster-refuse-shrinking
   validationActions: ["Deny"]

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import shlex
 import sysconfig
 from collections.abc import Collection
-from dataclasses import fields, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -12,14 +12,15 @@ import typer
 
 from logcluster import __version__
 from logcluster.cli.command import CommandFailed, Settings, command, new_group
-from logcluster.cli.output import ask as ask_on_terminal, done
+from logcluster.cli.output import ask as ask_on_terminal, done, note
 
 if TYPE_CHECKING:
-    from logcluster.cli.generate.overlay import Answers
+    from logcluster.cli.generate.answers import Answers
 
 app = new_group("Generate Kubernetes, Prometheus and Grafana files.")
 
 ANSWERS_FILE: Final = "answers.json"
+NEW: Final = "[default: yes, for a new overlay]"
 QUESTIONS: Final = {
     "namespace": "Namespace",
     "brokers": "Brokers",
@@ -48,7 +49,7 @@ def generate_k8s(  # noqa: PLR0913 - each is an option
     namespace: Annotated[str | None, typer.Option(help="Kubernetes namespace. [default: logcluster]")] = None,
     cluster_id: Annotated[str | None, typer.Option(help="Cluster id. [default: the namespace]")] = None,
     brokers: Annotated[
-        int | None, typer.Option(help="Number of brokers. It cannot be reduced later. [default: 3]")
+        int | None, typer.Option(help="Number of broker pods. To lower it, also run scale.sh. [default: 3]")
     ] = None,
     controllers: Annotated[
         int | None,
@@ -67,49 +68,132 @@ def generate_k8s(  # noqa: PLR0913 - each is an option
     ] = None,
     cpu: Annotated[str | None, typer.Option(help="CPU request per broker. [default: 500m]")] = None,
     memory: Annotated[str | None, typer.Option(help="Memory request and limit per broker. [default: 2Gi]")] = None,
-    external_domain: Annotated[
-        str | None, typer.Option(help="Expose each broker through a load balancer named POD.DOMAIN. [default: none]")
+    new_claim_template: Annotated[
+        bool,
+        typer.Option(
+            "--new-claim-template",
+            help="Accept a change of --storage or --storage-class. You must recreate the StatefulSet to apply it.",
+        ),
+    ] = False,
+    brokers_per_pod: Annotated[
+        int | None, typer.Option(help="Brokers in each pod, one per CPU core. It cannot be reduced later. [default: 1]")
     ] = None,
+    tls_secret: Annotated[
+        str | None,
+        typer.Option(metavar="NAME", help="Enable TLS with your own Secret, which has tls.crt, tls.key and ca.crt."),
+    ] = None,
+    external: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TYPE", help="Access for outside clients: loadbalancer, nodeport or none. [default: none]"
+        ),
+    ] = None,
+    external_domain: Annotated[
+        str | None,
+        typer.Option(help="Advertise POD.DOMAIN to outside clients. Without --external, it implies loadbalancer."),
+    ] = None,
+    external_anonymous: Annotated[
+        bool | None, typer.Option(help="Serve outside clients that have not authenticated. [default: no]")
+    ] = None,
+    stable_addresses: Annotated[
+        bool | None, typer.Option(help=f"Give each pod a Service, so that its address survives a restart. {NEW}")
+    ] = None,
+    zones: Annotated[
+        bool | None, typer.Option(help=f"Use the machine's zone as the rack. It needs a ClusterRole. {NEW}")
+    ] = None,
+    shrink_policy: Annotated[
+        bool | None, typer.Option(help=f"Reject a scale-down that bypasses scale.sh. It needs Kubernetes 1.30. {NEW}")
+    ] = None,
+    rebalance: Annotated[bool | None, typer.Option(help=f"Move replicas to brokers that join. {NEW}")] = None,
 ) -> None:
     """Generate a kustomize overlay for Kubernetes.
 
-    The overlay includes a copy of its base. The options are saved in `answers.json`; when you run the command again,
-    options that you omit keep their values.
+    The overlay includes copies of its base, the components, `scale.sh` and `smoke.sh`. The options are saved in
+    `answers.json`; when you run the command again, options that you omit keep their values.
+
+    Here, --tls and --no-tls decide whether the generated cluster uses TLS. Unless you give --tls-secret, cert-manager
+    issues the certificate.
     """
-    from logcluster.cli.generate.overlay import SECRET_FILE, Answers, overlay_files
+    given: dict[str, Any] = {
+        "namespace": namespace, "cluster_id": cluster_id, "brokers": brokers, "brokers_per_pod": brokers_per_pod,
+        "controllers": controllers, "image": image, "storage": storage, "storage_class": storage_class, "cpu": cpu,
+        "memory": memory, "tls": settings.tls_option, "tls_secret": tls_secret, "external": external,
+        "external_domain": external_domain, "external_anonymous": external_anonymous,
+        "stable_addresses": stable_addresses, "zones": zones, "shrink_policy": shrink_policy, "rebalance": rebalance,
+    }  # fmt: skip
+    given = {name: value for name, value in given.items() if value is not None}
+    _write_overlay(settings, directory, given, ask=ask, has_new_claim_template=new_claim_template)
+
+
+def _write_overlay(
+    settings: Settings, directory: Path, given: dict[str, Any], *, ask: bool, has_new_claim_template: bool
+) -> None:
+    from logcluster.cli.generate import overlay
+    from logcluster.cli.generate.answers import Answers
+    from logcluster.cli.generate.notices import notices
     from logcluster.rpc.cluster_secret import new_secret
 
-    given: dict[str, Any] = {
-        "namespace": namespace,
-        "cluster_id": cluster_id,
-        "brokers": brokers,
-        "controllers": controllers,
-        "image": image,
-        "storage": storage,
-        "storage_class": storage_class,
-        "cpu": cpu,
-        "memory": memory,
-        "external_domain": external_domain,
-    }
     kept = directory / ANSWERS_FILE
     before = Answers.from_json(kept.read_text(encoding="utf-8")) if kept.exists() else None
     answers = before or Answers(image=f"logcluster:{__version__}")
-    answers = replace(answers, **{name: value for name, value in given.items() if value is not None})
-    if ask:
-        answers = _asked(answers, {name for name, value in given.items() if value is not None})
-    answers = answers.completed()
+    answers = answers.changed(given | (_asked(answers, given) if ask else {})).completed()
     answers.check()
     if before is not None:
-        answers.check_follows(before)
-    # A running cluster gets its secret in two steps, and keeps it.
-    secret = new_secret() if before is None else ""
-    files = overlay_files(answers, read_manifests(manifests_directory()), secret=secret)
-    write_files(directory, files, keep={"kustomization.yaml"} if before is not None else set(), private={SECRET_FILE})
+        answers.check_follows(before, has_new_claim_template=has_new_claim_template)
+    own = _own_directories(directory)
+    overlay.check_components(
+        answers, listed=_listed_components(directory) if before else (), own=[Path(path).name for path in own]
+    )
+    files = overlay.overlay_files(
+        answers,
+        read_manifests(manifests_directory()),
+        before=before,
+        secret=new_secret() if before is None else "",  # a running cluster gets its secret in two steps
+        has_secret=(directory / overlay.SECRET_FILE).exists(),
+    )
+    files = {name: text for name, text in files.items() if not name.startswith(own)}
+    write_files(directory, files, keep={"kustomization.yaml"} if before else set(), private={overlay.SECRET_FILE})
+    for name in overlay.SCRIPTS:
+        (directory / name).chmod(0o755)
+    if before is not None:
+        for name in set(overlay.OPTIONAL_FILES) - set(files):
+            (directory / name).unlink(missing_ok=True)
     done(
         settings,
         {"directory": str(directory), "files": sorted(files), "brokers": answers.brokers, "voters": answers.voters},
         f"wrote {len(files)} files to {directory}   (try: kubectl kustomize {directory})",
     )
+    kept_own = [f"{path} was not generated, and is kept as it is" for path in own]
+    for text in kept_own + notices(answers, before, shlex.quote(str(directory))):
+        note(f"note: {text}")
+
+
+def _own_directories(directory: Path) -> tuple[str, ...]:
+    """Return the components that the user wrote, or copied from a version that did not generate them."""
+    from logcluster.cli.generate.templates import GENERATED
+
+    return tuple(
+        f"components/{path.parent.name}/"
+        for path in sorted(directory.glob("components/*/kustomization.yaml"))
+        if not path.read_bytes().startswith(GENERATED.encode())
+    )
+
+
+def _listed_components(directory: Path) -> list[str]:
+    """Return the names of the components in the top-level kustomization.
+
+    Raises:
+        CommandFailed: The file is invalid.
+    """
+    import yaml
+
+    path = directory / "kustomization.yaml"
+    try:
+        return [Path(name).name for name in yaml.safe_load(path.read_bytes()).get("components") or ()]
+    except FileNotFoundError:
+        return []
+    except (yaml.YAMLError, AttributeError, TypeError) as error:
+        raise CommandFailed(f"{path} is not a valid kustomization: {error}", hint="correct it, or delete it") from error
 
 
 @command(app, "monitoring", example="logcluster generate monitoring monitoring")
@@ -165,7 +249,7 @@ def deploy_directory(name: str, marker: str) -> Path:
     )
 
 
-def read_manifests(directory: Path, *, kinds: Collection[str] = (".yaml", ".toml")) -> dict[str, str]:
+def read_manifests(directory: Path, *, kinds: Collection[str] = (".yaml", ".toml", ".in", ".sh")) -> dict[str, str]:
     """Texts of all files below `directory` by relative path."""
     return {
         path.relative_to(directory).as_posix(): path.read_text(encoding="utf-8")
@@ -192,12 +276,8 @@ def write_files(
         write_whole(path, text, is_private=name in private)
 
 
-def _asked(answers: Answers, given: set[str]) -> Answers:
-    """Answers from the terminal; what an option gave is not asked for."""
-    types = {field.name: type(getattr(answers, field.name)) for field in fields(answers)}
-    found = {
-        name: ask_on_terminal(question, default=getattr(answers, name), type=types[name])
-        for name, question in QUESTIONS.items()
-        if name not in given
-    }
-    return replace(answers, **found)
+def _asked(answers: Answers, given: Collection[str]) -> dict[str, Any]:
+    """Prompt for the values that no option gave, and return those that the user changed."""
+    current = {name: getattr(answers, name) for name in QUESTIONS if name not in given}
+    found = {name: ask_on_terminal(QUESTIONS[name], default=value, type=type(value)) for name, value in current.items()}
+    return {name: value for name, value in found.items() if value != current[name]}

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.cluster.pod_support import K8S, OVERLAYS
+from support.cluster.pod_support import K8S, OVERLAYS, generated, generated_by_0_2_0
 
 pytestmark = pytest.mark.timeout(180)
 
@@ -107,6 +107,22 @@ class ApiServer:
         assert not check or done.returncode == 0, f"kubectl {' '.join(arguments)}\n{done.stdout}{done.stderr}"
         return done
 
+    def script(self, path: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+        """Run a script with a kubectl that skips the commands that need running pods."""
+        wrapper = self._directory / "bin" / "kubectl"
+        wrapper.parent.mkdir(exist_ok=True)
+        wrapper.write_text(f'#!/bin/sh\ncase $3 in exec | rollout) exit ;; esac\nexec {shutil.which("kubectl")} "$@"\n')
+        wrapper.chmod(0o755)
+        environment = {
+            "PATH": f"{wrapper.parent}:{os.environ['PATH']}",
+            "KUBECONFIG": str(self._directory / "kubeconfig"),
+        }
+        done = subprocess.run(
+            [path, *arguments], env=os.environ | environment, capture_output=True, text=True, check=False
+        )
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done
+
     def stop(self) -> None:
         for process in reversed(self._processes):
             process.terminate()
@@ -165,7 +181,7 @@ def test_an_overlay_is_taken_and_its_pods_are_admitted_by_the_restricted_profile
         }
         server.kubectl("apply", "--server-side", "--validate=strict", "-f", "-", data=json.dumps(pod))
     server.kubectl("delete", "--wait=false", "namespace", namespace)
-    for kind in ("pod", "statefulset", "poddisruptionbudget", "service", "networkpolicy"):  # nobody collects them here
+    for kind in ("pod", "statefulset", "poddisruptionbudget", "service", "networkpolicy"):  # no controller runs here
         server.kubectl("delete", kind, "--all", "--namespace", namespace, "--force", "--grace-period=0")
     server.kubectl("replace", "--raw", f"/api/v1/namespaces/{namespace}/finalize", "-f", "-", data=finalized(namespace))
 
@@ -177,18 +193,81 @@ def finalized(namespace: str) -> str:
     )
 
 
+def replicas(server: ApiServer, namespace: str) -> int:
+    return int(described(server, "statefulset", "logcluster", namespace)["spec"]["replicas"])
+
+
+def resize(server: ApiServer, namespace: str, count: int, *options: str) -> subprocess.CompletedProcess[str]:
+    patch = json.dumps({"spec": {"replicas": count}})
+    return server.kubectl("-n", namespace, "patch", "statefulset/logcluster", "-p", patch, *options, check=False)
+
+
+def wait_for_policy(server: ApiServer, namespace: str) -> None:
+    deadline_s = time.monotonic() + 60
+    while "logcluster cannot shrink" not in resize(server, namespace, 1, "--dry-run=server").stderr:
+        assert time.monotonic() < deadline_s, "the policy never took effect"
+        time.sleep(0.2)
+
+
 @pytest.mark.usefixtures("shrinking_refused")
-def test_shrinking_is_refused_with_a_reason_and_growing_is_not(server: ApiServer) -> None:
+def test_only_an_approved_shrink_is_admitted(server: ApiServer) -> None:
     server.kubectl("apply", "-k", str(K8S / "overlays" / "three-node"))
+    wait_for_policy(server, "logcluster")
     scale = ("scale", "--namespace", "logcluster", "statefulset/logcluster")
-    deadline_s = time.monotonic() + 30
-    while not (refused := server.kubectl(*scale, "--replicas=2", check=False)).returncode:
-        assert time.monotonic() < deadline_s, "the policy never came into force"
-        server.kubectl("scale", "--namespace", "logcluster", "statefulset/logcluster", "--replicas=3", check=False)
-        time.sleep(0.5)
-    assert "logcluster cannot shrink" in refused.stderr and "Nothing was changed" in refused.stderr
-    assert described(server, "statefulset", "logcluster", "logcluster")["spec"]["replicas"] == 3
     server.kubectl(*scale, "--replicas=5")
+    generation = described(server, "statefulset", "logcluster", "logcluster")["metadata"]["generation"]
+    approval = f"logcluster.io/approved-shrink={generation}:4"
+    server.kubectl("annotate", "--namespace", "logcluster", "statefulset/logcluster", approval)
+    assert "Nothing was changed" in server.kubectl(*scale, "--replicas=4", check=False).stderr
+    assert resize(server, "logcluster", 3).returncode, "the approval names another count"
+    assert resize(server, "logcluster", 4).returncode == 0
+    server.kubectl(*scale, "--replicas=5")
+    assert resize(server, "logcluster", 4).returncode, "the approval was used"
+    server.script(K8S / "scale.sh", "3")
+    assert replicas(server, "logcluster") == 3
+
+
+@pytest.mark.parametrize("external", ["loadbalancer", "nodeport"])
+def test_the_scale_script_keeps_the_services_of_pods_in_step(server: ApiServer, tmp_path: Path, external: str) -> None:
+    def services() -> dict[str, Any]:
+        items = json.loads(server.kubectl("-n", external, "get", "service", "-o", "json").stdout)["items"]
+        return {
+            item["metadata"]["name"]: (
+                item["spec"]["type"],
+                item["spec"]["selector"],
+                [(port["port"], port["targetPort"]) for port in item["spec"]["ports"]],
+                [port.get("nodePort") for port in item["spec"]["ports"] if external == "nodeport"],
+                item["metadata"].get("annotations", {}).get("external-dns.alpha.kubernetes.io/hostname"),
+            )
+            for item in items
+        }
+
+    options = ("--namespace", external, "--external", external, "--external-domain", "a.example")
+    directory = generated(tmp_path / "overlay", *options, "--brokers-per-pod", "2")
+    server.kubectl("apply", "--validate=strict", "-k", str(directory))
+    wait_for_policy(server, external)
+    three = services()
+    server.script(directory / "scale.sh", "4", external)
+    four = services()
+    assert four.keys() - three.keys() == {"logcluster-3", "logcluster-3-external"}
+    server.kubectl("apply", "-k", str(generated(directory, "--brokers", "4")))
+    assert services() == four, "the script made what the overlay has"
+    assert server.kubectl("apply", "-k", str(generated(directory, "--brokers", "3")), check=False).returncode
+    server.script(directory / "scale.sh", "3", external)
+    server.kubectl("apply", "-k", str(directory))
+    assert (replicas(server, external), services()) == (3, three)
+
+
+def test_an_overlay_of_0_2_0_is_upgraded_and_its_storage_changed(server: ApiServer, tmp_path: Path) -> None:
+    directory = generated_by_0_2_0(tmp_path / "overlay", "--namespace", "old", "--controllers", "3")
+    server.kubectl("apply", "-k", str(directory))
+    server.kubectl("apply", "-k", str(generated(directory)))
+    server.kubectl("apply", "-k", str(generated(directory, "--stable-addresses", "--zones")))
+    generated(directory, "--storage", "30Gi", "--new-claim-template")
+    assert "Forbidden" in server.kubectl("apply", "-k", str(directory), check=False).stderr
+    # --cascade=orphan would wait for the garbage collector, which does not run here.
+    server.kubectl("-n", "old", "delete", "statefulset", "logcluster")
+    server.kubectl("apply", "-k", str(directory))
 
 
 def test_the_chaos_suite_has_the_rights_it_needs_and_no_more(server: ApiServer) -> None:

@@ -1,22 +1,23 @@
-"""Rendered manifests, and what a kubelet makes of a StatefulSet: pods with environment, files, mounts and probes.
-
-Shared by the tests of the manifests and by the test that runs them. Rendering is kubectl's; without it nothing here
-pretends to be it.
-"""
+"""Renders manifests with kubectl, and derives the pods of a StatefulSet: environment, files, mounts and probes."""
 
 from __future__ import annotations
 
+import copy
 import functools
 import json
 import re
 import shutil
 import subprocess
+import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
+from typer.testing import CliRunner
+
+from logcluster.cli.app import app
 
 ROOT = Path(__file__).resolve().parents[3]
 K8S = ROOT / "deploy" / "k8s"
@@ -32,7 +33,6 @@ def need_kubectl() -> str:
     return found
 
 
-@functools.cache
 def _rendered(directory: Path, kubectl: str) -> str:
     finished = subprocess.run([kubectl, "kustomize", str(directory)], capture_output=True, text=True, check=False)
     assert finished.returncode == 0, finished.stderr
@@ -41,12 +41,40 @@ def _rendered(directory: Path, kubectl: str) -> str:
 
 
 def render(directory: Path) -> list[Object]:
-    """All objects of a kustomization."""
+    """Return all objects of a kustomization."""
     return [found for found in yaml.safe_load_all(_rendered(directory, need_kubectl())) if found]
 
 
 def overlay(name: str) -> list[Object]:
+    """Return all objects of an overlay in the repository."""
+    return copy.deepcopy(_overlay(name))
+
+
+@functools.cache
+def _overlay(name: str) -> list[Object]:
     return render(K8S / "overlays" / name)
+
+
+def generated(directory: Path, *options: str) -> Path:
+    """Run `logcluster generate k8s`, which must succeed, and return the directory."""
+    result = CliRunner().invoke(app, ["generate", "k8s", str(directory), *options])
+    assert result.exit_code == 0, result.output
+    return directory
+
+
+def generated_by_0_2_0(directory: Path, *options: str) -> Path:
+    """Run `generate k8s` of release 0.2.0, whose source is unpacked next to the directory as `release`."""
+    source = directory.with_name("release")
+    if not source.exists():
+        command = ["git", "-C", str(ROOT), "archive", "0bff31b1", "logcluster", "deploy/k8s"]
+        archive = subprocess.run(command, capture_output=True, check=False)
+        if archive.returncode:
+            pytest.skip("the repository lacks the commit of release 0.2.0")
+        source.mkdir()
+        subprocess.run(["tar", "-x", "-C", str(source)], input=archive.stdout, check=True)
+    command = [sys.executable, "-m", "logcluster", "generate", "k8s", str(directory), "--image", "logcluster:0.2.0"]
+    subprocess.run([*command, *options], cwd=source, capture_output=True, check=True)
+    return directory
 
 
 def of_kind(objects: list[Object], kind: str) -> list[Object]:
@@ -74,6 +102,8 @@ class Pod:
     """Mount path -> name of the claim template."""
     scratch: tuple[str, ...]
     """Mount paths of empty directories."""
+    init_environment: dict[str, str]
+    """The environment of the init container. The pod's machine is `machine-ORDINAL`."""
 
     @property
     def container(self) -> Object:
@@ -93,7 +123,7 @@ class Pod:
 
 
 def pods_of(objects: list[Object], stateful_set: Object, *, container: int = 0) -> list[Pod]:
-    """Every pod of the set, in order of ordinals, as if it had this container only."""
+    """Return the pods of the set in order, as if each had only this container."""
     spec = stateful_set["spec"]
     first = spec.get("ordinals", {}).get("start", 0)
     return [_pod(objects, stateful_set, first + index, container) for index in range(spec["replicas"])]
@@ -108,6 +138,7 @@ def _pod(objects: list[Object], stateful_set: Object, ordinal: int, number: int)
         "apps.kubernetes.io/pod-index": str(ordinal),
     }
     metadata = {"name": name, "namespace": stateful_set["metadata"]["namespace"], "labels": labels}
+    metadata["spec.nodeName"] = f"machine-{ordinal}"
     container = template["spec"]["containers"][number]
     volumes = {volume["name"]: volume for volume in template["spec"].get("volumes", [])}
     templates = [claim["metadata"]["name"] for claim in stateful_set["spec"].get("volumeClaimTemplates", [])]
@@ -134,6 +165,7 @@ def _pod(objects: list[Object], stateful_set: Object, ordinal: int, number: int)
         files=files,
         claims=claims,
         scratch=tuple(scratch),
+        init_environment=_environment(objects, template["spec"].get("initContainers", [{}])[0], metadata),
     )
 
 

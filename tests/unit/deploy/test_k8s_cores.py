@@ -18,20 +18,20 @@ def objects(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
     need_kubectl()
     copy = tmp_path_factory.mktemp("cores") / "k8s"
     shutil.copytree(K8S, copy)
-    if request.param == "separate-controllers":
-        with (copy / "overlays/separate-controllers/brokers/kustomization.yaml").open("a") as file:
-            file.write("components: [../../../components/second-broker]\n")
-        return render(copy / "overlays" / "separate-controllers")
-    with (copy / "overlays/three-node/kustomization.yaml").open("a") as file:
-        file.write("components: [../../components/tls, ../../components/second-broker]\n")
-    return render(copy / "overlays" / "three-node")
+    folder = copy / "overlays" / "cores"
+    folder.mkdir()
+    (folder / "kustomization.yaml").write_text(
+        f"resources: [../{request.param}]\nnamespace: logcluster\n"
+        "components: [../../components/tls, ../../components/second-broker]\n"
+    )
+    return render(folder)
 
 
 def told(pod: Pod, tmp_path: Path) -> NodeConfig:
     """What the broker of a container is told."""
     path = tmp_path / "node.toml"
     path.write_text(pod.files["/etc/logcluster"]["node.toml"])
-    return load(path, environment=pod.environment)
+    return load(path, environment=pod.environment | {"LOGCLUSTER_OVERRIDES": ""})
 
 
 def test_every_object_is_valid(objects: list[dict[str, Any]]) -> None:
@@ -46,7 +46,6 @@ def test_each_container_is_a_broker_of_its_own_at_the_ports_it_declares(
     brokers = named(objects, "StatefulSet", "logcluster")
     assert len(brokers["spec"]["template"]["spec"]["containers"]) == 2
     seen = []
-    has_tls = bool(of_kind(objects, "Certificate"))
     for number in range(2):
         for pod in pods_of(objects, brokers, container=number):
             config = told(pod, tmp_path)
@@ -63,8 +62,8 @@ def test_each_container_is_a_broker_of_its_own_at_the_ports_it_declares(
             names = {port["name"] for port in pod.container["ports"]}
             for probe in ("startupProbe", "readinessProbe", "livenessProbe"):
                 assert pod.container[probe]["httpGet"]["port"] in names
-            assert config.tls.is_on == has_tls, "what other components add is in both"
-            assert config.node.machine == "" and config.listeners.public_host.startswith(f"{pod.name}.")
+            assert config.tls.is_on, "both containers have what other components add"
+            assert config.node.machine == pod.name, "replicas stay in different pods"
     assert len(set(seen)) == len(seen) == len({node_id for node_id, _ in seen})
 
 

@@ -11,7 +11,7 @@ import yaml
 from support.cluster.pod_support import K8S, OVERLAYS, ROOT
 
 import logcluster
-from logcluster.cli.generate.overlay import ADVERTISED_POSITION, ADVERTISED_VARIABLE
+from logcluster.cli.generate.single_address import ADVERTISED_POSITION, ADVERTISED_VARIABLE
 
 FILES = sorted(K8S.rglob("*.yaml"))
 OBJECTS = [path for path in FILES if path.name != "kustomization.yaml" and "patch" not in path.read_text()]

@@ -1,20 +1,32 @@
-"""`logcluster generate k8s`: what it writes renders, equals the overlays kept by hand, refuses what cannot be."""
+"""`logcluster generate k8s`: its options, its notices and the changes that it rejects."""
 
 from __future__ import annotations
 
 import json
+import os
 import shutil
 from pathlib import Path
 
 import kubernetes_validate
 import pytest
 import yaml
-from support.cluster.pod_support import OVERLAYS, Object, named, need_kubectl, of_kind, overlay, pods_of, render
+from support.cluster.pod_support import (
+    OVERLAYS,
+    Object,
+    generated,
+    named,
+    need_kubectl,
+    of_kind,
+    overlay,
+    pods_of,
+    render,
+)
 from typer.testing import CliRunner, Result
 
 from logcluster.cli.app import app
 from logcluster.cli.generate import commands
-from logcluster.cli.generate.overlay import Answers, overlay_files
+from logcluster.cli.generate.answers import Answers
+from logcluster.cli.generate.overlay import overlay_files
 from logcluster.cli.generate.yaml_text import yaml_text
 from logcluster.model.errors import InvalidRequest
 from logcluster.rpc.cluster_secret import read_secrets
@@ -26,12 +38,6 @@ def write(directory: Path, *options: str, answers: str | None = None) -> Result:
     return CliRunner().invoke(app, ["generate", "k8s", str(directory), *options], input=answers)
 
 
-def written(directory: Path, *options: str) -> Path:
-    result = write(directory, *options)
-    assert result.exit_code == 0, result.output
-    return directory
-
-
 def without_secret(objects: list[Object]) -> list[Object]:
     """What is the same for everybody."""
     assert len(of_kind(objects, "Secret")) == 1
@@ -40,7 +46,7 @@ def without_secret(objects: list[Object]) -> list[Object]:
 
 def test_all_nodes_of_a_new_cluster_know_its_secret(tmp_path: Path) -> None:
     need_kubectl()
-    directory = written(tmp_path / "x", "--controllers", "3")
+    directory = generated(tmp_path / "x", "--controllers", "3")
     objects = render(directory)
     seen = set()
     for found in of_kind(objects, "StatefulSet"):
@@ -50,39 +56,41 @@ def test_all_nodes_of_a_new_cluster_know_its_secret(tmp_path: Path) -> None:
             seen |= set(read_secrets(tmp_path / "secret"))
     assert len(seen) == 1
     assert (directory / "secret.yaml").stat().st_mode & 0o777 == 0o600
-    written(directory, "--brokers", "4")
+    generated(directory, "--brokers", "4")
     assert of_kind(render(directory), "Secret") == of_kind(objects, "Secret"), "it stays"
-    assert seen != set(yaml.safe_load((written(tmp_path / "y") / "secret.yaml").read_text())["stringData"].values())
+    assert seen != set(yaml.safe_load((generated(tmp_path / "y") / "secret.yaml").read_text())["stringData"].values())
 
 
 def test_an_overlay_of_before_gets_no_secret_by_being_written_again(tmp_path: Path) -> None:
-    directory = written(tmp_path / "x")
+    directory = generated(tmp_path / "x")
     (directory / "secret.yaml").unlink()
-    written(directory, "--brokers", "4")
+    generated(directory, "--brokers", "4")
     assert not (directory / "secret.yaml").exists(), "a running cluster gets it in two steps"
 
 
 def test_without_options_it_is_the_overlay_of_three_nodes(tmp_path: Path) -> None:
     need_kubectl()
-    assert without_secret(render(written(tmp_path / "x"))) == overlay("three-node")
+    assert without_secret(render(generated(tmp_path / "x", "--no-shrink-policy", "--no-rebalance"))) == overlay(
+        "three-node"
+    )
 
 
 def test_with_three_controllers_it_is_the_overlay_with_separate_controllers(tmp_path: Path) -> None:
     need_kubectl()
-    objects = render(written(tmp_path / "x", "--controllers", "3"))
+    objects = render(generated(tmp_path / "x", "--controllers", "3", "--no-shrink-policy", "--no-rebalance"))
     assert without_secret(objects) == overlay("separate-controllers")
 
 
 def test_every_option_arrives(tmp_path: Path) -> None:
     need_kubectl()
-    directory = written(
+    directory = generated(
         tmp_path / "x", "--namespace", "streams", "--cluster-id", "orders", "--brokers", "5", "--controllers", "3",
         "--image", f"images.example.net/logcluster@{DIGEST}", "--storage", "500Gi", "--storage-class", "fast",
         "--cpu", "2", "--memory", "8Gi", "--external-domain", "streams.example.net",
     )  # fmt: skip
     objects = render(directory)
     for found in objects:
-        kubernetes_validate.validate(found, "1.27", strict=True)
+        kubernetes_validate.validate(found, "1.37", strict=True)
         assert found["metadata"].get("namespace", "streams") == "streams"
     brokers = named(objects, "StatefulSet", "logcluster")
     (claim,) = brokers["spec"]["volumeClaimTemplates"]
@@ -94,7 +102,7 @@ def test_every_option_arrives(tmp_path: Path) -> None:
         assert pod.container["image"] == f"images.example.net/logcluster@{DIGEST}"
         assert pod.container["resources"] == {"requests": {"cpu": "2", "memory": "8Gi"}, "limits": {"memory": "8Gi"}}
         assert pod.environment["LOGCLUSTER_CLUSTER_ID"] == "orders"
-        assert pod.environment["LOGCLUSTER_LISTENERS_ADVERTISED_HOST"] == f"{pod.name}.streams.example.net"
+        assert pod.init_environment["LOGCLUSTER_POD_EXTERNAL_HOST"] == f"{pod.name}.streams.example.net"
         outside = named(objects, "Service", f"{pod.name}-external")["spec"]["selector"]
         assert outside.items() <= pod.labels.items()
     controllers = pods_of(objects, named(objects, "StatefulSet", "logcluster-controller"))
@@ -103,17 +111,17 @@ def test_every_option_arrives(tmp_path: Path) -> None:
 
 def test_one_broker_has_no_disruption_budget_and_votes_alone(tmp_path: Path) -> None:
     need_kubectl()
-    objects = render(written(tmp_path / "x", "--brokers", "1"))
+    objects = render(generated(tmp_path / "x", "--brokers", "1"))
     assert not of_kind(objects, "PodDisruptionBudget")
     (pod,) = pods_of(objects, named(objects, "StatefulSet", "logcluster"))
-    assert pod.environment["LOGCLUSTER_QUORUM_VOTERS"] == "0@logcluster-0.logcluster-headless:7071"
+    assert pod.environment["LOGCLUSTER_QUORUM_VOTERS"] == "0@logcluster-0:7071"
 
 
 def test_run_again_it_keeps_answers_and_voters_and_what_people_added(tmp_path: Path) -> None:
-    directory = written(tmp_path / "x", "--storage", "100Gi")
+    directory = generated(tmp_path / "x", "--storage", "100Gi")
     mine = directory / "kustomization.yaml"
     mine.write_text(mine.read_text() + "# mine\n")
-    written(directory, "--brokers", "6", "--image", "logcluster:0.2.0")
+    generated(directory, "--brokers", "6", "--image", "logcluster:0.2.0")
     answers = json.loads((directory / "answers.json").read_text())
     assert (answers["storage"], answers["brokers"], answers["voters"]) == ("100Gi", 6, 3)
     assert "# mine" in mine.read_text()
@@ -123,25 +131,28 @@ def test_run_again_it_keeps_answers_and_voters_and_what_people_added(tmp_path: P
 
 
 def test_a_single_broker_that_grows_keeps_its_one_voter(tmp_path: Path) -> None:
-    directory = written(tmp_path / "x", "--brokers", "1")
-    written(directory, "--brokers", "3")
+    directory = generated(tmp_path / "x", "--brokers", "1")
+    generated(directory, "--brokers", "3")
     text = (directory / "brokers" / "kustomization.yaml").read_text()
-    assert "VOTERS=0@logcluster-0.logcluster-headless:7071\n" in text.replace('"', "")
+    assert "VOTERS=0@logcluster-0:7071\n" in text.replace('"', "")
 
 
 @pytest.mark.parametrize(
     ("options", "said"),
     [
         (["--brokers", "2"], "cannot reduce the number of brokers from 3 to 2"),
+        (["--brokers-per-pod", "1"], "cannot reduce the brokers per pod"),
+        (["--storage", "30Gi"], "patch pvc data-logcluster-0 data-logcluster-1 data-logcluster-2 -p"),
+        (["--storage-class", "fast"], "--cascade=orphan"),
         (["--controllers", "3"], "controllers cannot be changed from 0"),
         (["--cluster-id", "other"], "cluster id cannot be changed from 'logcluster'"),
         (["--namespace", "other"], "namespace cannot be changed from 'logcluster'"),
     ],
 )
-def test_what_a_cluster_cannot_become_is_refused_and_nothing_is_written(
+def test_what_a_cluster_cannot_become_is_refused_and_nothing_is_generated(
     tmp_path: Path, options: list[str], said: str
 ) -> None:
-    directory = written(tmp_path / "x")
+    directory = generated(tmp_path / "x", "--brokers-per-pod", "2")
     before = {path: path.read_text() for path in directory.rglob("*") if path.is_file()}
     result = write(directory, *options)
     assert result.exit_code == 1
@@ -150,23 +161,92 @@ def test_what_a_cluster_cannot_become_is_refused_and_nothing_is_written(
 
 
 @pytest.mark.parametrize(
-    ("option", "value"),
+    ("options", "message"),
     [
-        ("--image", "logcluster"),
-        ("--image", "logcluster:latest"),
-        ("--brokers", "0"),
-        ("--controllers", "2"),
-        ("--storage", "much"),
-        ("--memory", "2"),
-        ("--cpu", "fast"),
-        ("--namespace", "My Namespace"),
-        ("--external-domain", "x"),
+        ("--image logcluster", "not pinned"),
+        ("--image logcluster:latest", "not pinned"),
+        ("--brokers 0", "brokers must be"),
+        ("--brokers-per-pod 11", "brokers per pod must be"),
+        ("--controllers 2", "controllers must be"),
+        ("--storage much", "storage must be"),
+        ("--memory 2", "memory must be"),
+        ("--cpu fast", "cpu must be"),
+        ("--namespace Mine", "not a valid namespace"),
+        ("--external-domain x", "not a valid domain"),
+        ("--external ingress", "loadbalancer, nodeport or none"),
+        ("--external-anonymous", "no effect"),
+        ("--external none --external-domain a.example", "no effect"),
+        ("--external nodeport --no-zones", "ClusterRole"),
+        ("--external nodeport --brokers 100 --brokers-per-pod 3", "suffice for 268"),
+        ("--external loadbalancer --tls", "would not cover"),
+        ("--tls-secret a'b", "not a valid name"),
+        ("--tls-secret mine --no-tls", "cannot be combined"),
     ],
 )
-def test_an_impossible_answer_is_refused(tmp_path: Path, option: str, value: str) -> None:
-    result = write(tmp_path / "x", option, value)
+def test_invalid_options_are_refused(tmp_path: Path, options: str, message: str) -> None:
+    result = write(tmp_path / "x", *options.split())
     assert result.exit_code == 1, result.output
+    assert message in result.stderr
     assert not (tmp_path / "x").exists()
+
+
+def saved(directory: Path) -> Answers:
+    return Answers.from_json((directory / "answers.json").read_text())
+
+
+def test_only_the_command_line_turns_tls_on_or_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("LOGCLUSTER_TLS_CA_FILE", "ca.crt")
+    assert not saved(generated(tmp_path, "--tls-ca", "ca.crt")).tls
+    result = CliRunner().invoke(app, ["--tls", "generate", "k8s", str(tmp_path)])
+    assert "LOGCLUSTER_TLS_ACCEPT_PLAIN" in result.stderr
+    monkeypatch.delenv("LOGCLUSTER_TLS_CA_FILE")
+    assert saved(generated(tmp_path)).tls
+    generated(tmp_path, "--tls-secret", "mine")
+    assert not saved(generated(tmp_path, "--no-tls")).tls
+
+
+def test_new_storage_is_recorded_on_request(tmp_path: Path) -> None:
+    generated(tmp_path)
+    assert "--new-claim-template" in write(tmp_path, "--storage", "30Gi").stderr
+    assert "--cascade=orphan" in write(tmp_path, "--storage", "30Gi", "--new-claim-template").stderr
+    assert saved(generated(tmp_path)).storage == "30Gi"
+
+
+def test_fewer_brokers_need_the_copied_script(tmp_path: Path) -> None:
+    directory = generated(tmp_path / "x", "--brokers", "5", "--namespace", "streams")
+    assert f"`{directory}/scale.sh 3 streams`" in write(directory, "--brokers", "3").stderr
+    assert saved(directory).brokers == 3
+    assert all(os.access(directory / name, os.X_OK) for name in ("scale.sh", "smoke.sh"))
+
+
+def test_a_domain_implies_load_balancers_that_need_users(tmp_path: Path) -> None:
+    assert "outside clients need users" in write(tmp_path, "--external-domain", "a.example").stderr
+    assert (saved(tmp_path).external, saved(tmp_path).external_anonymous) == ("loadbalancer", False)
+    assert "full access" in write(tmp_path, "--external-anonymous").stderr
+    assert "delete service" in write(tmp_path, "--external-domain", "").stderr
+    assert (saved(tmp_path).external, saved(tmp_path).external_anonymous) == ("none", False)
+
+
+def test_a_new_overlay_has_no_notices(tmp_path: Path) -> None:
+    assert write(tmp_path).stderr == ""
+
+
+def test_an_option_is_refused_if_the_user_lists_its_component(tmp_path: Path) -> None:
+    with (generated(tmp_path) / "kustomization.yaml").open("a") as file:
+        file.write("components: [components/tls]\n")
+    assert "conflict with the component tls" in write(tmp_path, "--tls").stderr
+    (tmp_path / "kustomization.yaml").write_text("[")
+    assert "not a valid kustomization" in write(tmp_path).stderr
+    (tmp_path / "kustomization.yaml").unlink()
+    assert "secret.yaml" in (generated(tmp_path) / "kustomization.yaml").read_text()
+
+
+def test_second_broker_does_not_take_node_ports_that_belong_to_the_next_pod(tmp_path: Path) -> None:
+    with (generated(tmp_path, "--external", "nodeport") / "kustomization.yaml").open("a") as file:
+        file.write("components: [components/second-broker]\n")
+    with pytest.raises(AssertionError, match="nodePort"):
+        render(tmp_path)
+    assert "--brokers-per-pod 2" in write(tmp_path).stderr
 
 
 def test_answers_may_come_from_the_terminal(tmp_path: Path) -> None:
@@ -183,6 +263,8 @@ def test_answers_that_cannot_be_read_are_an_error(tmp_path: Path) -> None:
     assert write(tmp_path).exit_code == 1
     with pytest.raises(InvalidRequest):
         Answers.from_json('{"brokers": 3}')
+    with pytest.raises(InvalidRequest, match="brokers must be of type int"):
+        Answers.from_json('{"image": "a:1", "brokers": "3"}')
 
 
 def test_the_yaml_that_is_written_reads_back_as_what_was_meant() -> None:

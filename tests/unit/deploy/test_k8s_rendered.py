@@ -59,7 +59,7 @@ def configuration(pod: Pod, tmp_path: Path) -> NodeConfig:
     text = pod.files[str(Path(path).parent)][Path(path).name]
     copy = tmp_path / f"{pod.name}.toml"
     copy.write_text(text)
-    return load(copy, environment=pod.environment)
+    return load(copy, environment=pod.environment | {"LOGCLUSTER_OVERRIDES": ""})
 
 
 @pytest.mark.parametrize("version", VERSIONS)
@@ -72,7 +72,25 @@ def test_every_object_is_valid_to_the_letter(name: str, version: str) -> None:
 def test_the_policy_against_shrinking_is_valid() -> None:
     for found in render(K8S / "refuse-shrinking"):
         kubernetes_validate.validate(found, "1.37", strict=True)
-        assert "namespace" not in found["metadata"]
+        assert found["metadata"]["name"] == "logcluster-refuse-shrinking", "it replaces the policy of 0.2.0"
+        assert "namespace" not in found["metadata"] and "matchResources" not in found["spec"]
+
+
+def test_the_base_has_no_cluster_wide_objects_and_no_services_of_pods() -> None:
+    objects = render(K8S / "base")
+    assert not [found for found in objects if found["kind"].startswith(("Cluster", "Validating"))]
+    assert {found["metadata"]["name"] for found in of_kind(objects, "Service")} == {"logcluster", "logcluster-headless"}
+
+
+@pytest.mark.parametrize("name", ["three-node", "separate-controllers"])
+def test_every_pod_may_read_its_services_and_its_zone(name: str) -> None:
+    objects = overlay(name)
+    for pod in all_pods(name):
+        account = {"kind": "ServiceAccount", "name": pod.spec["serviceAccountName"], "namespace": pod.namespace}
+        roles = [found["roleRef"] for found in objects if account in found.get("subjects", ())]
+        rules = [rule for role in roles for rule in named(objects, role["kind"], role["name"])["rules"]]
+        assert sorted(resource for rule in rules for resource in rule["resources"]) == ["nodes", "services"]
+        assert pod.init_environment["LOGCLUSTER_POD_ZONE_LABEL"] == "topology.kubernetes.io/zone"
 
 
 def test_a_misspelt_field_would_be_noticed() -> None:
@@ -132,10 +150,12 @@ def test_voters_are_pods_that_exist_and_all_agree_on_them(name: str, tmp_path: P
     voters = next(iter(configs.values())).voter_endpoints()
     assert len(voters) == {"dev": 1}.get(name, 3)
     for node_id, endpoint in voters.items():
-        pod_name, service = endpoint.host.split(".")
+        pod_name = endpoint.host
         assert configs[pod_name].node.id == node_id
         assert configs[pod_name].is_controller
-        assert service == pods[pod_name].service_name
+        service = named(overlay(name), "Service", endpoint.host)["spec"]
+        assert service["publishNotReadyAddresses"]
+        assert [pod.name for pod in pods.values() if service["selector"].items() <= pod.labels.items()] == [pod_name]
         assert endpoint.port == configs[pod_name].listeners.lane_port
     are_separate = name == "separate-controllers"
     assert all(config.is_broker is not (config.is_controller and are_separate) for config in configs.values())
@@ -153,7 +173,7 @@ def test_data_is_on_a_claim_that_outlives_the_set_and_nothing_else_is_written(na
         (claim,) = pod.claims
         assert data.is_relative_to(claim)
         assert data != Path(claim), "file systems put lost+found into their root"
-        assert pod.scratch == ("/tmp",)
+        assert set(pod.scratch) == {"/tmp", "/run/logcluster"}
         security = pod.container["securityContext"]
         assert security["readOnlyRootFilesystem"] is True
 
@@ -270,6 +290,7 @@ def test_components_can_be_added_to_every_overlay(tmp_path: Path) -> None:
         for pod in [pod for found in of_kind(objects, "StatefulSet") for pod in pods_of(objects, found)]:
             is_broker = pod.labels["app.kubernetes.io/component"] == "broker"
             outside = f"{pod.name}.streams.example.net"
-            assert (pod.environment["LOGCLUSTER_LISTENERS_ADVERTISED_HOST"] == outside) is is_broker
+            assert (pod.init_environment.get("LOGCLUSTER_POD_EXTERNAL_HOST") == outside) is is_broker
+            assert pod.environment["LOGCLUSTER_LISTENERS_ADVERTISED_HOST"].endswith(".streams.svc")
             assert "$(" not in "".join(pod.environment.values())
             assert "/etc/logcluster/tls" in {mount["mountPath"] for mount in pod.container["volumeMounts"]}

@@ -62,6 +62,7 @@ def test_the_certificate_is_for_every_name_that_is_connected_to(objects: list[di
         voters = [voter.partition("@")[2] for voter in pod.environment["LOGCLUSTER_QUORUM_VOTERS"].split(",")]
         hosts = [Endpoint.parse(voter).host for voter in voters]
         hosts.append(pod.environment["LOGCLUSTER_LISTENERS_ADVERTISED_HOST"])
+        hosts += [f"{pod.name}.logcluster.svc", "logcluster.logcluster.svc.cluster.local"]
         assert [host for host in hosts if not any(covers(pattern, host) for pattern in names)] == []
 
 

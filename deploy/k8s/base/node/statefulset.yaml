@@ -1,3 +1,4 @@
+# Generated from the Helm chart by scripts/generate-manifests. Do not edit.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -5,6 +6,8 @@ metadata:
   labels:
     app.kubernetes.io/name: logcluster
     app.kubernetes.io/component: broker
+  annotations:
+    logcluster.io/brokers-per-pod: "1"
 spec:
   serviceName: logcluster-headless
   replicas: 3
@@ -25,27 +28,31 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: logcluster
         app.kubernetes.io/component: broker
+        app.kubernetes.io/name: logcluster
+      annotations:
+        kubectl.kubernetes.io/default-container: logcluster
     spec:
       serviceAccountName: logcluster
+      # Only the init container has a token.
       automountServiceAccountToken: false
+      # The first process of a container ignores SIGKILL from inside, which the smoke test sends.
+      shareProcessNamespace: true
+      # preStop (up to 100 s) + controlled shutdown (10 s) + quorum handover (2 s) + closing listeners and logs.
+      terminationGracePeriodSeconds: 150
       # Service link variables would start with LOGCLUSTER_, like settings.
       enableServiceLinks: false
-      # preStop (up to 100 s) + controlled shutdown (10 s) + quorum handover (2 s) + closing listeners and logs.
-      # Measurements: docs/reference/node-limits.md.
-      terminationGracePeriodSeconds: 150
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
         seccompProfile:
-          type: RuntimeDefault
+          type: RuntimeDefault      
+      # Two replicas on one machine would be lost together.
       affinity:
         podAntiAffinity:
-          # Two replicas on one machine would be lost together.
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
@@ -60,6 +67,50 @@ spec:
             matchLabels:
               app.kubernetes.io/name: logcluster
               app.kubernetes.io/component: broker
+      initContainers:
+        - name: init
+          image: logcluster
+          imagePullPolicy: IfNotPresent
+          # Images before 0.6.0 lack the command and exit with 2. Their nodes use the environment alone.
+          command: ["sh", "-c", "logcluster kubernetes init || [ $? = 2 ]"]
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+            - name: NODE_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
+            - name: LOGCLUSTER_OVERRIDES
+              value: /run/logcluster/pod.toml
+            - name: LOGCLUSTER_POD_DATA_DIR
+              value: /var/lib/logcluster/data
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources:
+            limits:
+              memory: 256Mi
+            requests:
+              cpu: 50m
+              memory: 256Mi
+          securityContext:
+            privileged: false
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: ["ALL"]
+          volumeMounts:
+            - name: data
+              mountPath: /var/lib/logcluster
+            - name: overrides
+              mountPath: /run/logcluster
+            - name: api-token
+              mountPath: /var/run/secrets/kubernetes.io/serviceaccount
+              readOnly: true
       containers:
         - name: logcluster
           image: logcluster
@@ -76,22 +127,21 @@ spec:
                   fieldPath: metadata.namespace
             - name: LOGCLUSTER_CONFIG
               value: /etc/logcluster/node.toml
-            # This name resolves before the pod is ready, and does not change when the pod moves.
+            # The init container overrides these two if the pod has its own Service, and if its machine has a zone.
             - name: LOGCLUSTER_LISTENERS_ADVERTISED_HOST
               value: $(POD_NAME).logcluster-headless.$(POD_NAMESPACE).svc
-            # Spreads replicas over zones. May be empty if Kubernetes does not copy this label to pods
-            # (docs/kubernetes.md, "Zones").
             - name: LOGCLUSTER_NODE_RACK
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
-            # The optional Secret with which nodes authenticate to each other (docs/kubernetes.md, "Users").
             - name: LOGCLUSTER_SECURITY_SECRET_FILE
               valueFrom:
                 secretKeyRef:
                   name: logcluster-secret
                   key: path
                   optional: true
+            - name: LOGCLUSTER_OVERRIDES
+              value: /run/logcluster/pod.toml
           envFrom:
             - configMapRef:
                 name: logcluster-environment
@@ -132,13 +182,12 @@ spec:
             preStop:
               exec:
                 command: ["logcluster", "broker", "drain", "--self", "--wait", "--timeout", "100s"]
+          terminationMessagePolicy: FallbackToLogsOnError
           resources:
+            limits:
+              memory: 2Gi
             requests:
               cpu: 500m
-              memory: 2Gi
-            limits:
-              # Equal to the request, because brokers rely on the page cache. There is no CPU limit, because a throttled
-              # broker misses heartbeats.
               memory: 2Gi
           securityContext:
             privileged: false
@@ -155,6 +204,9 @@ spec:
             - name: secret
               mountPath: /run/secrets/logcluster
               readOnly: true
+            - name: overrides
+              mountPath: /run/logcluster
+              readOnly: true
             - name: tmp
               mountPath: /tmp
       volumes:
@@ -162,15 +214,27 @@ spec:
           secret:
             secretName: logcluster-secret
             optional: true
-            defaultMode: 0440
+            defaultMode: 288 # 0440
         - name: config
           configMap:
             name: logcluster-config
         - name: tmp
           emptyDir:
             sizeLimit: 64Mi
+        - name: overrides
+          emptyDir:
+            sizeLimit: 1Mi
+        - name: api-token
+          projected:
+            sources:
+              - serviceAccountToken:
+                  path: token
+              - configMap:
+                  name: kube-root-ca.crt
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
         labels:
           app.kubernetes.io/name: logcluster

@@ -1,18 +1,32 @@
-# A load balancer and a DNS name for each of three brokers, for clients outside Kubernetes. Copy it and change the
-# domain and the count, or use `logcluster generate k8s --external-domain`.
-#
-# A broker advertises one name to both clients and brokers, so the name must also resolve inside Kubernetes. kube-proxy
-# keeps that traffic internal. Voter addresses do not change.
+# Generated from the Helm chart by scripts/generate-manifests. Do not edit.
+# Serves clients outside Kubernetes, with a Service for each broker pod and the bootstrap Service
+# logcluster-external. These clients must authenticate. For another domain or number of pods, use
+# `logcluster generate k8s`.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
-resources:
-  - services.yaml
+components:
+  - services
 patches:
-  - path: advertised-host.yaml
+  - path: nodes.yaml
     target:
       kind: StatefulSet
       labelSelector: app.kubernetes.io/component=broker
+  - path: nodes-extra.yaml
+    target:
+      kind: StatefulSet
+      labelSelector: app.kubernetes.io/component=broker
+      annotationSelector: logcluster.io/brokers-per-pod,logcluster.io/brokers-per-pod!=1
   - path: network-policy.yaml
     target:
       kind: NetworkPolicy
       name: logcluster
+  - path: network-policy-extra.yaml
+    target:
+      kind: NetworkPolicy
+      name: logcluster
+      annotationSelector: logcluster.io/brokers-per-pod,logcluster.io/brokers-per-pod!=1
+  - path: ports.yaml
+    target:
+      kind: Service
+      name: logcluster-[0-9]+-external
+      annotationSelector: logcluster.io/brokers-per-pod,logcluster.io/brokers-per-pod!=1

@@ -1,18 +1,11 @@
-# Admits external clients, and lets brokers reach each other's external addresses. Restrict the ingress rule to your
-# networks.
+# Generated from the Helm chart by scripts/generate-manifests. Do not edit.
 - op: add
   path: /spec/ingress/-
   value:
-    from:
-      - ipBlock:
-          cidr: 0.0.0.0/0
     ports:
-      - port: grpc
-      - port: lane
-      - port: kafka
+      - port: ext-grpc
+      - port: ext-lane
+      - port: ext-kafka
 - op: add
-  path: /spec/egress/-
-  value:
-    ports:
-      - port: 7070
-      - port: 7071
+  path: /metadata/annotations/logcluster.io~1external-access
+  value: 'true'

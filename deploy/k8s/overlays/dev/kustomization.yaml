@@ -5,6 +5,8 @@ namespace: logcluster-dev
 resources:
   - namespace.yaml
   - ../../base
+components:
+  - ../../components/stable-addresses
 images:
   - name: logcluster
     newName: logcluster
@@ -17,9 +19,18 @@ configMapGenerator:
     behavior: merge
     literals:
       - LOGCLUSTER_CLUSTER_ID=logcluster-dev
-      - LOGCLUSTER_QUORUM_VOTERS=0@logcluster-0.logcluster-headless:7071
+      - LOGCLUSTER_QUORUM_VOTERS=0@logcluster-0:7071
 patches:
   - path: small.yaml
+  - target:
+      kind: Service
+      name: logcluster-[12]
+    patch: |-
+      $patch: delete
+      apiVersion: v1
+      kind: Service
+      metadata:
+        name: any
   # A disruption budget for a single pod would block every drain of its machine.
   - target:
       kind: PodDisruptionBudget

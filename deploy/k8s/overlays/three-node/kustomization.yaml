@@ -1,11 +1,14 @@
 # Three nodes that are both controllers and brokers: kubectl apply -k deploy/k8s/overlays/three-node
-# To add brokers, raise the count here or run deploy/k8s/scale.sh. The additional nodes are not voters.
+# To change the number of brokers, run deploy/k8s/scale.sh, and then set the count here. Additional nodes are not voters.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: logcluster
 resources:
   - namespace.yaml
   - ../../base
+components:
+  - ../../components/stable-addresses
+  - ../../components/zones
 images:
   - name: logcluster
     newName: logcluster
@@ -18,4 +21,4 @@ configMapGenerator:
     behavior: merge
     literals:
       - LOGCLUSTER_CLUSTER_ID=logcluster
-      - LOGCLUSTER_QUORUM_VOTERS=0@logcluster-0.logcluster-headless:7071,1@logcluster-1.logcluster-headless:7071,2@logcluster-2.logcluster-headless:7071
+      - LOGCLUSTER_QUORUM_VOTERS=0@logcluster-0:7071,1@logcluster-1:7071,2@logcluster-2:7071

@@ -3,6 +3,10 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
   - ../../../base
+components:
+  - ../../../components/stable-addresses
+  - ../../../components/stable-addresses/controllers
+  - ../../../components/zones
 replicas:
   - name: logcluster
     count: 3
@@ -12,4 +16,4 @@ configMapGenerator:
     literals:
       # Keep these two lines identical to those in controllers/kustomization.yaml.
       - LOGCLUSTER_CLUSTER_ID=logcluster
-      - LOGCLUSTER_QUORUM_VOTERS=100@logcluster-controller-100.logcluster-headless:7071,101@logcluster-controller-101.logcluster-headless:7071,102@logcluster-controller-102.logcluster-headless:7071
+      - LOGCLUSTER_QUORUM_VOTERS=100@logcluster-controller-100:7071,101@logcluster-controller-101:7071,102@logcluster-controller-102:7071

@@ -41,7 +41,9 @@ spec:
             limits:
               memory: 512Mi
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
         labels:
           app.kubernetes.io/name: logcluster

@@ -5,6 +5,8 @@ nameSuffix: -controller
 resources:
   - ../../../base/node
   - pod-disruption-budget.yaml
+components:
+  - ../../../components/zones
 replicas:
   - name: logcluster
     count: 3
@@ -14,7 +16,7 @@ configMapGenerator:
     literals:
       # Keep these two lines identical to those in brokers/kustomization.yaml.
       - LOGCLUSTER_CLUSTER_ID=logcluster
-      - LOGCLUSTER_QUORUM_VOTERS=100@logcluster-controller-100.logcluster-headless:7071,101@logcluster-controller-101.logcluster-headless:7071,102@logcluster-controller-102.logcluster-headless:7071
+      - LOGCLUSTER_QUORUM_VOTERS=100@logcluster-controller-100:7071,101@logcluster-controller-101:7071,102@logcluster-controller-102:7071
       - LOGCLUSTER_NODE_ROLES=controller
 patches:
   - path: controllers.yaml

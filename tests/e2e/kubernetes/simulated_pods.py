@@ -1,9 +1,8 @@
-"""A kubelet of the poor: pods of a rendered StatefulSet as processes on loopback addresses.
+"""Simulates the pods of rendered StatefulSets with processes on loopback addresses. No kubelet is involved.
 
-Taken from the manifest, not from here: command, environment, files, mounts, probes with their periods and thresholds,
-preStop hook, grace period, and how long a pod must be ready before the next is taken. Not there: images, users,
-cgroups, network policies. A pod's address is one of 127.0.0.0/8, its mounts are directories, and names of pods are
-replaced by addresses, because nobody serves DNS.
+The manifests supply the command, environment, files, mounts, probes, preStop hook, grace period and minimum ready time.
+The init container's command runs once, against a fake API server with the rendered Services. Images, users, cgroups and
+network policies are not simulated. Mounts are directories, and addresses replace DNS names.
 """
 
 from __future__ import annotations
@@ -21,7 +20,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from support.cluster.pod_support import Pod, command_of
+import pytest
+from support.cluster.fake_kubernetes import NODES, in_pod
+from support.cluster.pod_support import Object, Pod, command_of, of_kind, pods_of
+from typer.testing import CliRunner
+
+from logcluster.cli.app import app
 
 TICK_S = 0.02
 
@@ -86,7 +90,19 @@ class PodProcess:
         known = {**self._paths, **self.names, "0.0.0.0": self.address}
         longest_first = sorted(known, key=len, reverse=True)
         pattern = rf"(?<![\w/.-])({'|'.join(map(re.escape, longest_first))})(?![\w.-])"
-        return re.sub(pattern, lambda match: known[match.group(1)], text)
+        text = re.sub(pattern, lambda match: known[match.group(1)], text)
+        # A voter's short name is also its pod's name, which must stay as it is elsewhere.
+        return re.sub(r"(?<=@)[\w-]+(?=:)", lambda match: self.names[f"{match[0]}.{self.pod.namespace}.svc"], text)
+
+    def run_init_container(self) -> None:
+        """Write the overrides file. The caller provides the API server."""
+        (container,) = self.pod.spec["initContainers"]
+        words = container["command"][-1].partition("||")[0].split()
+        environment = {name: self.local(value) for name, value in self.pod.init_environment.items()}
+        result = CliRunner().invoke(app, words[1:], env=environment)
+        assert result.exit_code == 0, result.output
+        overrides = Path(environment["LOGCLUSTER_OVERRIDES"])
+        overrides.write_text(self.local(overrides.read_text()))
 
     @property
     def environment(self) -> dict[str, str]:
@@ -192,18 +208,32 @@ class PodProcess:
 
 
 class Machine:
-    """The pods of some StatefulSets; `async with`."""
+    """Runs the pods of all StatefulSets among the objects, as an asynchronous context manager."""
 
-    def __init__(self, directory: Path, pods: list[Pod], *, min_ready_s: float) -> None:
+    def __init__(self, directory: Path, objects: list[Object], *, min_ready_s: float) -> None:
+        pods = [pod for stateful_set in of_kind(objects, "StatefulSet") for pod in pods_of(objects, stateful_set)]
+        services = {service["metadata"]["name"]: service for service in of_kind(objects, "Service")}
         found = addresses(len(pods))
         names: dict[str, str] = {}
         for pod, address in zip(pods, found, strict=True):
             names[f"{pod.name}.{pod.service_name}"] = address
             names[f"{pod.name}.{pod.service_name}.{pod.namespace}.svc"] = address
+            if pod.name in services:
+                names[f"{pod.name}.{pod.namespace}.svc"] = address
         self.pods = [
             PodProcess(pod, address, directory / pod.name, names, min_ready_s)
             for pod, address in zip(pods, found, strict=True)
         ]
+        with pytest.MonkeyPatch.context() as monkeypatch, in_pod(directory, monkeypatch) as api:
+            for name, service in services.items():
+                path = f"/api/v1/namespaces/{service['metadata']['namespace']}/services/{name}"
+                api.resources[path] = service | {
+                    "spec": {"type": "ClusterIP", "clusterIP": "10.0.0.1"} | service["spec"]
+                }
+            for process in self.pods:
+                labels = {"topology.kubernetes.io/zone": f"zone-{process.pod.ordinal}"}
+                api.resources[f"{NODES}/machine-{process.pod.ordinal}"] = {"metadata": {"labels": labels}}
+                process.run_init_container()
 
     async def __aenter__(self) -> Machine:
         for found in self.pods:  # podManagementPolicy: Parallel

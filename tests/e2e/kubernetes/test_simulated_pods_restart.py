@@ -1,4 +1,4 @@
-"""The manifests are run, not only read: real processes from the rendered pods, with their probes and preStop hooks."""
+"""Runs the overlays as simulated pods: real node processes, with the probes and preStop hooks of the manifests."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
-from kubelet_support import Machine
-from support.cluster.pod_support import named, of_kind, overlay, pods_of
+from simulated_pods import Machine
+from support.cluster.pod_support import named, overlay
 
 import logcluster
 from logcluster.client.client import Client
@@ -60,8 +60,7 @@ async def read_all(client: Client) -> dict[int, list[bytes]]:
 async def test_a_rolling_restart_under_load_loses_nothing_and_stops_no_writer_for_a_second(tmp_path: Path) -> None:
     objects = overlay("three-node")
     stateful_set = named(objects, "StatefulSet", "logcluster")
-    pods = pods_of(objects, stateful_set)
-    async with Machine(tmp_path, pods, min_ready_s=stateful_set["spec"]["minReadySeconds"]) as machine:
+    async with Machine(tmp_path, objects, min_ready_s=stateful_set["spec"]["minReadySeconds"]) as machine:
         await machine.until_available(40)
         async with logcluster.connect(machine.bootstrap()) as client:
             await client.admin.create_topic("orders", partitions=PARTITIONS, replication_factor=3)
@@ -97,8 +96,7 @@ async def partitions(client: Client) -> tuple[logcluster.client.metadata_cache.P
 @pytest.mark.parametrize(("name", "replicas"), [("dev", 1), ("separate-controllers", 3)])
 async def test_the_other_overlays_come_up_and_take_records(tmp_path: Path, name: str, replicas: int) -> None:
     objects = overlay(name)
-    pods = [pod for found in of_kind(objects, "StatefulSet") for pod in pods_of(objects, found)]
-    async with Machine(tmp_path, pods, min_ready_s=0) as machine:
+    async with Machine(tmp_path, objects, min_ready_s=0) as machine:
         await machine.until_available(40)
         async with logcluster.connect(machine.bootstrap()) as client:
             await client.admin.create_topic("orders", partitions=PARTITIONS, replication_factor=replicas)
@@ -107,8 +105,10 @@ async def test_the_other_overlays_come_up_and_take_records(tmp_path: Path, name:
                     await producer.send("orders", b"%d" % number, partition=number)
             assert await read_all(client) == {number: [b"%d" % number] for number in range(PARTITIONS)}
             brokers = await client.admin.list_brokers()
-        assert [broker.broker_id for broker in brokers] == list(range(replicas)), "controllers are no brokers"
-        # One of each set: when all go together, the last ones wait in vain for what is not there any more.
+        assert [broker.broker_id for broker in brokers] == list(range(replicas)), "controllers are not brokers"
+        racks = [broker.rack or "" for broker in brokers]
+        assert racks == ([""] if name == "dev" else ["zone-0", "zone-1", "zone-2"]), "the init container found them"
+        # Stop only one pod of each set, because the last ones would wait for replicas that are gone.
         for last in {found.pod.labels["app.kubernetes.io/component"]: found for found in machine.pods}.values():
             await last.stop()
     assert machine.complaints == []

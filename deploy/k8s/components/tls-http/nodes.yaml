@@ -1,8 +1,9 @@
-# Appended, because another component finds the advertised host by its index in this list.
+# Generated from the Helm chart by scripts/generate-manifests. Do not edit.
 - op: add
   path: /spec/template/spec/containers/0/env/-
-  value: {name: LOGCLUSTER_TLS_HTTP, value: "true"}
-# The kubelet does not verify the node's certificate, and needs none of its own.
+  value:
+    name: LOGCLUSTER_TLS_HTTP
+    value: 'true'
 - op: add
   path: /spec/template/spec/containers/0/startupProbe/httpGet/scheme
   value: HTTPS

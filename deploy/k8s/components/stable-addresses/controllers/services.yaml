@@ -1,18 +1,17 @@
+# Generated from the Helm chart by scripts/generate-manifests. Do not edit.
+---
+# A restarted pod has a new IP address, but this Service keeps its own, so cached DNS answers stay correct.
 apiVersion: v1
 kind: Service
 metadata:
-  name: logcluster-0-external
+  name: logcluster-controller-100
   labels:
     app.kubernetes.io/name: logcluster
-  annotations:
-    external-dns.alpha.kubernetes.io/hostname: logcluster-0.streams.example.net
 spec:
-  type: LoadBalancer
-  externalTrafficPolicy: Local
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: logcluster
-    statefulset.kubernetes.io/pod-name: logcluster-0
+    statefulset.kubernetes.io/pod-name: logcluster-controller-100
   ports:
     - name: grpc
       port: 7070
@@ -20,25 +19,25 @@ spec:
     - name: lane
       port: 7071
       targetPort: lane
+    - name: http
+      port: 7072
+      targetPort: http
     - name: kafka
       port: 9092
       targetPort: kafka
 ---
+# A restarted pod has a new IP address, but this Service keeps its own, so cached DNS answers stay correct.
 apiVersion: v1
 kind: Service
 metadata:
-  name: logcluster-1-external
+  name: logcluster-controller-101
   labels:
     app.kubernetes.io/name: logcluster
-  annotations:
-    external-dns.alpha.kubernetes.io/hostname: logcluster-1.streams.example.net
 spec:
-  type: LoadBalancer
-  externalTrafficPolicy: Local
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: logcluster
-    statefulset.kubernetes.io/pod-name: logcluster-1
+    statefulset.kubernetes.io/pod-name: logcluster-controller-101
   ports:
     - name: grpc
       port: 7070
@@ -46,25 +45,25 @@ spec:
     - name: lane
       port: 7071
       targetPort: lane
+    - name: http
+      port: 7072
+      targetPort: http
     - name: kafka
       port: 9092
       targetPort: kafka
 ---
+# A restarted pod has a new IP address, but this Service keeps its own, so cached DNS answers stay correct.
 apiVersion: v1
 kind: Service
 metadata:
-  name: logcluster-2-external
+  name: logcluster-controller-102
   labels:
     app.kubernetes.io/name: logcluster
-  annotations:
-    external-dns.alpha.kubernetes.io/hostname: logcluster-2.streams.example.net
 spec:
-  type: LoadBalancer
-  externalTrafficPolicy: Local
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: logcluster
-    statefulset.kubernetes.io/pod-name: logcluster-2
+    statefulset.kubernetes.io/pod-name: logcluster-controller-102
   ports:
     - name: grpc
       port: 7070
@@ -72,6 +71,9 @@ spec:
     - name: lane
       port: 7071
       targetPort: lane
+    - name: http
+      port: 7072
+      targetPort: http
     - name: kafka
       port: 9092
       targetPort: kafka

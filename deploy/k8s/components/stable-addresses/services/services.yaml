@@ -1,0 +1,85 @@
+# Generated from the Helm chart by scripts/generate-manifests. Do not edit.
+---
+# A restarted pod has a new IP address, but this Service keeps its own, so cached DNS answers stay correct.
+apiVersion: v1
+kind: Service
+metadata:
+  name: logcluster-0
+  labels:
+    app.kubernetes.io/name: logcluster
+  annotations:
+    logcluster.io/brokers-per-pod: "1"
+spec:
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: logcluster
+    statefulset.kubernetes.io/pod-name: logcluster-0
+  ports:
+    - name: grpc
+      port: 7070
+      targetPort: grpc
+    - name: lane
+      port: 7071
+      targetPort: lane
+    - name: http
+      port: 7072
+      targetPort: http
+    - name: kafka
+      port: 9092
+      targetPort: kafka
+---
+# A restarted pod has a new IP address, but this Service keeps its own, so cached DNS answers stay correct.
+apiVersion: v1
+kind: Service
+metadata:
+  name: logcluster-1
+  labels:
+    app.kubernetes.io/name: logcluster
+  annotations:
+    logcluster.io/brokers-per-pod: "1"
+spec:
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: logcluster
+    statefulset.kubernetes.io/pod-name: logcluster-1
+  ports:
+    - name: grpc
+      port: 7070
+      targetPort: grpc
+    - name: lane
+      port: 7071
+      targetPort: lane
+    - name: http
+      port: 7072
+      targetPort: http
+    - name: kafka
+      port: 9092
+      targetPort: kafka
+---
+# A restarted pod has a new IP address, but this Service keeps its own, so cached DNS answers stay correct.
+apiVersion: v1
+kind: Service
+metadata:
+  name: logcluster-2
+  labels:
+    app.kubernetes.io/name: logcluster
+  annotations:
+    logcluster.io/brokers-per-pod: "1"
+spec:
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: logcluster
+    statefulset.kubernetes.io/pod-name: logcluster-2
+  ports:
+    - name: grpc
+      port: 7070
+      targetPort: grpc
+    - name: lane
+      port: 7071
+      targetPort: lane
+    - name: http
+      port: 7072
+      targetPort: http
+    - name: kafka
+      port: 9092
+      targetPort: kafka
