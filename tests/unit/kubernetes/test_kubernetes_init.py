@@ -15,6 +15,7 @@ from typer.testing import CliRunner
 
 from logcluster.apps.kubernetes.claim import set_aside_decommissioned
 from logcluster.cli.root import build
+from logcluster.config import load
 from tests.support.cluster.fake_kubernetes import NODES, SERVICES, in_pod
 
 OWN, EXTERNAL, NODE = f"{SERVICES}/log-3", f"{SERVICES}/log-3-external", f"{NODES}/worker"
@@ -145,6 +146,15 @@ def test_a_given_host_needs_no_discovery(kubernetes, file, kind):
     init("--external", kind, "--external-host", "b3.example")
     assert read(file)["external"]["host"] == "b3.example"
     assert kubernetes.requests == [("GET", OWN), ("GET", EXTERNAL)]
+
+
+def test_the_node_reads_every_setting_of_the_file(kubernetes, file):
+    init("--external", "NodePort", *ZONE)
+    others = ["cluster.id=c", "node.id=3", 'quorum.voters=["3@log-3.shop.svc:7071"]', "data.dir=d"]
+    others += ["listeners.host=0.0.0.0", "listeners.kafka_port=9092", "external.allow_anonymous=true"]
+    config = load(None, others, environment={"LOGCLUSTER_OVERRIDES": str(file)})
+    assert (config.listeners.public_host, config.node.rack) == ("log-3.shop.svc", "west")
+    assert (config.external.host, config.external.advertised_kafka_port) == ("10.1.0.1", 32192)
 
 
 def test_an_incomplete_or_missing_external_service_is_an_error(kubernetes):

@@ -26,7 +26,7 @@ def kubernetes(tmp_path, monkeypatch):
 
     monkeypatch.setattr(decommission, "open_client", refuse)
     monkeypatch.setenv("LOGCLUSTER_USER", "__node")
-    for name in ("PASSWORD_FILE", "TLS_CA_FILE", "TLS_CERT_FILE", "TLS_KEY_FILE"):
+    for name in ("PASSWORD_FILE", "SECURITY_SECRET_FILE", "TLS_CA_FILE", "TLS_CERT_FILE", "TLS_KEY_FILE"):
         monkeypatch.setenv(f"LOGCLUSTER_{name}", str(tmp_path / "missing"))
     with in_pod(tmp_path, monkeypatch) as fake:
         fake.connections = []
