@@ -17,6 +17,8 @@ APPROVED: Final = "logcluster.io/approved-shrink"
 """`GENERATION:N`: the admission policy lets this generation of the StatefulSet shrink to N replicas."""
 SHRINKING: Final = "logcluster.io/shrinking"
 """`N`: decommissions for a shrink to N replicas have begun, and the shrink has not been approved."""
+CONTROLLER_FIRST: Final = 100
+"""The manifests number dedicated controllers from here, and broker pods below."""
 _TOPICS_NAMED_MAX: Final = 5
 
 
@@ -26,8 +28,8 @@ def ordinal_of(broker_id: int) -> int:
 
 
 def ordinals_from(first: int) -> range:
-    """Return all ordinals from `first` upward."""
-    return range(first, PROCESS_ID_STEP)
+    """Return the ordinals of all broker pods from `first` upward."""
+    return range(first, CONTROLLER_FIRST)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

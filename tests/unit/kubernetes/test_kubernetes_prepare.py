@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from typer.testing import CliRunner
 
-from logcluster.apps.kubernetes.shrink import APPROVED, SHRINKING, StatefulSet, find_obstacles
+from logcluster.apps.kubernetes.shrink import APPROVED, SHRINKING, StatefulSet, find_obstacles, ordinals_from
 from logcluster.cli.kubernetes import decommission
 from logcluster.cli.root import build
 from logcluster.client.metadata_cache import BrokerFacts, PartitionFacts, TopicFacts
@@ -130,6 +130,10 @@ def causes(ids, *, voters=(0,), factor=1, down=(), leaving=(), is_internal=False
     partition = PartitionFacts(partition=0, leader_id=0, leader_epoch=0, replicas=tuple(ids[:factor]))
     topic = TopicFacts(name="orders", topic_id=b"", is_internal=is_internal, partitions=(partition,))
     return [one.cause for one in find_obstacles(range(2, 4), brokers, voters, [topic], reprieved=reprieved)]
+
+
+def test_dedicated_controllers_are_not_among_the_leaving_pods():
+    assert find_obstacles(ordinals_from(3), [], [100, 101, 102], []) == []
 
 
 FOUR = [0, 1, 2, 3]
