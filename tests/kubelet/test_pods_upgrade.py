@@ -1,0 +1,90 @@
+"""Helm takes over a deployment of release 0.2.0 that has TLS and a user, and upgrades it under load."""
+
+from __future__ import annotations
+
+import json
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+import yaml
+from manual_runner import Terminal, blocks, commands
+from support.kubelet.deployment import SMALL_RESOURCES, Deployment, deployment
+from support.kubelet.one_node import ROOT, OneNode, until
+from support.kubelet.traffic import PARTITIONS, TOPIC, Access, Traffic
+
+import logcluster
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
+
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.timeout(1_800)]
+
+RELEASE = "0bff31b1"
+ONE_NODE_PATCH = [
+    {"op": "remove", "path": "/spec/template/spec/affinity"},
+    {"op": "replace", "path": "/spec/template/spec/containers/0/resources", "value": SMALL_RESOURCES},
+]
+
+
+def generate_overlay(cluster: Deployment) -> Path:
+    """Use the release's own `generate k8s` and TLS component, without the objects of cert-manager."""
+    source, overlay, run = cluster.directory / "release", cluster.directory / "production", cluster.node.run
+    source.mkdir()
+    run("git", "-C", ROOT, "archive", "--output", source / "all.tar", RELEASE, "logcluster", "deploy")
+    run("tar", "-C", source, "-xf", source / "all.tar")
+    run(
+        *("env", "--chdir", source, f"PYTHONPATH={source}", sys.executable, "-m", "logcluster", "generate", "k8s"),
+        *(overlay, "--namespace", cluster.namespace, "--image", "logcluster:0.2.0"),
+    )
+    component = (source / "deploy/k8s/components/tls").rename(overlay / "tls") / "kustomization.yaml"
+    component.write_text(yaml.safe_dump(yaml.safe_load(component.read_text()) | {"resources": []}))
+    top = yaml.safe_load((overlay / "kustomization.yaml").read_text())
+    top.setdefault("components", []).append("tls")
+    top.setdefault("patches", []).append({"target": {"kind": "StatefulSet"}, "patch": json.dumps(ONE_NODE_PATCH)})
+    (overlay / "kustomization.yaml").write_text(yaml.safe_dump(top))
+    return overlay
+
+
+def deploy_release(cluster: Deployment) -> None:
+    cluster.create_namespace()
+    cluster.issue_certificate(*cluster.headless_names())
+    cluster.kubectl("apply", "-k", generate_overlay(cluster))
+    cluster.kubectl("rollout", "status", "statefulset", "logcluster", "--timeout", "10m")
+    cluster.logcluster("topic", "create", TOPIC, "-p", str(PARTITIONS), "-r", "3")
+    create = ("logcluster", "user", "create", "admin", "--password-file", "/dev/stdin")
+    cluster.kubectl("exec", "-i", "logcluster-0", "--", *create, stdin=cluster.secret("admin", "password"))
+
+
+def adopt(cluster: Deployment) -> None:
+    """Type the guide's commands for the move to Helm."""
+    page = (ROOT / "docs/kubernetes.md").read_text(encoding="utf-8")
+    (block,) = [block for block in blocks(page) if "--take-ownership" in block.text]
+    (cluster.directory / "deploy").symlink_to(ROOT / "deploy")
+    cluster.write_values()
+    with closing(Terminal(cluster.directory, cluster.node.environment())) as terminal:
+        for command, shown in commands(block.text.replace("streams", cluster.namespace)):
+            terminal.run(command, shown)
+
+
+def test_a_deployment_of_the_last_release_is_adopted_and_upgraded_under_load(node: OneNode, tmp_path: Path) -> None:
+    with deployment(node, "adopted", tmp_path) as cluster:
+        deploy_release(cluster)
+        secret = cluster.secret("logcluster-secret", "value")
+        with Traffic(Access.inside(cluster)).flowing() as traffic:
+            cluster.issue_certificate(*cluster.headless_names(), *cluster.stable_names())
+            # Any change of a pod makes the kubelet refresh its volumes now, instead of within a minute or two.
+            cluster.kubectl("annotate", "pods", "--all", "certificate=reissued")
+            adopt(cluster)
+            images = [pod["spec"]["containers"][0]["image"] for pod in cluster.pods().values()]
+            assert images == [f"logcluster:{logcluster.__version__}"] * 3
+            assert [(broker["host"], broker["rack"]) for broker in cluster.brokers().values()] == [
+                (f"logcluster-{ordinal}.adopted.svc", "zone-a") for ordinal in range(3)
+            ]
+            describe = ("cluster", "upgrade", "--dry-run", "-o", "json")
+            until(
+                "the feature level has risen",
+                lambda: json.loads(cluster.logcluster(*describe))["feature_level"] == FEATURE_LEVEL_MAX,
+            )
+            node.run("helm", "test", "logcluster", "--namespace", "adopted", "--timeout", "10m")
+        assert cluster.secret("logcluster-secret", "value") == secret
+        print(f"{traffic.verify()} records, gaps {traffic.longest_gaps_s()}")

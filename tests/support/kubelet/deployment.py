@@ -1,0 +1,141 @@
+"""A namespace with one logcluster deployment that has TLS and the super user `admin`."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import secrets
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from support.cluster.certificate_files import Files
+from support.kubelet.one_node import ROOT, OneNode
+
+CHART = ROOT / "deploy/helm/logcluster"
+SMALL_RESOURCES = {"requests": {"cpu": "50m", "memory": "256Mi"}, "limits": {"memory": "2Gi"}}
+VALUES = {
+    "antiAffinity": "none",
+    "brokers": {"resources": SMALL_RESOURCES},
+    "tls": {"enabled": True, "existingSecret": "logcluster-tls"},
+    "admin": {"passwordSecret": "admin"},
+}
+
+
+class Deployment:
+    """The release `logcluster` in a namespace.
+
+    Args:
+        directory: For certificates, passwords and values.
+    """
+
+    def __init__(self, node: OneNode, namespace: str, directory: Path) -> None:
+        self.node = node
+        self.namespace = namespace
+        self.directory = directory
+        self.host = f"logcluster.{namespace}.svc"
+
+    def kubectl(self, *words: str | Path, stdin: str = "", check: bool = True) -> str:
+        return self.node.run("kubectl", "--namespace", self.namespace, *words, stdin=stdin, check=check)
+
+    def get(self, *words: str) -> Any:
+        return json.loads(self.kubectl("get", *words, "-o", "json"))
+
+    def logcluster(self, *words: str) -> str:
+        """Run the command line in the first pod, which needs no credentials."""
+        return self.kubectl("exec", "logcluster-0", "-c", "logcluster", "--", "logcluster", *words)
+
+    def brokers(self) -> dict[int, Any]:
+        return {found["broker_id"]: found for found in json.loads(self.logcluster("broker", "ls", "-o", "json"))}
+
+    def replica_holders(self, topic: str) -> set[int]:
+        """The brokers that have an in-sync replica of the topic."""
+        described = json.loads(self.logcluster("topic", "describe", topic, "-o", "json"))
+        return {broker for partition in described["partitions"] for broker in partition["in_sync_replicas"]}
+
+    def pods(self) -> dict[str, Any]:
+        """The pods of the brokers, by name."""
+        found = self.get("pods", "--selector", "app.kubernetes.io/component=broker")["items"]
+        return {pod["metadata"]["name"]: pod for pod in found}
+
+    def secret(self, name: str, key: str) -> str:
+        return base64.b64decode(self.get("secret", name)["data"][key]).decode()
+
+    def put_secret(self, name: str, content: Mapping[str, str]) -> None:
+        secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": content}
+        self.kubectl("apply", "-f", "-", stdin=json.dumps(secret))
+
+    @cached_property
+    def _authority(self) -> Files:
+        return Files(self.directory / "certificates")
+
+    def issue_certificate(self, *names: str) -> None:
+        """Create or replace the nodes' certificate."""
+        certificate, key = self._authority.issue("logcluster", "localhost", "127.0.0.1", *names)
+        files = {"tls.crt": certificate, "tls.key": key, "ca.crt": self._authority.ca_file}
+        self.put_secret("logcluster-tls", {name: path.read_text() for name, path in files.items()})
+
+    def headless_names(self) -> list[str]:
+        """The names that a certificate needs without stable addresses."""
+        voters = [f"logcluster-{ordinal}.logcluster-headless" for ordinal in range(3)]
+        return [self.host, f"*.logcluster-headless.{self.namespace}.svc", *voters]
+
+    def stable_names(self) -> list[str]:
+        """The names that a certificate needs with stable addresses."""
+        return [f"*.{self.namespace}.svc", *(f"logcluster-{ordinal}" for ordinal in range(3))]
+
+    def create_namespace(self) -> None:
+        """Create the namespace and the password of `admin`."""
+        self.kubectl("create", "namespace", self.namespace)
+        self.kubectl("label", "namespace", self.namespace, "pod-security.kubernetes.io/enforce=restricted")
+        self.put_secret("admin", {"password": secrets.token_hex(16)})
+
+    def write_values(self, **values: Any) -> Path:
+        path = self.directory / "values.yaml"
+        path.write_text(yaml.safe_dump(VALUES | values))
+        return path
+
+    def helm_upgrade(self, **values: Any) -> None:
+        """Install or upgrade the release, and wait until it is ready."""
+        self.node.run(
+            *("helm", "upgrade", "--install", "logcluster", CHART, "--namespace", self.namespace),
+            *("-f", self.write_values(**values), "--wait", "--timeout", "10m"),
+        )
+
+    def save_logs(self) -> Path:
+        """Save the events and the logs of all pods under the node's `logs`."""
+        directory = self.node.state / "logs" / self.namespace
+        directory.mkdir(exist_ok=True)
+        for stale in directory.iterdir():
+            stale.unlink()
+        (directory / "events.txt").write_text(self.kubectl("get", "pods,events", "-o", "wide", check=False))
+        for pod in self.kubectl("get", "pods", "-o", "name", check=False).split():
+            log = self.kubectl("logs", pod, "--all-containers", "--ignore-errors", check=False)
+            (directory / f"{pod.removeprefix('pod/')}.log").write_text(log)
+        return directory
+
+    def remove(self) -> None:
+        """Remove the release, which has cluster-wide objects, and the namespace."""
+        self.node.run("helm", "uninstall", "logcluster", "--namespace", self.namespace, "--ignore-not-found")
+        self.kubectl("delete", "statefulsets,jobs", "--all", "--wait=false")
+        self.kubectl("delete", "pods", "--all", "--grace-period=1", "--wait=false", check=False)
+        self.kubectl("delete", "namespace", self.namespace, "--ignore-not-found")
+
+
+@contextmanager
+def deployment(node: OneNode, namespace: str, directory: Path) -> Iterator[Deployment]:
+    """A namespace that does not exist yet, and is removed at the end unless `ONE_NODE_KEEP` is set."""
+    made = Deployment(node, namespace, directory)
+    made.remove()
+    try:
+        yield made
+    finally:
+        print(f"pod logs: {made.save_logs()}", file=sys.stderr)
+        if not os.environ.get("ONE_NODE_KEEP"):
+            made.remove()
