@@ -82,7 +82,7 @@ class Reader:
         """A cached DNS answer stays correct, because the advertised names do not follow the pods' addresses."""
 
         def addresses() -> tuple[dict[str, str], dict[str, str | None]]:
-            hosts = [broker["host"] for broker in self.cluster.brokers().values()]
+            hosts = [broker["grpc"].partition(":")[0] for broker in self.cluster.brokers().values()]
             pods = {name: pod["status"]["podIP"] for name, pod in self.cluster.pods().items()}
             return pods, {host: self.cluster.node.resolve(host) for host in hosts}
 

@@ -77,8 +77,8 @@ def test_a_deployment_of_the_last_release_is_adopted_and_upgraded_under_load(nod
             adopt(cluster)
             images = [pod["spec"]["containers"][0]["image"] for pod in cluster.pods().values()]
             assert images == [f"logcluster:{logcluster.__version__}"] * 3
-            assert [(broker["host"], broker["rack"]) for broker in cluster.brokers().values()] == [
-                (f"logcluster-{ordinal}.adopted.svc", "zone-a") for ordinal in range(3)
+            assert [(broker["grpc"], broker["rack"]) for broker in cluster.brokers().values()] == [
+                (f"logcluster-{ordinal}.adopted.svc:7070", "zone-a") for ordinal in range(3)
             ]
             describe = ("cluster", "upgrade", "--dry-run", "-o", "json")
             until(

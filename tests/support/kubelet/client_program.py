@@ -12,12 +12,15 @@ import sys
 import threading
 import time
 from collections import defaultdict
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Any
 
 import confluent_kafka
 
 import logcluster
+from logcluster.model.errors import BrokerNotAvailable
 
 INTERVAL_S = 0.05
 TIMEOUT_MS = 300_000
@@ -51,9 +54,21 @@ class Report:
         return {"sent": self.sent, "acknowledged_s": self.acknowledged_s, "errors": self.errors}
 
 
-def connect(options: dict[str, Any]) -> logcluster.Client:
+@asynccontextmanager
+async def connect(options: dict[str, Any]) -> AsyncIterator[logcluster.Client]:
+    """Connect with the default timeouts, and try again if a busy machine misses them."""
     user = {"user": options["user"], "password_file": options["password_file"]} if options["user"] else {}
-    return logcluster.connect(options["bootstrap"], tls=logcluster.Tls(ca_file=options["ca_file"]), **user)
+    tls = logcluster.Tls(ca_file=options["ca_file"])
+    deadline_s = time.monotonic() + TIMEOUT_MS / 1000
+    async with AsyncExitStack() as stack:
+        while True:
+            try:
+                client = await stack.enter_async_context(logcluster.connect(options["bootstrap"], tls=tls, **user))
+                break
+            except BrokerNotAvailable as error:
+                if "no response" not in str(error) or time.monotonic() > deadline_s:
+                    raise
+        yield client
 
 
 def kafka_settings(options: dict[str, Any]) -> dict[str, Any]:
