@@ -122,9 +122,10 @@ class Deployment:
 
     def remove(self) -> None:
         """Remove the release, which has cluster-wide objects, and the namespace."""
-        self.node.run("helm", "uninstall", "logcluster", "--namespace", self.namespace, "--ignore-not-found")
-        self.kubectl("delete", "statefulsets,jobs", "--all", "--wait=false")
+        # The pods go first, because a shutdown that has begun keeps its long grace period.
+        self.kubectl("delete", "statefulsets,jobs", "--all", "--cascade=orphan")
         self.kubectl("delete", "pods", "--all", "--grace-period=1", "--wait=false", check=False)
+        self.node.run("helm", "uninstall", "logcluster", "--namespace", self.namespace, "--ignore-not-found")
         self.kubectl("delete", "namespace", self.namespace, "--ignore-not-found")
 
 
