@@ -48,7 +48,11 @@ shrink() {
   fi
   kube annotate statefulset "$name" --overwrite "logcluster.io/approved-shrink=$generation:$count" >&2
   # Not `kubectl scale`: the admission policy cannot see the annotation in a request for the scale subresource.
-  kube patch statefulset "$name" --type merge -p "{\"spec\": {\"replicas\": $count}}" >&2
+  if ! kube patch statefulset "$name" --type merge -p "{\"spec\": {\"replicas\": $count}}" >&2; then
+    say "the brokers are decommissioned, but their pods remain. Run this script again. If the policy"
+    say "logcluster-refuse-shrinking is from before 0.6.0, first run: kubectl apply -k deploy/k8s/refuse-shrinking"
+    exit 1
+  fi
   ordinal=$count
   while [ "$ordinal" -lt "$now" ]; do
     kube delete service "$name-$ordinal" "$name-$ordinal-external" --ignore-not-found --wait=false >&2

@@ -32,6 +32,16 @@ QUESTIONS: Final = {
     "memory": "Memory per broker",
     "external_domain": "Domain for external clients (empty: none)",
 }
+StableAddressesOption = Annotated[
+    bool | None, typer.Option(help=f"Give each pod a Service, so that its address survives a restart. {NEW}")
+]
+ZonesOption = Annotated[
+    bool | None, typer.Option(help=f"Use the machine's zone as the rack. It needs a ClusterRole. {NEW}")
+]
+ShrinkPolicyOption = Annotated[
+    bool | None, typer.Option(help=f"Reject a scale-down that bypasses scale.sh. It needs Kubernetes 1.30. {NEW}")
+]
+RebalanceOption = Annotated[bool | None, typer.Option(help=f"Move replicas to brokers that join. {NEW}")]
 
 
 @command(
@@ -95,16 +105,10 @@ def generate_k8s(  # noqa: PLR0913 - each is an option
     external_anonymous: Annotated[
         bool | None, typer.Option(help="Serve outside clients that have not authenticated. [default: no]")
     ] = None,
-    stable_addresses: Annotated[
-        bool | None, typer.Option(help=f"Give each pod a Service, so that its address survives a restart. {NEW}")
-    ] = None,
-    zones: Annotated[
-        bool | None, typer.Option(help=f"Use the machine's zone as the rack. It needs a ClusterRole. {NEW}")
-    ] = None,
-    shrink_policy: Annotated[
-        bool | None, typer.Option(help=f"Reject a scale-down that bypasses scale.sh. It needs Kubernetes 1.30. {NEW}")
-    ] = None,
-    rebalance: Annotated[bool | None, typer.Option(help=f"Move replicas to brokers that join. {NEW}")] = None,
+    stable_addresses: StableAddressesOption = None,
+    zones: ZonesOption = None,
+    shrink_policy: ShrinkPolicyOption = None,
+    rebalance: RebalanceOption = None,
 ) -> None:
     """Generate a kustomize overlay for Kubernetes.
 

@@ -62,8 +62,13 @@ def _for_changes(answers: Answers, before: Answers, directory: str) -> list[str]
         )
     if answers.stable_addresses and not before.stable_addresses:
         found.append(f"the pods get new names. {_certificate_names(answers)}")
+    services = " ".join(f"logcluster-{ordinal}-external" for ordinal in range(before.brokers))
+    if answers.external == before.external == "nodeport" and answers.brokers_per_pod != before.brokers_per_pod:
+        found.append(
+            "the node ports change, which interrupts outside clients until the pods have restarted. Before you apply "
+            f"the overlay, free the old ones with `{kubectl} delete service {services}`"
+        )
     if answers.external == "none" and before.external != "none":
-        services = " ".join(f"logcluster-{ordinal}-external" for ordinal in range(before.brokers))
         found.append(
             "applying the overlay does not delete Services. When all pods have restarted, run "
             f"`{kubectl} delete service --ignore-not-found logcluster-external {services}`"

@@ -26,6 +26,7 @@ OPTIONAL_FILES: Final = (
     "brokers/external.yaml",
     "brokers/advertised-host.yaml",
     "brokers/network-policy.yaml",
+    "controllers/pod-disruption-budget.yaml",
 )
 """Files that only some options produce. They are deleted when they are no longer needed."""
 KUSTOMIZATION: Final = {"apiVersion": "kustomize.config.k8s.io/v1beta1", "kind": "Kustomization"}

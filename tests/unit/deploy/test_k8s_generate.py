@@ -227,6 +227,11 @@ def test_a_domain_implies_load_balancers_that_need_users(tmp_path: Path) -> None
     assert (saved(tmp_path).external, saved(tmp_path).external_anonymous) == ("none", False)
 
 
+def test_more_brokers_per_pod_need_the_node_ports_of_other_pods(tmp_path: Path) -> None:
+    generated(tmp_path, "--external", "nodeport")
+    assert "delete service logcluster-0-external" in write(tmp_path, "--brokers-per-pod", "2").stderr
+
+
 def test_a_new_overlay_has_no_notices(tmp_path: Path) -> None:
     assert write(tmp_path).stderr == ""
 
