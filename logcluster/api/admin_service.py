@@ -51,6 +51,11 @@ class AdminServicer(change_servicer(ADMIN_SERVICE)):  # type: ignore[misc]
             entries=_entries(self._requests.group_config(caller_of(context), request.group))
         )
 
+    async def ListConfiguredGroups(  # noqa: N802
+        self, _request: pb.ListConfiguredGroupsRequest, context: Context
+    ) -> pb.ListConfiguredGroupsResponse:
+        return pb.ListConfiguredGroupsResponse(groups=self._requests.configured_groups(caller_of(context)))
+
     async def DescribeSettings(  # noqa: N802
         self, request: pb.DescribeSettingsRequest, context: Context
     ) -> pb.DescribeSettingsResponse:

@@ -25,6 +25,15 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
         """
         return self._wait(self._target.list())
 
+    def configured_groups(self) -> builtins.list[str]:
+        """Return the sorted names of the groups that have queue settings, including groups without a queue.
+
+        Raises:
+            ClusterAuthorizationFailed: The caller lacks the describe-configs permission on the cluster.
+            UnsupportedVersion: The broker runs a version before 0.6.0.
+        """
+        return self._wait(self._target.configured_groups())
+
     def stalls(self) -> builtins.list[QueueStall]:
         """Return the queue partitions of all groups that have made no progress for several seconds, with the reasons.
 

@@ -11,6 +11,7 @@ import shlex
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final
 
+from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.listings import ask_every_broker, ask_every_coordinator
 from logcluster.client.admin.queue_descriptions import (
     DECISIONS,
@@ -40,7 +41,7 @@ from logcluster.model.ids import TopicPartition
 from logcluster.model.queues import QueueStall
 from logcluster.record.dead_letters import content_checksum
 from logcluster.runtime.scope import TaskScope
-from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
+from logcluster.wire.gen.logcluster.v1 import admin_pb2, queues_pb2 as pb
 from logcluster.wire.queue_stalls import stall_from_message
 from logcluster.wire.status import error_from_detail
 
@@ -77,6 +78,17 @@ class QueueAdmin:
             QueueListing(group=group, topic=topic, partitions=tuple(sorted(partitions)))
             for (group, topic), partitions in sorted(found.items())
         ], sum(answer.hidden_partition_count for _, answer in answers)
+
+    async def configured_groups(self) -> builtins.list[str]:
+        """Return the sorted names of the groups that have queue settings, including groups without a queue.
+
+        Raises:
+            ClusterAuthorizationFailed: The caller lacks the describe-configs permission on the cluster.
+            UnsupportedVersion: The broker runs a version before 0.6.0.
+        """
+        request = admin_pb2.ListConfiguredGroupsRequest()
+        response = await AdminCalls(self._context).ask(lambda stubs: stubs.admin.ListConfiguredGroups, request)
+        return [*response.groups]
 
     async def stalls(self) -> builtins.list[QueueStall]:
         """Return the queue partitions of all groups that have made no progress for several seconds, with the reasons.

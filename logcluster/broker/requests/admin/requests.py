@@ -180,6 +180,11 @@ class AdminRequests:
         check_group_id(group)
         return _config_values(keys_of(group), self._loader.image.group_config(group))
 
+    def configured_groups(self, caller: Caller) -> list[str]:
+        """The groups that have settings. The permission is that of Kafka's `ListConfigResources`."""
+        self._access.check(caller, Operation.DESCRIBE_CLUSTER_CONFIG)
+        return sorted(self._loader.image.group_configs)
+
     async def describe_settings(
         self, caller: Caller, request: admin_pb2.DescribeSettingsRequest
     ) -> admin_pb2.DescribeSettingsResponse:

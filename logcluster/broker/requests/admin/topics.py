@@ -372,4 +372,7 @@ DESCRIBE_TOPIC_CONFIG: Final = LocalOperation(
 DESCRIBE_GROUP_CONFIG: Final = LocalOperation(
     rpc=ADMIN_SERVICE.rpc("DescribeGroupConfig"), permission=Operation.DESCRIBE_GROUP_CONFIG
 )
+LIST_CONFIGURED_GROUPS: Final = LocalOperation(
+    rpc=ADMIN_SERVICE.rpc("ListConfiguredGroups"), permission=Operation.DESCRIBE_CLUSTER_CONFIG
+)
 DELETE_RECORDS: Final = LocalOperation(rpc=ADMIN_SERVICE.rpc("DeleteRecords"), permission=Operation.DELETE_RECORDS)

@@ -880,6 +880,43 @@ class DescribeGroupConfigResponse(_message.Message):
 Global___DescribeGroupConfigResponse: _TypeAlias = DescribeGroupConfigResponse  # noqa: Y015
 
 @_typing.final
+class ListConfiguredGroupsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListConfiguredGroupsRequest: _TypeAlias = ListConfiguredGroupsRequest  # noqa: Y015
+
+@_typing.final
+class ListConfiguredGroupsResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUPS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Sorted by name."""
+
+    def __init__(
+        self,
+        *,
+        groups: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["groups", b"groups"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListConfiguredGroupsResponse: _TypeAlias = ListConfiguredGroupsResponse  # noqa: Y015
+
+@_typing.final
 class ConfigEntry(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -54,6 +54,11 @@ class AdminServiceStub:
                 request_serializer=logcluster_dot_v1_dot_admin__pb2.DescribeGroupConfigRequest.SerializeToString,
                 response_deserializer=logcluster_dot_v1_dot_admin__pb2.DescribeGroupConfigResponse.FromString,
                 _registered_method=True)
+        self.ListConfiguredGroups = channel.unary_unary(
+                '/logcluster.v1.AdminService/ListConfiguredGroups',
+                request_serializer=logcluster_dot_v1_dot_admin__pb2.ListConfiguredGroupsRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_admin__pb2.ListConfiguredGroupsResponse.FromString,
+                _registered_method=True)
         self.AlterSettings = channel.unary_unary(
                 '/logcluster.v1.AdminService/AlterSettings',
                 request_serializer=logcluster_dot_v1_dot_admin__pb2.AlterSettingsRequest.SerializeToString,
@@ -171,6 +176,13 @@ class AdminServiceServicer:
 
     def DescribeGroupConfig(self, request, context):
         """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListConfiguredGroups(self, request, context):
+        """Returns the groups that have settings of their own, whether or not they have members.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -317,6 +329,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.DescribeGroupConfig,
                     request_deserializer=logcluster_dot_v1_dot_admin__pb2.DescribeGroupConfigRequest.FromString,
                     response_serializer=logcluster_dot_v1_dot_admin__pb2.DescribeGroupConfigResponse.SerializeToString,
+            ),
+            'ListConfiguredGroups': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListConfiguredGroups,
+                    request_deserializer=logcluster_dot_v1_dot_admin__pb2.ListConfiguredGroupsRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_admin__pb2.ListConfiguredGroupsResponse.SerializeToString,
             ),
             'AlterSettings': grpc.unary_unary_rpc_method_handler(
                     servicer.AlterSettings,
@@ -580,6 +597,33 @@ class AdminService:
             '/logcluster.v1.AdminService/DescribeGroupConfig',
             logcluster_dot_v1_dot_admin__pb2.DescribeGroupConfigRequest.SerializeToString,
             logcluster_dot_v1_dot_admin__pb2.DescribeGroupConfigResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListConfiguredGroups(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.AdminService/ListConfiguredGroups',
+            logcluster_dot_v1_dot_admin__pb2.ListConfiguredGroupsRequest.SerializeToString,
+            logcluster_dot_v1_dot_admin__pb2.ListConfiguredGroupsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -43,6 +43,8 @@ class AdminServiceStub:
     AlterGroupConfig: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AlterGroupConfigRequest, _admin_pb2.AlterGroupConfigResponse]
     """Changes a group's settings, such as how its queues deliver records and handle failures."""
     DescribeGroupConfig: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeGroupConfigRequest, _admin_pb2.DescribeGroupConfigResponse]
+    ListConfiguredGroups: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ListConfiguredGroupsRequest, _admin_pb2.ListConfiguredGroupsResponse]
+    """Returns the groups that have settings of their own, whether or not they have members."""
     AlterSettings: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AlterSettingsRequest, _admin_pb2.AlterSettingsResponse]
     """Changes dynamic node settings atomically, for the cluster or for one node."""
     DescribeSettings: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeSettingsRequest, _admin_pb2.DescribeSettingsResponse]
@@ -101,6 +103,8 @@ class AdminServiceAsyncStub(AdminServiceStub):
     AlterGroupConfig: _aio.UnaryUnaryMultiCallable[_admin_pb2.AlterGroupConfigRequest, _admin_pb2.AlterGroupConfigResponse]  # type: ignore[assignment]
     """Changes a group's settings, such as how its queues deliver records and handle failures."""
     DescribeGroupConfig: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeGroupConfigRequest, _admin_pb2.DescribeGroupConfigResponse]  # type: ignore[assignment]
+    ListConfiguredGroups: _aio.UnaryUnaryMultiCallable[_admin_pb2.ListConfiguredGroupsRequest, _admin_pb2.ListConfiguredGroupsResponse]  # type: ignore[assignment]
+    """Returns the groups that have settings of their own, whether or not they have members."""
     AlterSettings: _aio.UnaryUnaryMultiCallable[_admin_pb2.AlterSettingsRequest, _admin_pb2.AlterSettingsResponse]  # type: ignore[assignment]
     """Changes dynamic node settings atomically, for the cluster or for one node."""
     DescribeSettings: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeSettingsRequest, _admin_pb2.DescribeSettingsResponse]  # type: ignore[assignment]
@@ -198,6 +202,14 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.DescribeGroupConfigRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.DescribeGroupConfigResponse, _abc.Awaitable[_admin_pb2.DescribeGroupConfigResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def ListConfiguredGroups(
+        self,
+        request: _admin_pb2.ListConfiguredGroupsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.ListConfiguredGroupsResponse, _abc.Awaitable[_admin_pb2.ListConfiguredGroupsResponse]]:
+        """Returns the groups that have settings of their own, whether or not they have members."""
 
     @_abc_1.abstractmethod
     def AlterSettings(
