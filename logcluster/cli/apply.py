@@ -53,10 +53,11 @@ async def apply(
         typer.Option("--format", help="Format of the file. [default: detected; yaml for --export]"),
     ] = None,
 ) -> None:
-    """Make topics, users, ACLs, quotas and queue policies match a file.
+    """Make topics, users, ACLs and more match a file.
 
-    All mistakes are reported before anything changes, and a second run changes nothing. --prune affects only the kinds
-    whose top-level key (topics, users, acls, quotas, queues) is in the file. --timeout applies to each request.
+    The file can have the top-level keys topics, users, acls, quotas and queues. All mistakes are reported before
+    anything changes, and a second run changes nothing. --prune affects only the kinds whose key is in the file.
+    --timeout applies to each request.
     """
     if export:
         if files or dry_run or prune:
@@ -85,7 +86,7 @@ async def _export(settings: Settings, file_format: FileFormat) -> None:
         echo(*export_text(document, file_format).removesuffix("\n").split("\n"))
     if state.incomplete:
         kinds = ", ".join(sorted(state.incomplete))
-        note(f"warning: the export is partial, because {state.caller.principal} may not describe all {kinds}")
+        note(f"warning: the export is partial, because {state.caller.principal} cannot list all {kinds}")
 
 
 async def _apply(settings: Settings, path: str, file_format: FileFormat | None, *, dry_run: bool, prune: bool) -> None:

@@ -13,7 +13,7 @@ from logcluster.client.admin.descriptions import ConfigValue
 from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from logcluster.model.denials import DENIAL_TYPES
-from logcluster.model.errors import UnknownTopicOrPartition
+from logcluster.model.errors import ClusterAuthorizationFailed, UnknownTopicOrPartition, UnsupportedVersion
 from logcluster.model.principals import acl_principal_key, principal_key
 from logcluster.model.rights import ANY, EVERYBODY, ROLE, USER, AclOperation, Permission, ResourceType
 
@@ -115,7 +115,11 @@ async def _read_queues(admin: Admin, state: State, declared: Collection[str]) ->
                 state.queues[group] = config
 
     groups = set(declared)
-    with suppress(*DENIALS):
-        groups.update(queue.group for queue in await admin.queues.list())
+    try:
+        groups.update(await admin.queues.configured_groups())
+    except (ClusterAuthorizationFailed, UnsupportedVersion):
+        state.incomplete.add(Kind.QUEUES)
+        with suppress(UnsupportedVersion):
+            groups.update(queue.group for queue in await admin.queues.list())
     await for_each(sorted(groups), read, count_max=REQUESTS_MAX)
     state.queues = dict(sorted(state.queues.items()))

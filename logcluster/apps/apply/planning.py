@@ -46,9 +46,9 @@ def _check_visibility(plan: Plan, spec: Spec, state: State, *, prune: bool) -> N
     if prune:
         who = state.caller.principal
         for kind in sorted(state.incomplete & spec.kinds.keys()):
-            plan.warnings.append(f"only the {kind} that {who} may describe are pruned; others may exist")
+            plan.warnings.append(f"only the {kind} that {who} can list are pruned; others may exist")
         if Kind.TOPICS in spec.kinds and Kind.QUEUES in state.incomplete:
-            plan.warnings.append(f"queue policies that {who} may not describe do not protect their dead-letter topics")
+            plan.warnings.append(f"queue policies that {who} cannot list do not protect their dead-letter topics")
 
 
 def _plan_topic(plan: Plan, name: str, topic: TopicSpec, state: State, *, prune: bool) -> None:

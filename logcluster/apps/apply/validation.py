@@ -110,7 +110,7 @@ class _Validator:
         except LogClusterError as error:
             self._problems.append(Problem(line, error.message, error.hint))
 
-    def _fields(self, node: Node, what: str, known: Sequence[str]) -> Fields:
+    def _fields(self, node: Node, what: str, known: Sequence[str], *, allows_null: bool = True) -> Fields:
         """The known keys of a mapping that have a value."""
         found = {}
         with self._collecting(node.line):
@@ -122,6 +122,8 @@ class _Validator:
                     self._problems.append(Problem(entry.line, f"unknown key {shown(key)} in {what}", hint))
                 elif not is_null(entry.value):
                     found[key] = entry
+                elif not allows_null:
+                    self._problems.append(Problem(entry.line, f"{key} has no value", "add one, or remove the key"))
         return found
 
     def _get(self, fields: Fields, key: str, read: Callable[[Node, str], Value]) -> Value | None:
@@ -214,7 +216,8 @@ class _Validator:
 
     def _acl(self, node: Node) -> None:
         problem_count = len(self._problems)
-        fields = self._fields(node, "an ACL", _ACL_KEYS)
+        # An empty `deny` or `host`, as from an unset template variable, must not widen the ACL.
+        fields = self._fields(node, "an ACL", _ACL_KEYS, allows_null=False)
 
         def both(key: str, read: Callable[[Node, str], Sequence[Value]]) -> list[Value]:
             return [value for form in (key, f"{key}s") for value in self._get(fields, form, read) or ()]
@@ -244,7 +247,7 @@ class _Validator:
 
     def _quota(self, node: Node) -> None:
         problem_count = len(self._problems)
-        fields = self._fields(node, "a quota", (*QuotaKey._fields, *QUOTA_NAMES))
+        fields = self._fields(node, "a quota", (*QuotaKey._fields, *QUOTA_NAMES), allows_null=False)
         key = QuotaKey(*(self._get(fields, part, _entity) for part in QuotaKey._fields))
         is_key_valid = len(self._problems) == problem_count
         numbers = {name: self._get(fields, name, values.number_of) for name in QUOTA_NAMES if name in fields}
