@@ -78,6 +78,7 @@ nav:
       - certificates.md
       - tokens.md
       - operations.md
+      - apply.md
       - scaling.md
       - backup.md
       - recovery.md
@@ -88,6 +89,7 @@ nav:
       - reference/settings.md
       - reference/node-limits.md
       - reference/kubernetes.md
+      - reference/apply.md
       - reference/errors.md
       - reference/permissions.md
       - reference/backup.md

@@ -14,6 +14,7 @@ import logcluster.sync
 
 PAGES = {
     "README.md": "own",
+    "docs/apply.md": "fresh",
     "docs/backup.md": "fresh",
     "docs/certificates.md": "test_deployment_guide.py",
     "docs/deployment.md": "test_deployment_guide.py",
