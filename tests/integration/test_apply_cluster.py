@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import socket
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -68,7 +69,7 @@ def test_from_an_open_cluster_to_pruning(shell: Shell, monkeypatch: pytest.Monke
     assert shell.export() == empty
 
     shell.apply(FILE)  # anonymously, although the first user locks anonymous clients out
-    assert "lacks" in shell.apply(FILE, code=1).stderr
+    assert "requires authentication" in shell.apply(FILE, code=1).stderr
     shell.user = "root"
     state = shell.export()
     assert state["users"] == {
@@ -169,10 +170,10 @@ users:
 
 
 def test_mistakes_are_reported_without_a_cluster() -> None:
-    with Cluster.sync(brokers=1) as cluster:
-        stopped = cluster.bootstrap
-    words = ["apply", "-f", "-", "--bootstrap", stopped, "--timeout", "200ms"]
-    result = CliRunner().invoke(app, words, input="topics: {a: {partition: 1}}")
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        words = ["apply", "-f", "-", "--bootstrap", f"127.0.0.1:{closed.getsockname()[1]}", "--timeout", "200ms"]
+        result = CliRunner().invoke(app, words, input="topics: {a: {partition: 1}}")
     assert result.exit_code == 1
     assert "<stdin>:1: unknown key 'partition'" in result.stderr
     assert "not checked against the cluster" in result.stderr
