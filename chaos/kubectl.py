@@ -47,7 +47,8 @@ def why_no_pods() -> str:
     """Why pods cannot be struck from here; empty where they can."""
     if shutil.which("kubectl") is None:
         return "needs kubectl"
-    command = ["kubectl", "--request-timeout=5s", "get", "namespace", namespace(), "-o", "json"]
+    # No --request-timeout: with that option, kubectl in a pod ignores the service account.
+    command = ["kubectl", "get", "namespace", namespace(), "-o", "json"]
     try:
         done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=20)
     except subprocess.TimeoutExpired:

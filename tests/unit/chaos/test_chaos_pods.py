@@ -22,7 +22,7 @@ if "logs" in sys.argv:
     print("node_started", flush=True)
     time.sleep(60)
 state = json.loads(state_path.read_text())
-words = [word for word in sys.argv[1:] if not word.startswith("--request-timeout")]
+words = sys.argv[1:]
 if words[0] == "--namespace":
     assert words[1] == "test", words
     words = words[2:]
