@@ -32,6 +32,8 @@ STRANGER: Final = "stranger"
 BYSTANDER: Final = "bystander"
 TARGETS: Final = frozenset({"processes", "netns", "pods"})
 CHANGE_INTERVAL_S: Final = 1.0
+DEPLOYMENT_USER_PREFIX: Final = "chaos-"
+"""Keeps the run's users apart from those of a deployment, such as the chart's `admin`."""
 DEPLOYMENT_VARIABLES: Final = {
     "ca_file": "LOGCLUSTER_CHAOS_CA_FILE",
     "user": "LOGCLUSTER_CHAOS_USER",
@@ -66,6 +68,7 @@ class Security:
 
     def __init__(self, directory: Path, *, generosity: Iterable[Acl] = (), deployed: Identity | None = None) -> None:
         self._deployed = deployed
+        self._prefix = "" if deployed is None else DEPLOYMENT_USER_PREFIX
         self._directory = directory
         self._settings: Mapping[str, Mapping[str, object]] | None = None
         self._generosity = list(generosity)
@@ -105,7 +108,7 @@ class Security:
         """Whoever has this name; workloads have that of their kind."""
         password_file = self._directory / f"{user}.password"
         if self._deployed is not None:
-            own = replace(self._deployed, user=user, password_file=str(password_file))
+            own = replace(self._deployed, user=self._prefix + user, password_file=str(password_file))
             return self._deployed if user == ROOT else own
         return Identity(ca_file=str(self._directory / "ca.crt"), user=user, password_file=str(password_file))
 
@@ -124,20 +127,19 @@ class Security:
         rules = set(self._generosity)
         for workload, several in workloads.items():
             for options in several:
-                rules.update(rules_for(workload, msgspec.convert(options, WORKLOADS[workload].options_type)))
+                needed = rules_for(workload, msgspec.convert(options, WORKLOADS[workload].options_type))
+                rules.update(rule._replace(principal=f"{USER}{self._prefix}{workload}") for rule in needed)
         users = sorted({*workloads, STRANGER, BYSTANDER})
         if self._deployed is None:
             async with connect(bootstrap, **Identity(ca_file=self.identity(ROOT).ca_file).connecting()) as nobody:
                 await nobody.admin.create_user(ROOT, self._new_password(ROOT))
-        elif self._deployed.user in users:
-            raise FaultFailed(f"the scenario needs the user name {self._deployed.user}; use another super user")
         async with connect(bootstrap, **self.identity(ROOT).connecting()) as client:
             existing = {facts.name for facts in await client.admin.users()}
             for user in users:
-                if user in existing:
-                    await client.admin.delete_user(user)
-                    await client.admin.delete_acls(principal=f"{USER}{user}")
-                await client.admin.create_user(user, self._new_password(user))
+                if (name := self._prefix + user) in existing:
+                    await client.admin.delete_user(name)
+                    await client.admin.delete_acls(principal=f"{USER}{name}")
+                await client.admin.create_user(name, self._new_password(user))
             await client.admin.create_acls(sorted(rules))
 
     def _new_password(self, user: str) -> str:
@@ -148,9 +150,10 @@ class Security:
     async def keep_changing(self, client: Client, topics: list[str], rng: Random) -> None:
         """Give the bystander rules and take them back, until cancelled; what fails is a fault's doing."""
         operations = AclOperation.READ, AclOperation.WRITE, AclOperation.DESCRIBE
+        principal = f"{USER}{self._prefix}{BYSTANDER}"
         while True:
             permission = rng.choice(list(Permission))
-            rule = Acl.allow(f"{USER}{BYSTANDER}", rng.choice(operations), ResourceType.TOPIC, rng.choice(topics))
+            rule = Acl.allow(principal, rng.choice(operations), ResourceType.TOPIC, rng.choice(topics))
             try:
                 if rng.random() < 0.5:
                     await client.admin.create_acls([rule._replace(permission=permission)])

@@ -80,7 +80,7 @@ def test_a_deployment_supplies_the_authority_and_the_super_user(
     security = Security(tmp_path / "security", deployed=deployed_super_user())
     assert security.settings(3) == {}
     assert security.identity("root").user == "operator"
-    assert (security.identity("read").user, security.identity("read").ca_file) == ("read", str(tmp_path / "ca"))
+    assert (security.identity("read").user, security.identity("read").ca_file) == ("chaos-read", str(tmp_path / "ca"))
     assert security.identity("read").password_file != security.identity("root").password_file
 
 
