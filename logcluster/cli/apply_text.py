@@ -25,7 +25,7 @@ _NOUNS: Final = {
     Kind.QUOTAS: "quota",
     Kind.QUEUES: "queue",
 }
-_MARKS: Final = {"create": ("+", "green"), "update": ("~", "yellow"), "delete": ("-", "red")}
+_MARKS: Final = {"create": "+", "update": "~", "delete": "-"}
 _REMARKS: Final = {"failed": "FAILED", "unknown": "OUTCOME UNKNOWN", "skipped": "NOT APPLIED"}
 
 
@@ -64,10 +64,9 @@ class Report:
             )
             return
         for change, status in execution.statuses.items():
-            mark, color = _MARKS[change.action]
             remark = f"  [{_REMARKS[status]}]" if status in _REMARKS else ""
             error = f" {execution.errors[change].message}" if change in execution.errors else ""
-            echo(f"{mark} {_NOUNS[change.kind]} {_name(change.subject)}{remark}{error}", fg=color)
+            echo(f"{_MARKS[change.action]} {_NOUNS[change.kind]} {_name(change.subject)}{remark}{error}")
             for key, difference in change.fields.items():
                 echo(f"    {key}: {_difference_text(change, key, difference)}")
         echo(self._summary(execution.statuses))
