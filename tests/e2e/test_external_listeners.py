@@ -288,7 +288,7 @@ async def main():
                 await producer.send("orders", b"old", partition=partition)
         async with client.consumer("orders", group="old", start="earliest") as consumer:
             await anext(aiter(consumer))
-        print(logcluster.__version__, *{broker.host for broker in await client.admin.list_brokers()})
+        print(logcluster.__file__, *{broker.host for broker in await client.admin.list_brokers()})
 
 asyncio.run(main())
 """
@@ -323,4 +323,4 @@ async def test_addresses_take_effect_when_an_upgrade_raises_the_level_and_old_cl
                 text=True,
                 timeout=120,
             )
-    assert old.stdout.split() == ["0.2.0", EXTERNAL_HOST], old.stderr
+    assert old.stdout.split() == [str(release / "logcluster" / "__init__.py"), EXTERNAL_HOST], old.stderr
