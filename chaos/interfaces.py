@@ -19,6 +19,9 @@ from typing import Final, Literal, Protocol
 CLIENTS: Final = "clients"
 """The name of all client processes together, as an end of a link."""
 
+SLOW_TARGET_FACTOR: Final = 5
+"""How much longer a broker's return may take on a target that `is_slow`."""
+
 CAPABILITIES: Final = (
     "kill",
     "terminate",

@@ -13,10 +13,12 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from chaos.full_disks import fill_disk
-from chaos.interfaces import CLIENTS, Target
+from chaos.interfaces import CLIENTS, SLOW_TARGET_FACTOR, Target
 
 if TYPE_CHECKING:
     from chaos.processes import ClientProcesses
+
+REPLACE_TIMEOUT_S: Final = 50.0
 
 
 @dataclass(slots=True)
@@ -114,7 +116,8 @@ async def _lost_voter(active: ActiveFault) -> str:
 
     async def replace(broker_id: int) -> None:
         await _restart(active.target, broker_id)
-        await active.clients.run_command("cluster", "quorum", "replace", str(broker_id), "--wait")
+        timeout_s = REPLACE_TIMEOUT_S * (SLOW_TARGET_FACTOR if active.target.is_slow else 1)
+        await active.clients.run_command("cluster", "quorum", "replace", str(broker_id), "--wait", timeout_s=timeout_s)
 
     said = await _wipe(active)
     active.undo.clear()

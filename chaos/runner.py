@@ -31,7 +31,7 @@ import msgspec
 from chaos.full_disks import TOPIC_PREFIX
 from chaos.histories import check_history, events_of, incidents, merge, missing_rights, promised_ends
 from chaos.identity import NOBODY, Identity
-from chaos.interfaces import ClusterOptions, FaultFailed, RunFiles, Target
+from chaos.interfaces import SLOW_TARGET_FACTOR, ClusterOptions, FaultFailed, RunFiles, Target
 from chaos.kinds import KINDS, ActiveFault
 from chaos.operations.restored import Backup, drained_values, inherited_history, record_offsets
 from chaos.operations.steps import Operator
@@ -371,9 +371,10 @@ class Run:
         return brokers
 
     async def _undo(self, number: int, fault: Fault, active: ActiveFault) -> None:
+        timeout_s = UNDO_TIMEOUT_S * (SLOW_TARGET_FACTOR if self.target.is_slow else 1)
         for undo in active.undo:
             try:
-                await asyncio.wait_for(undo(), UNDO_TIMEOUT_S)
+                await asyncio.wait_for(undo(), timeout_s)
             except (FaultFailed, OSError, TimeoutError) as error:
                 self._problems.append(f"fault {number} ({fault.kind}) could not be undone: {error!r}")
                 self._late.update(active.brokers if isinstance(error, TimeoutError) else ())
