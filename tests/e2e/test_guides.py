@@ -23,7 +23,7 @@ PAGES = {
     "docs/groups.md": "shared",
     "docs/kafka.md": "shared",
     "docs/installation.md": "own",
-    "docs/kubernetes.md": "../kubelet/test_kubelet_guide.py",
+    "docs/kubernetes.md": "../kubelet/test_pods_guide.py",
     "docs/kustomize.md": "own",
     "docs/monitoring.md": "test_deployment_guide.py",
     "docs/operations.md": "fresh",
