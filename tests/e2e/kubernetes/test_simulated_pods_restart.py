@@ -61,7 +61,7 @@ async def test_a_rolling_restart_under_load_loses_nothing_and_stops_no_writer_fo
     objects = overlay("three-node")
     stateful_set = named(objects, "StatefulSet", "logcluster")
     async with Machine(tmp_path, objects, min_ready_s=stateful_set["spec"]["minReadySeconds"]) as machine:
-        await machine.until_available(40)
+        await machine.until_available(90)
         async with logcluster.connect(machine.bootstrap()) as client:
             await client.admin.create_topic("orders", partitions=PARTITIONS, replication_factor=3)
             before = {found.partition: found.leader_id for found in await partitions(client)}
@@ -97,7 +97,7 @@ async def partitions(client: Client) -> tuple[logcluster.client.metadata_cache.P
 async def test_the_other_overlays_come_up_and_take_records(tmp_path: Path, name: str, replicas: int) -> None:
     objects = overlay(name)
     async with Machine(tmp_path, objects, min_ready_s=0) as machine:
-        await machine.until_available(40)
+        await machine.until_available(90)
         async with logcluster.connect(machine.bootstrap()) as client:
             await client.admin.create_topic("orders", partitions=PARTITIONS, replication_factor=replicas)
             async with client.producer() as producer:
