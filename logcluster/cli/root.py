@@ -18,10 +18,13 @@ import typer
 from logcluster.cli.command import Settings, report_os_error, taking_global_options
 from logcluster.cli.failures import silence
 from logcluster.cli.help_layout import Group
+from logcluster.cli.local_node import CONFIG_VARIABLE
 from logcluster.cli.terminal import echo
 
 COMPLETION_VARIABLE: Final = "_LOGCLUSTER_COMPLETE"
 """Set by a shell that requests completions."""
+EPILOG: Final = "Get started: logcluster dev up -n 3 --detach"
+NODE_EPILOG: Final = "Check this node: logcluster node status"
 
 
 class Part(NamedTuple):
@@ -89,7 +92,7 @@ def build(name: str | None = None) -> typer.Typer:
         rich_markup_mode=None,
         pretty_exceptions_enable=False,
         context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
-        epilog="Get started: logcluster dev up -n 3 --detach",
+        epilog=NODE_EPILOG if os.environ.get(CONFIG_VARIABLE) else EPILOG,
     )
     root.callback()(taking_global_options({"version": VersionOption}))
     for part in [part for part in PARTS if name in part.names] or PARTS:

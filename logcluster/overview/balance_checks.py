@@ -18,8 +18,7 @@ CAUSES: Final = {
 }
 _REMEDIES: Final = {
     BlockCause.TOO_FEW_BROKERS: (
-        "add a broker (in a local cluster: `logcluster dev add`), or lower the factor of each topic, as in "
-        "`logcluster topic alter {topic} -r {factor} --wait`"
+        "add a broker, or lower the factor of each topic, as in `logcluster topic alter {topic} -r {factor} --wait`"
     ),
     BlockCause.NO_ROOM: "add a broker, free disk space, or raise the setting balance.disk_use_percent_max",
     BlockCause.RACK_RULE: (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from logcluster.model.errors import LogClusterError, OffsetOutOfRange, StorageFailure
 from logcluster.model.ids import TopicPartition
@@ -12,6 +12,10 @@ from logcluster.model.probes import probe
 from logcluster.storage.disk_space import is_disk_full
 
 Result = TypeVar("Result")
+OPEN_FILES_HINT: Final = (
+    "raise the broker's open file limit (LimitNOFILE= under systemd, the runtime's nofile limit in a container, or "
+    "`ulimit -n` in a shell), then restart it"
+)
 
 
 class LogHealth:
@@ -80,7 +84,7 @@ def storage_failure(error: OSError, path: str) -> StorageFailure:
         errno.EDQUOT: "the disk quota is exceeded: raise it, then restart the broker",
         errno.EROFS: "the filesystem is read-only: check the disk, remount it, then restart the broker",
         errno.EACCES: "check the owner and the permissions of the directory",
-        errno.EMFILE: "too many open files: raise `ulimit -n`, then restart the broker",
+        errno.EMFILE: f"too many open files: {OPEN_FILES_HINT}",
     }
     return StorageFailure(
         f"{error.filename or path}: {error.strerror or error}",

@@ -17,7 +17,7 @@ from logcluster.model.probes import probe
 from logcluster.record.batch import BatchHeader
 from logcluster.record.control import ControlRecord
 from logcluster.storage.batch_scan import LogRead
-from logcluster.storage.log_health import LogHealth
+from logcluster.storage.log_health import OPEN_FILES_HINT, LogHealth
 from logcluster.storage.log_history import LogHistory
 from logcluster.storage.log_read import (
     TimestampOffset,
@@ -126,7 +126,7 @@ class LogReader:
     def _read_failed(self, error: OSError) -> LogClusterError:
         """An unreadable file takes the replica offline, like any damage. The directory stays in service."""
         if error.errno in NOT_THE_DISK:
-            return OffsetNotAvailable(f"cannot open {error.filename}: {error.strerror}", hint="raise `ulimit -n`")
+            return OffsetNotAvailable(f"cannot open {error.filename}: {error.strerror}", hint=OPEN_FILES_HINT)
         failure = CorruptLog(f"cannot read {error.filename or self._directory}: {error.strerror}", path=self._directory)
         self._health.fail(failure)
         return failure

@@ -207,7 +207,10 @@ def open_files() -> Check:
     """How many files a process that is started from here may have open."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     found = f"{limit_text(soft)}, may be raised to {limit_text(hard)}" if soft != hard else limit_text(soft)
-    step = f"raise the node's limit with ulimit -n {OPEN_FILES_WANTED}, or with LimitNOFILE= in its systemd unit"
+    step = (
+        f"raise the node's limit with LimitNOFILE= in its systemd unit, the runtime's nofile limit in a container, "
+        f"or ulimit -n {OPEN_FILES_WANTED} in a shell"
+    )
     if soft == resource.RLIM_INFINITY or soft >= OPEN_FILES_WANTED:
         return passed("open-files", "", found)
     if soft < OPEN_FILES_MIN:
