@@ -26,6 +26,7 @@ log = get_logger("health")
 
 TICK_MS: Final = 200
 NAMES_SHOWN_MAX: Final = 5
+RECOVERING: Final = "still recovering logs and opening listeners"
 DATA_SERVICES: Final = tuple(
     f"logcluster.v1.{name}Service" for name in ("Data", "Group", "Transaction", "Queue", "Schedule")
 )
@@ -77,7 +78,7 @@ def not_live(seen: Observed) -> list[str]:
 
 def not_started(seen: Observed) -> list[str]:
     """What the start still waits for; never other nodes, so that a restart is never the answer to their absence."""
-    return [] if seen.is_started else ["still recovering logs and opening listeners"]
+    return [] if seen.is_started else [RECOVERING]
 
 
 def not_joined(seen: Observed) -> list[str]:

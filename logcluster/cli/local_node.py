@@ -17,7 +17,6 @@ if TYPE_CHECKING:
 
 CONFIG_VARIABLE: Final = "LOGCLUSTER_CONFIG"
 SECRET_VARIABLE: Final = "LOGCLUSTER_SECURITY_SECRET_FILE"
-ANY_ADDRESS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
 
 
@@ -47,14 +46,9 @@ def own_settings(settings: Settings, node: NodeConfig) -> Settings:
     from logcluster.model.ids import Endpoint
 
     # The certificate is for the name that other nodes know; it need not be for the address listened on.
-    host = node.listeners.public_host if settings.has_tls else local_host(node)
+    host = node.listeners.public_host if settings.has_tls else node.listeners.local_host
     own = ",".join(str(Endpoint(host, port)) for port in _grpc_ports(node))
     return replace(settings, bootstrap=own, has_bootstrap=True)
-
-
-def local_host(node: NodeConfig) -> str:
-    """Return the address at which a process on the same machine reaches the node."""
-    return ANY_ADDRESS.get(node.listeners.host, node.listeners.host)
 
 
 def with_node_login(settings: Settings) -> Settings:
@@ -91,7 +85,7 @@ def _is_readable(path: str) -> bool:
 def _is_own(bootstrap: str, node: NodeConfig) -> bool:
     from logcluster.model.ids import Endpoint
 
-    hosts = {*LOOPBACK, local_host(node), node.listeners.public_host}
+    hosts = {*LOOPBACK, node.listeners.local_host, node.listeners.public_host}
     own = {str(Endpoint(host, port)) for host in hosts for port in _grpc_ports(node)}
     return {address.strip() for address in bootstrap.split(",")} <= {BOOTSTRAP_DEFAULT, *own}
 

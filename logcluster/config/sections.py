@@ -120,6 +120,11 @@ class ListenersSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
     def public_host(self) -> str:
         return self.advertised_host or self.host
 
+    @property
+    def local_host(self) -> str:
+        """The address at which a process on the same machine reaches the listeners."""
+        return {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(self.host, self.host)
+
 
 EXTERNAL_PORT_KEYS: Final = ("grpc_port", "lane_port", "kafka_port")
 """The bound ports of `ExternalSection`. Each has a counterpart with the prefix `advertised_`."""

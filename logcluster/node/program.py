@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextlib import AbstractAsyncContextManager, nullcontext
 
 from logcluster.config import NodeConfig
 from logcluster.model.errors import LogClusterError
@@ -17,8 +18,11 @@ from logcluster.runtime.open_files import within_open_files
 
 log = logs.get_logger("node")
 
+Watcher = Callable[[Node], AbstractAsyncContextManager[object]]
+"""Returns a block that is entered before the node starts, and left after it has stopped."""
 
-async def serve(config: NodeConfig, sources: Mapping[str, str] | None = None) -> None:
+
+async def serve(config: NodeConfig, sources: Mapping[str, str] | None = None, watcher: Watcher = nullcontext) -> None:
     """Run one node until SIGTERM or SIGINT, then transfer its leaderships and shut down cleanly.
 
     Raises:
@@ -28,7 +32,7 @@ async def serve(config: NodeConfig, sources: Mapping[str, str] | None = None) ->
     node = Node(config, sources=sources)
     # The log level belongs to the process, which a node shares with others in tests.
     node.settings.watch(lambda current: current.log.level, logs.set_level)
-    async with node:
+    async with watcher(node), node:
         # Install these first: until then a signal kills the process, and other nodes already rely on it.
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, node.end)
@@ -39,7 +43,7 @@ async def serve(config: NodeConfig, sources: Mapping[str, str] | None = None) ->
     log.info("stopped")
 
 
-def run(config: NodeConfig, sources: Mapping[str, str] | None = None) -> int:
+def run(config: NodeConfig, sources: Mapping[str, str] | None = None, watcher: Watcher = nullcontext) -> int:
     """Run one node in this process; returns the exit code: 0 after a signal.
 
     `LOGCLUSTER_FAILPOINTS` arms failpoints, for tests (docs/development/testing.md).
@@ -54,7 +58,7 @@ def run(config: NodeConfig, sources: Mapping[str, str] | None = None) -> int:
 
     async def main() -> int:
         try:
-            await serve(config, sources)
+            await serve(config, sources, watcher)
         except LogClusterError as error:
             # Logged as an event, so that merged logs show which node failed.
             log.error("node_failed", error=error.message, hint=error.hint)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from logcluster.cli.command import BOOTSTRAP_VARIABLE, CommandFailed, ExitCode, Settings, command, new_group
-from logcluster.cli.local_node import CONFIG_VARIABLE, local_host, own_configuration
+from logcluster.cli.local_node import CONFIG_VARIABLE, own_configuration
 from logcluster.cli.output import print_json
 from logcluster.cli.terminal import echo
 from logcluster.model.errors import InvalidConfig
@@ -73,7 +73,7 @@ async def _probe(node: NodeConfig, timeout_ms: int) -> tuple[dict[str, object], 
     from logcluster.devcluster.probe import readiness_at
     from logcluster.model.ids import Endpoint
 
-    host, port = local_host(node), node.listeners.http_port
+    host, port = node.listeners.local_host, node.listeners.http_port
     address = str(Endpoint(host, port))
     seen = await readiness_at(host, port, timeout_ms=timeout_ms, is_tls=node.tls.http)
     state, reasons = seen.facts.get("state"), seen.reasons

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -93,9 +94,12 @@ def run(node: NodeConfig, options: ServeOptions, sources: Mapping[str, str] | No
         from logcluster.cli.serve.processes import supervise
 
         return supervise(node, options.config, options.overrides)
+    from logcluster.cli.serve.node_watcher import reporting
+    from logcluster.cli.serve.systemd import Notifier
     from logcluster.node.program import run as run_node
+    from logcluster.runtime.clock import SystemClock
 
-    return run_node(node, sources)
+    return run_node(node, sources, partial(reporting, Notifier(os.environ, SystemClock())))
 
 
 def stop_with_parent() -> bool:

@@ -16,11 +16,14 @@ import os
 import signal
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from logcluster.api.node_health import RECOVERING
+from logcluster.cli.serve.systemd import SOCKET_VARIABLE, Notifier, ProcessHealth
 from logcluster.config import NodeConfig
+from logcluster.devcluster.probe import readiness_at
 from logcluster.devcluster.processes import own_command, own_environment
 from logcluster.observability import logs
 from logcluster.runtime.clock import Clock, SystemClock
@@ -43,6 +46,8 @@ class BrokerProcess:
     Attributes:
         exit_code: Its last exit code. None while it runs and before its first start.
         has_lasted: Whether it has run stably at least once.
+        has_crashed: Whether it has ever exited by itself.
+        has_responded: Whether it has ever answered a readiness probe.
         pause_ms: The pause before its next start.
     """
 
@@ -52,16 +57,35 @@ class BrokerProcess:
     exit_code: int | None = None
     has_lasted: bool = False
     pause_ms: int = PAUSE_MS_MIN
+    has_crashed: bool = False
+    has_responded: bool = False
 
     def note_end(self, return_code: int, *, ran_ms: int) -> int:
         """Note how it ended; returns how long to wait before it is started again."""
-        self.child = None
+        self.child, self.has_crashed = None, True
         self.exit_code = return_code if return_code >= 0 else 128 - return_code
         if ran_ms >= LASTING_MS:
             self.has_lasted = True
             self.pause_ms = PAUSE_MS_MIN
         pause_ms, self.pause_ms = self.pause_ms, min(2 * self.pause_ms, PAUSE_MS_MAX)
         return pause_ms
+
+    async def health(self) -> ProcessHealth:
+        """Probe the broker's readiness."""
+        node_id, listeners = self.config.node.id, self.config.listeners
+        if self.exit_code is not None:
+            return ProcessHealth(node_id=node_id, reasons=[f"exited with code {self.exit_code}"], needs_operator=True)
+        seen = await readiness_at(listeners.local_host, listeners.http_port, is_tls=self.config.tls.http)
+        self.has_responded = self.has_responded or bool(seen.facts)
+        reasons = seen.reasons if seen.facts else ["not responding" if self.has_responded else RECOVERING]
+        return ProcessHealth(
+            node_id=node_id,
+            reasons=reasons,
+            is_recovering=RECOVERING in reasons,
+            # A broker that is too busy to respond may well be catching up.
+            has_controller=not seen.facts or seen.facts.get("controller_id") is not None,
+            needs_operator=self.has_crashed or seen.awaited_voter_change is not None,
+        )
 
 
 class Supervisor:
@@ -153,10 +177,26 @@ def supervise(config: NodeConfig, path: Path | None, overrides: Sequence[str]) -
     ]
 
     async def main() -> int:
-        supervisor = Supervisor(brokers, environment=own_environment(os.environ))
+        environment = own_environment(os.environ)
+        environment.pop(SOCKET_VARIABLE, None)  # this process reports for all brokers
+        supervisor = Supervisor(brokers, environment=environment)
+        notifier = Notifier(os.environ, SystemClock())
+
+        def stop() -> None:
+            notifier.stopping()
+            supervisor.stop()
+
+        async def observe() -> list[ProcessHealth]:
+            health = [await one.health() for one in brokers]
+            # With no broker left, the supervisor is about to fail, so the start must not count as complete.
+            is_failing = all(one.has_crashed and not one.has_responded for one in brokers)
+            return [replace(one, needs_operator=False, is_recovering=True) for one in health] if is_failing else health
+
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, supervisor.stop)
-        return await supervisor.run()
+            loop.add_signal_handler(number, stop)
+        async with TaskScope("systemd") as scope:
+            scope.spawn(notifier.report(observe), name="report")
+            return await supervisor.run()
 
     return asyncio.run(main())
