@@ -140,6 +140,23 @@ class Source:
         assert isinstance(found, ast.ClassDef | ast.FunctionDef)
         return found
 
+    def members(self, node: ast.ClassDef) -> Iterator[ast.stmt]:
+        """The statements of a class, with each `name = module.name` replaced by the function that it binds."""
+        for part in node.body:
+            match part:
+                case ast.Assign(
+                    targets=[ast.Name(id=name)], value=ast.Attribute(value=ast.Name(id=module), attr=bound)
+                ):
+                    assert name == bound, f"{node.name}.{name} must have the name of its function"
+                    other = Source(f"{self.imports[module].split()[1]}.{module}")
+                    self.imports.update(other.imports | self.imports)
+                    function = next(one for one in other.tree.body if getattr(one, "name", None) == name)
+                    assert isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef)
+                    function.args.args[0].annotation = None
+                    yield function
+                case _:
+                    yield part
+
 
 class Writer:
     """Collects the text of one module, and the imports that it needs."""
@@ -329,7 +346,7 @@ def write_class(target: Target) -> Writer:
         signature = f"    @property\n    def {name}(self) -> {kind}:"
         writer.lines += [signature, f'        """{text}"""', f"        return self._target.{name}", ""]
     overloaded = set()
-    for part in node.body:
+    for part in source.members(node):
         if not isinstance(part, ast.FunctionDef | ast.AsyncFunctionDef) or part.name[0] == "_":
             continue
         if part.name in target.internal:

@@ -1,6 +1,7 @@
 """`Admin`, the public admin client: its methods and their documentation.
 
-A method that sends a single request is implemented here. Longer calls are in `topics`, `rights` and `voter_changes`.
+A method that sends a single request is implemented here. Longer calls are in `topics` and `voter_changes`.
+The methods for users, ACLs, quotas and certificates are defined in `security_methods`.
 Groups, queues, schedules and transactions have their own classes, which `Admin` exposes as properties.
 """
 
@@ -9,7 +10,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 
-from logcluster.client.admin import balance, moves as move_calls, node_settings, replicas, rights, topics as topic_calls
+from logcluster.client.admin import (
+    balance,
+    moves as move_calls,
+    node_settings,
+    replicas,
+    security_methods,
+    topics as topic_calls,
+)
 from logcluster.client.admin.calls import ATTEMPT_MS, AdminCalls
 from logcluster.client.admin.config_values import config_changes, config_values, of_groups
 from logcluster.client.admin.descriptions import (
@@ -27,7 +35,6 @@ from logcluster.client.admin.moves import MoveFacts
 from logcluster.client.admin.node_settings import ClusterSettings
 from logcluster.client.admin.queues import QueueAdmin
 from logcluster.client.admin.replica_choice import choose_replicas
-from logcluster.client.admin.rights import AclDecision, CallerFacts, UserFacts
 from logcluster.client.admin.schedules import ScheduleAdmin
 from logcluster.client.admin.transactions import TransactionAdmin
 from logcluster.client.admin.voter_changes import VoterChange, change_voter
@@ -37,13 +44,11 @@ from logcluster.client.metadata import answer_from_wire
 from logcluster.client.metadata_cache import BrokerFacts, TopicFacts
 from logcluster.client.option_names import explains_options
 from logcluster.client.records import Point
-from logcluster.model.acl_filters import AclFilter
 from logcluster.model.balance import BalancePlan, BalanceStatus
 from logcluster.model.errors import (
     UnsupportedVersion,
 )
 from logcluster.model.ids import TopicPartition
-from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, QuotaKey, ResourceType
 from logcluster.wire.gen.logcluster.v1 import admin_pb2, metadata_pb2
 
 
@@ -660,234 +665,20 @@ class Admin:
         """Return the progress of decommissions and rebalances, and the partitions that cannot move."""
         return await balance.describe(self._calls)
 
-    # Users.
+    # Users, ACLs, quotas and certificates.
 
-    async def who_am_i(self) -> CallerFacts:
-        """Return the identity that the cluster assigns to this client.
-
-        Raises:
-            UnsupportedVersion: The broker runs a version without users.
-        """
-        return await rights.who_am_i(self._calls)
-
-    async def create_user(
-        self, name: str, password: str | None = None, *, superuser: bool = False, roles: Iterable[str] = ()
-    ) -> bool:
-        """Create a user, and return whether it is a super user.
-
-        The first user is always a super user, and creating it enables access control. Reconnect as that user to
-        continue.
-
-        Args:
-            name: The user name.
-            password: The password. Omit it for a user who authenticates with a certificate or token.
-            superuser: Give the user full access, regardless of ACLs.
-            roles: The roles of the user. The ACLs for `Role:NAME` apply to every user with that role.
-
-        Raises:
-            UserExists: The user already exists.
-            UnacceptableCredential: The name or password is invalid.
-            InvalidRequest: This is the first user, and a node cannot yet authenticate other nodes. The error names the
-                required setting.
-        """
-        return await rights.create_user(self._calls, name, password, superuser=superuser, roles=roles)
-
-    async def set_password(self, name: str, password: str) -> None:
-        """Change the password of a user. Clients that used the old password must authenticate again.
-
-        Args:
-            name: The user name.
-            password: The new password.
-
-        Raises:
-            UserNotFound: The user does not exist.
-            UnacceptableCredential: The password is invalid.
-        """
-        await rights.set_password(self._calls, name, password)
-
-    async def alter_user(
-        self,
-        name: str,
-        *,
-        superuser: bool | None = None,
-        add_roles: Iterable[str] = (),
-        remove_roles: Iterable[str] = (),
-    ) -> None:
-        """Change the roles of a user, or whether it is a super user.
-
-        Args:
-            name: The user name.
-            superuser: Whether the user is a super user. By default, this is unchanged.
-            add_roles: The roles to add.
-            remove_roles: The roles to remove.
-
-        Raises:
-            UserNotFound: The user does not exist.
-            InvalidRequest: The change would leave the cluster without a super user.
-        """
-        await rights.alter_user(self._calls, name, superuser=superuser, add_roles=add_roles, remove_roles=remove_roles)
-
-    async def delete_user(self, name: str, *, open_cluster: bool = False) -> None:
-        """Delete a user and close its connections. The ACLs for the user are kept.
-
-        Args:
-            name: The user name.
-            open_cluster: Allow deleting the last user. This disables access control, so every client has full access.
-
-        Raises:
-            UserNotFound: The user does not exist.
-            InvalidRequest: The user is the last super user.
-        """
-        await rights.delete_user(self._calls, name, open_cluster=open_cluster)
-
-    async def users(self, names: Iterable[str] = ()) -> list[UserFacts]:
-        """Return the descriptions of users.
-
-        Args:
-            names: The users to describe. Defaults to all users, sorted by name.
-
-        Raises:
-            UserNotFound: A named user does not exist.
-        """
-        return await rights.users(self._calls, names)
-
-    # ACLs.
-
-    async def create_acls(self, acls: Iterable[Acl]) -> None:
-        """Create ACLs. An ACL that already exists is not an error.
-
-        Args:
-            acls: The ACLs; see `Acl.allow` and `Acl.deny`.
-
-        Raises:
-            InvalidRequest: An ACL is invalid. The others are created.
-        """
-        await rights.create_acls(self._calls, acls)
-
-    async def delete_acls(
-        self,
-        *,
-        principal: str | None = None,
-        host: str | None = None,
-        permission: Permission | None = None,
-        operation: AclOperation | None = None,
-        resource_type: ResourceType | None = None,
-        pattern_type: PatternType | None = None,
-        resource_name: str | None = None,
-        is_match: bool = False,
-    ) -> list[Acl]:
-        """Delete the ACLs that match all given arguments, and return them. Without arguments, delete all ACLs.
-
-        Args:
-            principal: A principal, such as `User:alice`.
-            host: A client IP address, or `*`.
-            permission: Allow or deny.
-            operation: The operation.
-            resource_type: The resource type.
-            pattern_type: Literal or prefixed.
-            resource_name: The resource name or prefix.
-            is_match: Match every ACL that applies to `resource_name`, including prefixed and wildcard ACLs. By default,
-                the name must be equal.
-        """
-        acl_filter = AclFilter(
-            principal, host, permission, operation, resource_type, pattern_type, resource_name, is_match
-        )
-        return await rights.delete_acls(self._calls, acl_filter)
-
-    async def acls(
-        self,
-        *,
-        principal: str | None = None,
-        host: str | None = None,
-        permission: Permission | None = None,
-        operation: AclOperation | None = None,
-        resource_type: ResourceType | None = None,
-        pattern_type: PatternType | None = None,
-        resource_name: str | None = None,
-        is_match: bool = False,
-    ) -> list[Acl]:
-        """Return the ACLs that match all given arguments. Without arguments, return all ACLs.
-
-        Args:
-            principal: A principal, such as `User:alice`.
-            host: A client IP address, or `*`.
-            permission: Allow or deny.
-            operation: The operation.
-            resource_type: The resource type.
-            pattern_type: Literal or prefixed.
-            resource_name: The resource name or prefix.
-            is_match: Match every ACL that applies to `resource_name`, including prefixed and wildcard ACLs. By default,
-                the name must be equal.
-        """
-        acl_filter = AclFilter(
-            principal, host, permission, operation, resource_type, pattern_type, resource_name, is_match
-        )
-        return await rights.acls(self._calls, acl_filter)
-
-    async def check_acl(
-        self,
-        operation: AclOperation,
-        resource_type: ResourceType,
-        resource_name: str,
-        *,
-        principal: str = "",
-        host: str = "",
-    ) -> AclDecision:
-        """Check whether a principal may perform an operation, and which ACL determines the result.
-
-        Args:
-            operation: The operation.
-            resource_type: The resource type.
-            resource_name: The resource name.
-            principal: `User:NAME` or `Role:NAME`. Defaults to the caller.
-            host: The client IP address to assume.
-        """
-        return await rights.check_acl(
-            self._calls, operation, resource_type, resource_name, principal=principal, host=host
-        )
-
-    # Quotas.
-
-    async def set_quotas(
-        self, changes: Mapping[QuotaKey, Mapping[str, float | None]], *, validate_only: bool = False
-    ) -> None:
-        """Change several quotas atomically.
-
-        Args:
-            changes: For each entity, the quota values by name, such as `{"producer_byte_rate": 1_000_000}`. A value of
-                `None` removes the quota.
-            validate_only: Check the request without changing anything.
-
-        Raises:
-            InvalidRequest: A quota is invalid. Nothing was changed.
-        """
-        await rights.set_quotas(self._calls, changes, validate_only=validate_only)
-
-    async def quotas(self) -> dict[QuotaKey, dict[str, float]]:
-        """Return all quota values, by entity and quota name."""
-        return await rights.quotas(self._calls)
-
-    # Certificates.
-
-    async def block_certificates(self, fingerprints: Mapping[str, int]) -> None:
-        """Block client certificates, and close the connections that use them.
-
-        Args:
-            fingerprints: A mapping from SHA-256 fingerprint to the expiry time of the certificate, in milliseconds
-                since 1970. Use 0 if the expiry time is unknown.
-        """
-        await rights.set_blocked(self._calls, fingerprints, unblock=False)
-
-    async def unblock_certificates(self, fingerprints: Iterable[str]) -> None:
-        """Unblock client certificates.
-
-        Args:
-            fingerprints: The SHA-256 fingerprints.
-        """
-        await rights.set_blocked(self._calls, dict.fromkeys(rights.name_list(fingerprints), 0), unblock=True)
-
-    async def blocked_certificates(self) -> dict[str, int]:
-        """Return the expiry time of each blocked certificate by fingerprint, in milliseconds since 1970, or 0 if
-        unknown.
-        """
-        return await rights.blocked_certificates(self._calls)
+    who_am_i = security_methods.who_am_i
+    create_user = security_methods.create_user
+    set_password = security_methods.set_password
+    alter_user = security_methods.alter_user
+    delete_user = security_methods.delete_user
+    users = security_methods.users
+    create_acls = security_methods.create_acls
+    delete_acls = security_methods.delete_acls
+    acls = security_methods.acls
+    check_acl = security_methods.check_acl
+    set_quotas = security_methods.set_quotas
+    quotas = security_methods.quotas
+    block_certificates = security_methods.block_certificates
+    unblock_certificates = security_methods.unblock_certificates
+    blocked_certificates = security_methods.blocked_certificates
