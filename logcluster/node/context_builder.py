@@ -105,13 +105,7 @@ class ContextBuilder:
             feature_level_max=environment.feature_level_max,
             components=components,
             on_fault=environment.on_fault,
-            status=NodeStatus(
-                node_id=config.node.id,
-                cluster_id=config.cluster.id,
-                clock=clock,
-                facts=facts,
-                is_stop_announced=lambda: has_stop_notice(config.data.dir),
-            ),
+            status=self._status(facts),
             facts=facts,
             clock=clock,
             entropy=environment.entropy,
@@ -148,6 +142,16 @@ class ContextBuilder:
             admin=self._admin_requests(hosted, access),
             forwarder=self._forwarder(produce),
             add_to_transaction=link,
+        )
+
+    def _status(self, facts: Callable[[], NodeFacts]) -> NodeStatus:
+        config = self._environment.config
+        return NodeStatus(
+            node_id=config.node.id,
+            cluster_id=config.cluster.id,
+            clock=self._environment.clock,
+            facts=facts,
+            is_stop_announced=lambda: has_stop_notice(config.data.dir),
         )
 
     def _fetch_handler(self, turns: LoopBudget, access: Access) -> FetchHandler:

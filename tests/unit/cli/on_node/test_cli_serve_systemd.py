@@ -108,5 +108,5 @@ async def test_without_a_service_manager_nothing_is_observed_or_raised(tmp_path:
 
 
 def test_the_unit_waits_for_the_notification_without_a_limit() -> None:
-    unit = (Path(__file__).parents[3] / "deploy" / "systemd" / "logcluster.service").read_text().splitlines()
+    unit = (Path(__file__).parents[4] / "deploy" / "systemd" / "logcluster.service").read_text().splitlines()
     assert {"Type=notify", "TimeoutStartSec=infinity"} <= set(unit)
