@@ -92,7 +92,7 @@ def _is_own(bootstrap: str, node: NodeConfig) -> bool:
 
 def _grpc_ports(node: NodeConfig) -> list[int]:
     """Return the ports of all `node.processes`. If `node.process` selects one of them, its port is first."""
-    from logcluster.config import PROCESS_PORT_STEP
+    from logcluster.config.sections import PROCESS_PORT_STEP
 
     own = node.listeners.grpc_port
     first = own - PROCESS_PORT_STEP * (node.node.process or 0)

@@ -33,7 +33,7 @@ class Presence(Enum):
 
 def is_cluster_stopping(others: Mapping[int, Presence], own_id: int, *, has_controller: bool) -> bool:
     """Decide from the presence of the brokers that this command does not drain, by broker id."""
-    from logcluster.config import PROCESS_ID_STEP
+    from logcluster.config.sections import PROCESS_ID_STEP
 
     if Presence.STAYS in others.values():
         return False
