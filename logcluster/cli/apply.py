@@ -14,16 +14,17 @@ import typer
 from logcluster.apps.apply.document import InvalidValueError, Problem
 from logcluster.apps.apply.reading import FileFormat, decode, read_documents
 from logcluster.cli.command import CommandFailed, Settings, command, exit_code_of
-from logcluster.cli.connection import bootstrap_of, open_client
+from logcluster.cli.connection import CONNECT_TIMEOUT_MS, bootstrap_of, open_client
 from logcluster.cli.failures import failure_of
 from logcluster.cli.output import note, print_json, progress
 from logcluster.cli.passwords import FILE_BYTES_MAX as PASSWORD_BYTES_MAX, STANDARD_INPUT
 from logcluster.cli.terminal import echo
-from logcluster.model.errors import AuthenticationFailed, LogClusterError, Overloaded
+from logcluster.model.errors import AuthenticationFailed, LogClusterError, Overloaded, UnavailableError
 from logcluster.runtime.clock import SystemClock
 
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024
-LOGIN_PAUSE_MS: Final = 500
+LOGIN_PAUSE_MS: Final = 5_000
+"""Long enough for a broker to allow several attempts again, because one login can take more than one."""
 EXAMPLE: Final = """
 logcluster apply -f cluster.yaml --dry-run
 logcluster apply -f cluster.toml --prune
@@ -177,7 +178,7 @@ async def _is_password(settings: Settings, user: str, password: str) -> bool:
         try:
             async with logcluster.connect(
                 bootstrap_of(settings),
-                connect_timeout_ms=settings.timeout_ms,
+                connect_timeout_ms=min(settings.timeout_ms, CONNECT_TIMEOUT_MS),
                 tls=settings.tls or False,
                 user=user,
                 password=password,
@@ -185,7 +186,8 @@ async def _is_password(settings: Settings, user: str, password: str) -> bool:
                 return True
         except AuthenticationFailed:
             return False
-        except Overloaded:  # each changed password is a failed login, and brokers limit their rate
+        except (Overloaded, UnavailableError):
+            # Each changed password is a failed login. A broker that limits their rate can look unreachable.
             if clock.monotonic_ms() >= deadline_ms:
                 raise
             await clock.sleep_ms(LOGIN_PAUSE_MS)

@@ -22,7 +22,6 @@ IsPassword = Callable[[str, str], Awaitable[bool]]
 
 REQUESTS_MAX: Final = 16
 """In flight at a time."""
-LOGINS_MAX: Final = 4
 DENIALS: Final = tuple(DENIAL_TYPES.values())
 
 
@@ -47,7 +46,8 @@ async def read_state(admin: Admin, spec: Spec, is_password: IsPassword, *, prune
         if password is not None and not (state.users[name].mechanisms and await is_password(name, password)):
             state.changed_passwords.add(name)
 
-    await for_each(state.users, compare_password, count_max=LOGINS_MAX)
+    for name in state.users:  # one at a time, or they would compete for the broker's limit on failed logins
+        await compare_password(name)
     return state
 
 
