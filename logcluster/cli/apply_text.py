@@ -86,7 +86,7 @@ class Report:
                 f"{counts[status]} {_REMARKS[status].lower()}" for status in sorted(counts.keys() & _REMARKS.keys())
             )
             return f"{counts['applied']} of {_count(len(statuses), 'change')} applied, {', '.join(rest)}"
-        actions = Counter(action for _, _, action in {(c.kind, c.subject, c.action) for c in statuses})
+        actions: Counter[str] = Counter(action for _, _, action in {(c.kind, c.subject, c.action) for c in statuses})
         if self.dry_run:
             return f"dry run: {', '.join(f'{actions[action]} to {action}' for action in _MARKS)}"
         return ", ".join(f"{actions[action]} {action}d" for action in _MARKS)

@@ -40,7 +40,7 @@ def _check_visibility(plan: Plan, spec: Spec, state: State, *, prune: bool) -> N
         line = spec.kinds.get(kind)
         if name is not None:
             declared = spec.topics.get(name) if kind is Kind.TOPICS else spec.queues.get(name)
-            line = declared and declared.line
+            line = None if declared is None else declared.line
         if line is not None:
             plan.problems.append(Problem(line, error.message, error.hint))
     if prune:

@@ -295,7 +295,7 @@ def _roles(node: Node, key: str) -> tuple[str, ...]:
 def _operations(node: Node, key: str) -> list[AclOperation]:
     """Read `read`, `read,write`, and Kafka's `DescribeConfigs`."""
     known = {word.replace("-", ""): operation for word, operation in _OPERATIONS.items()}
-    found = []
+    found: list[AclOperation] = []
     for word in (part.strip() for text in values.texts_of(node, key) for part in text.split(",")):
         operation = known.get(word.lower().replace("-", "").replace("_", ""))
         if operation is None:
