@@ -1002,6 +1002,464 @@ func (*AlterGroupConfigResponse) Descriptor() ([]byte, []int) {
 	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
+type AlterSettingsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// If absent, the values apply to all nodes.
+	NodeId *int32 `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3,oneof" json:"node_id,omitempty"`
+	// Values by setting name, such as "log.level".
+	Set           map[string]string `protobuf:"bytes,2,rep,name=set,proto3" json:"set,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Unset         []string          `protobuf:"bytes,3,rep,name=unset,proto3" json:"unset,omitempty"`
+	ValidateOnly  bool              `protobuf:"varint,4,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AlterSettingsRequest) Reset() {
+	*x = AlterSettingsRequest{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AlterSettingsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AlterSettingsRequest) ProtoMessage() {}
+
+func (x *AlterSettingsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AlterSettingsRequest.ProtoReflect.Descriptor instead.
+func (*AlterSettingsRequest) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *AlterSettingsRequest) GetNodeId() int32 {
+	if x != nil && x.NodeId != nil {
+		return *x.NodeId
+	}
+	return 0
+}
+
+func (x *AlterSettingsRequest) GetSet() map[string]string {
+	if x != nil {
+		return x.Set
+	}
+	return nil
+}
+
+func (x *AlterSettingsRequest) GetUnset() []string {
+	if x != nil {
+		return x.Unset
+	}
+	return nil
+}
+
+func (x *AlterSettingsRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+type AlterSettingsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Pass this to DescribeSettings to wait until the change is in effect.
+	MetadataOffset int64 `protobuf:"varint,1,opt,name=metadata_offset,json=metadataOffset,proto3" json:"metadata_offset,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *AlterSettingsResponse) Reset() {
+	*x = AlterSettingsResponse{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AlterSettingsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AlterSettingsResponse) ProtoMessage() {}
+
+func (x *AlterSettingsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AlterSettingsResponse.ProtoReflect.Descriptor instead.
+func (*AlterSettingsResponse) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *AlterSettingsResponse) GetMetadataOffset() int64 {
+	if x != nil {
+		return x.MetadataOffset
+	}
+	return 0
+}
+
+type DescribeSettingsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// If empty, all settings are described.
+	Names []string `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	// If absent, all brokers and voters are described.
+	NodeId *int32 `protobuf:"varint,2,opt,name=node_id,json=nodeId,proto3,oneof" json:"node_id,omitempty"`
+	// Each node waits up to three seconds until it has applied this metadata offset.
+	MetadataOffsetMin int64 `protobuf:"varint,3,opt,name=metadata_offset_min,json=metadataOffsetMin,proto3" json:"metadata_offset_min,omitempty"`
+	// Return only the values of the receiving node.
+	Local         bool `protobuf:"varint,4,opt,name=local,proto3" json:"local,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DescribeSettingsRequest) Reset() {
+	*x = DescribeSettingsRequest{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DescribeSettingsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DescribeSettingsRequest) ProtoMessage() {}
+
+func (x *DescribeSettingsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DescribeSettingsRequest.ProtoReflect.Descriptor instead.
+func (*DescribeSettingsRequest) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *DescribeSettingsRequest) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+func (x *DescribeSettingsRequest) GetNodeId() int32 {
+	if x != nil && x.NodeId != nil {
+		return *x.NodeId
+	}
+	return 0
+}
+
+func (x *DescribeSettingsRequest) GetMetadataOffsetMin() int64 {
+	if x != nil {
+		return x.MetadataOffsetMin
+	}
+	return 0
+}
+
+func (x *DescribeSettingsRequest) GetLocal() bool {
+	if x != nil {
+		return x.Local
+	}
+	return false
+}
+
+type DescribeSettingsResponse struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Settings []*SettingDefinition   `protobuf:"bytes,1,rep,name=settings,proto3" json:"settings,omitempty"`
+	// The cluster-wide dynamic values.
+	Cluster       map[string]string `protobuf:"bytes,2,rep,name=cluster,proto3" json:"cluster,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Nodes         []*NodeSettings   `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DescribeSettingsResponse) Reset() {
+	*x = DescribeSettingsResponse{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DescribeSettingsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DescribeSettingsResponse) ProtoMessage() {}
+
+func (x *DescribeSettingsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DescribeSettingsResponse.ProtoReflect.Descriptor instead.
+func (*DescribeSettingsResponse) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *DescribeSettingsResponse) GetSettings() []*SettingDefinition {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *DescribeSettingsResponse) GetCluster() map[string]string {
+	if x != nil {
+		return x.Cluster
+	}
+	return nil
+}
+
+func (x *DescribeSettingsResponse) GetNodes() []*NodeSettings {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+type SettingDefinition struct {
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Name         string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	DefaultValue *string                `protobuf:"bytes,2,opt,name=default_value,json=defaultValue,proto3,oneof" json:"default_value,omitempty"`
+	IsDynamic    bool                   `protobuf:"varint,3,opt,name=is_dynamic,json=isDynamic,proto3" json:"is_dynamic,omitempty"`
+	// Whether a dynamic value can be set for a single node.
+	IsPerNode     bool `protobuf:"varint,4,opt,name=is_per_node,json=isPerNode,proto3" json:"is_per_node,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SettingDefinition) Reset() {
+	*x = SettingDefinition{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SettingDefinition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SettingDefinition) ProtoMessage() {}
+
+func (x *SettingDefinition) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SettingDefinition.ProtoReflect.Descriptor instead.
+func (*SettingDefinition) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *SettingDefinition) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SettingDefinition) GetDefaultValue() string {
+	if x != nil && x.DefaultValue != nil {
+		return *x.DefaultValue
+	}
+	return ""
+}
+
+func (x *SettingDefinition) GetIsDynamic() bool {
+	if x != nil {
+		return x.IsDynamic
+	}
+	return false
+}
+
+func (x *SettingDefinition) GetIsPerNode() bool {
+	if x != nil {
+		return x.IsPerNode
+	}
+	return false
+}
+
+type NodeSettings struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	NodeId int32                  `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// The values in effect.
+	Values []*SettingValue `protobuf:"bytes,2,rep,name=values,proto3" json:"values,omitempty"`
+	// The dynamic values that are stored for this node alone.
+	Overrides map[string]string `protobuf:"bytes,3,rep,name=overrides,proto3" json:"overrides,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Why the node does not use a dynamic value, by setting name.
+	Ignored map[string]string `protobuf:"bytes,4,rep,name=ignored,proto3" json:"ignored,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Why the node did not report its values. Empty if it did.
+	Error         string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeSettings) Reset() {
+	*x = NodeSettings{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeSettings) ProtoMessage() {}
+
+func (x *NodeSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeSettings.ProtoReflect.Descriptor instead.
+func (*NodeSettings) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *NodeSettings) GetNodeId() int32 {
+	if x != nil {
+		return x.NodeId
+	}
+	return 0
+}
+
+func (x *NodeSettings) GetValues() []*SettingValue {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *NodeSettings) GetOverrides() map[string]string {
+	if x != nil {
+		return x.Overrides
+	}
+	return nil
+}
+
+func (x *NodeSettings) GetIgnored() map[string]string {
+	if x != nil {
+		return x.Ignored
+	}
+	return nil
+}
+
+func (x *NodeSettings) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+type SettingValue struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Value string                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	// "broker", "cluster", "command line", "environment", "file" or "default".
+	Source        string `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SettingValue) Reset() {
+	*x = SettingValue{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SettingValue) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SettingValue) ProtoMessage() {}
+
+func (x *SettingValue) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SettingValue.ProtoReflect.Descriptor instead.
+func (*SettingValue) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *SettingValue) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SettingValue) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+func (x *SettingValue) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
 type DescribeGroupConfigRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
@@ -1011,7 +1469,7 @@ type DescribeGroupConfigRequest struct {
 
 func (x *DescribeGroupConfigRequest) Reset() {
 	*x = DescribeGroupConfigRequest{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[17]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1023,7 +1481,7 @@ func (x *DescribeGroupConfigRequest) String() string {
 func (*DescribeGroupConfigRequest) ProtoMessage() {}
 
 func (x *DescribeGroupConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[17]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1036,7 +1494,7 @@ func (x *DescribeGroupConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeGroupConfigRequest.ProtoReflect.Descriptor instead.
 func (*DescribeGroupConfigRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DescribeGroupConfigRequest) GetGroup() string {
@@ -1055,7 +1513,7 @@ type DescribeGroupConfigResponse struct {
 
 func (x *DescribeGroupConfigResponse) Reset() {
 	*x = DescribeGroupConfigResponse{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[18]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1067,7 +1525,7 @@ func (x *DescribeGroupConfigResponse) String() string {
 func (*DescribeGroupConfigResponse) ProtoMessage() {}
 
 func (x *DescribeGroupConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[18]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1080,12 +1538,93 @@ func (x *DescribeGroupConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeGroupConfigResponse.ProtoReflect.Descriptor instead.
 func (*DescribeGroupConfigResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DescribeGroupConfigResponse) GetEntries() []*ConfigEntry {
 	if x != nil {
 		return x.Entries
+	}
+	return nil
+}
+
+type ListConfiguredGroupsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListConfiguredGroupsRequest) Reset() {
+	*x = ListConfiguredGroupsRequest{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListConfiguredGroupsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListConfiguredGroupsRequest) ProtoMessage() {}
+
+func (x *ListConfiguredGroupsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListConfiguredGroupsRequest.ProtoReflect.Descriptor instead.
+func (*ListConfiguredGroupsRequest) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{26}
+}
+
+type ListConfiguredGroupsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Sorted by name.
+	Groups        []string `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListConfiguredGroupsResponse) Reset() {
+	*x = ListConfiguredGroupsResponse{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListConfiguredGroupsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListConfiguredGroupsResponse) ProtoMessage() {}
+
+func (x *ListConfiguredGroupsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListConfiguredGroupsResponse.ProtoReflect.Descriptor instead.
+func (*ListConfiguredGroupsResponse) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *ListConfiguredGroupsResponse) GetGroups() []string {
+	if x != nil {
+		return x.Groups
 	}
 	return nil
 }
@@ -1103,7 +1642,7 @@ type ConfigEntry struct {
 
 func (x *ConfigEntry) Reset() {
 	*x = ConfigEntry{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[19]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1115,7 +1654,7 @@ func (x *ConfigEntry) String() string {
 func (*ConfigEntry) ProtoMessage() {}
 
 func (x *ConfigEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[19]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1128,7 +1667,7 @@ func (x *ConfigEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigEntry.ProtoReflect.Descriptor instead.
 func (*ConfigEntry) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ConfigEntry) GetKey() string {
@@ -1177,7 +1716,7 @@ type ElectLeadersRequest struct {
 
 func (x *ElectLeadersRequest) Reset() {
 	*x = ElectLeadersRequest{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[20]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1189,7 +1728,7 @@ func (x *ElectLeadersRequest) String() string {
 func (*ElectLeadersRequest) ProtoMessage() {}
 
 func (x *ElectLeadersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[20]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1202,7 +1741,7 @@ func (x *ElectLeadersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ElectLeadersRequest.ProtoReflect.Descriptor instead.
 func (*ElectLeadersRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ElectLeadersRequest) GetPartitions() []*ElectPartition {
@@ -1229,7 +1768,7 @@ type ElectPartition struct {
 
 func (x *ElectPartition) Reset() {
 	*x = ElectPartition{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[21]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1241,7 +1780,7 @@ func (x *ElectPartition) String() string {
 func (*ElectPartition) ProtoMessage() {}
 
 func (x *ElectPartition) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[21]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1254,7 +1793,7 @@ func (x *ElectPartition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ElectPartition.ProtoReflect.Descriptor instead.
 func (*ElectPartition) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ElectPartition) GetTopic() string {
@@ -1280,7 +1819,7 @@ type ElectLeadersResponse struct {
 
 func (x *ElectLeadersResponse) Reset() {
 	*x = ElectLeadersResponse{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[22]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1292,7 +1831,7 @@ func (x *ElectLeadersResponse) String() string {
 func (*ElectLeadersResponse) ProtoMessage() {}
 
 func (x *ElectLeadersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[22]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1305,7 +1844,7 @@ func (x *ElectLeadersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ElectLeadersResponse.ProtoReflect.Descriptor instead.
 func (*ElectLeadersResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ElectLeadersResponse) GetPartitions() []*ElectResult {
@@ -1327,7 +1866,7 @@ type ElectResult struct {
 
 func (x *ElectResult) Reset() {
 	*x = ElectResult{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[23]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1339,7 +1878,7 @@ func (x *ElectResult) String() string {
 func (*ElectResult) ProtoMessage() {}
 
 func (x *ElectResult) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[23]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1352,7 +1891,7 @@ func (x *ElectResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ElectResult.ProtoReflect.Descriptor instead.
 func (*ElectResult) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ElectResult) GetTopic() string {
@@ -1383,6 +1922,569 @@ func (x *ElectResult) GetError() *ErrorDetail {
 	return nil
 }
 
+type AlterReassignmentsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At most 10,000.
+	Partitions []*Reassignment `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	// Limits what each broker sends and receives for all moves with this throttle together. 0 is
+	// unlimited. If absent, a move in progress keeps its throttle, and a new move has none.
+	ThrottleBytesPerSecond *int64 `protobuf:"varint,2,opt,name=throttle_bytes_per_second,json=throttleBytesPerSecond,proto3,oneof" json:"throttle_bytes_per_second,omitempty"`
+	// Changes only the throttle of moves in progress. `target` and `cancel` are ignored.
+	ThrottleOnly bool `protobuf:"varint,3,opt,name=throttle_only,json=throttleOnly,proto3" json:"throttle_only,omitempty"`
+	ValidateOnly bool `protobuf:"varint,4,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	// Takes the throttle from Kafka's throttle settings, for the moves whose replicas they list.
+	UsesThrottleSettings bool `protobuf:"varint,5,opt,name=uses_throttle_settings,json=usesThrottleSettings,proto3" json:"uses_throttle_settings,omitempty"`
+	// Refuses a target with a different number of replicas.
+	KeepsReplicationFactor bool `protobuf:"varint,6,opt,name=keeps_replication_factor,json=keepsReplicationFactor,proto3" json:"keeps_replication_factor,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
+}
+
+func (x *AlterReassignmentsRequest) Reset() {
+	*x = AlterReassignmentsRequest{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AlterReassignmentsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AlterReassignmentsRequest) ProtoMessage() {}
+
+func (x *AlterReassignmentsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AlterReassignmentsRequest.ProtoReflect.Descriptor instead.
+func (*AlterReassignmentsRequest) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *AlterReassignmentsRequest) GetPartitions() []*Reassignment {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+func (x *AlterReassignmentsRequest) GetThrottleBytesPerSecond() int64 {
+	if x != nil && x.ThrottleBytesPerSecond != nil {
+		return *x.ThrottleBytesPerSecond
+	}
+	return 0
+}
+
+func (x *AlterReassignmentsRequest) GetThrottleOnly() bool {
+	if x != nil {
+		return x.ThrottleOnly
+	}
+	return false
+}
+
+func (x *AlterReassignmentsRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+func (x *AlterReassignmentsRequest) GetUsesThrottleSettings() bool {
+	if x != nil {
+		return x.UsesThrottleSettings
+	}
+	return false
+}
+
+func (x *AlterReassignmentsRequest) GetKeepsReplicationFactor() bool {
+	if x != nil {
+		return x.KeepsReplicationFactor
+	}
+	return false
+}
+
+type Reassignment struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Topic     string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	Partition int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
+	// The new replicas, with the preferred leader first.
+	Target []int32 `protobuf:"varint,3,rep,packed,name=target,proto3" json:"target,omitempty"`
+	// Cancels the partition's move and restores its original replicas. `target` is ignored.
+	Cancel        bool `protobuf:"varint,4,opt,name=cancel,proto3" json:"cancel,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Reassignment) Reset() {
+	*x = Reassignment{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Reassignment) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Reassignment) ProtoMessage() {}
+
+func (x *Reassignment) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Reassignment.ProtoReflect.Descriptor instead.
+func (*Reassignment) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *Reassignment) GetTopic() string {
+	if x != nil {
+		return x.Topic
+	}
+	return ""
+}
+
+func (x *Reassignment) GetPartition() int32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *Reassignment) GetTarget() []int32 {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *Reassignment) GetCancel() bool {
+	if x != nil {
+		return x.Cancel
+	}
+	return false
+}
+
+type AlterReassignmentsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In the order of the request.
+	Partitions    []*ReassignmentResult `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AlterReassignmentsResponse) Reset() {
+	*x = AlterReassignmentsResponse{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AlterReassignmentsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AlterReassignmentsResponse) ProtoMessage() {}
+
+func (x *AlterReassignmentsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AlterReassignmentsResponse.ProtoReflect.Descriptor instead.
+func (*AlterReassignmentsResponse) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *AlterReassignmentsResponse) GetPartitions() []*ReassignmentResult {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+type ReassignmentResult struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Topic     string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	Partition int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
+	Error     *ErrorDetail           `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	// The move that was started, changed or canceled.
+	Move *PartitionMove `protobuf:"bytes,4,opt,name=move,proto3" json:"move,omitempty"`
+	// False if the move was canceled or completed at once.
+	IsMoving bool   `protobuf:"varint,5,opt,name=is_moving,json=isMoving,proto3" json:"is_moving,omitempty"`
+	TopicId  []byte `protobuf:"bytes,6,opt,name=topic_id,json=topicId,proto3" json:"topic_id,omitempty"`
+	// Metadata with this partition epoch or a later one contains the change.
+	PartitionEpoch int32 `protobuf:"varint,7,opt,name=partition_epoch,json=partitionEpoch,proto3" json:"partition_epoch,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ReassignmentResult) Reset() {
+	*x = ReassignmentResult{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReassignmentResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReassignmentResult) ProtoMessage() {}
+
+func (x *ReassignmentResult) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReassignmentResult.ProtoReflect.Descriptor instead.
+func (*ReassignmentResult) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *ReassignmentResult) GetTopic() string {
+	if x != nil {
+		return x.Topic
+	}
+	return ""
+}
+
+func (x *ReassignmentResult) GetPartition() int32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *ReassignmentResult) GetError() *ErrorDetail {
+	if x != nil {
+		return x.Error
+	}
+	return nil
+}
+
+func (x *ReassignmentResult) GetMove() *PartitionMove {
+	if x != nil {
+		return x.Move
+	}
+	return nil
+}
+
+func (x *ReassignmentResult) GetIsMoving() bool {
+	if x != nil {
+		return x.IsMoving
+	}
+	return false
+}
+
+func (x *ReassignmentResult) GetTopicId() []byte {
+	if x != nil {
+		return x.TopicId
+	}
+	return nil
+}
+
+func (x *ReassignmentResult) GetPartitionEpoch() int32 {
+	if x != nil {
+		return x.PartitionEpoch
+	}
+	return 0
+}
+
+type ListReassignmentsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// If empty, selects all topics.
+	Topics []string `protobuf:"bytes,1,rep,name=topics,proto3" json:"topics,omitempty"`
+	// Selects only the partitions that the receiving broker leads.
+	LedOnly       bool `protobuf:"varint,2,opt,name=led_only,json=ledOnly,proto3" json:"led_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListReassignmentsRequest) Reset() {
+	*x = ListReassignmentsRequest{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListReassignmentsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListReassignmentsRequest) ProtoMessage() {}
+
+func (x *ListReassignmentsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListReassignmentsRequest.ProtoReflect.Descriptor instead.
+func (*ListReassignmentsRequest) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *ListReassignmentsRequest) GetTopics() []string {
+	if x != nil {
+		return x.Topics
+	}
+	return nil
+}
+
+func (x *ListReassignmentsRequest) GetLedOnly() bool {
+	if x != nil {
+		return x.LedOnly
+	}
+	return false
+}
+
+type ListReassignmentsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Partitions    []*OngoingReassignment `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListReassignmentsResponse) Reset() {
+	*x = ListReassignmentsResponse{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListReassignmentsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListReassignmentsResponse) ProtoMessage() {}
+
+func (x *ListReassignmentsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListReassignmentsResponse.ProtoReflect.Descriptor instead.
+func (*ListReassignmentsResponse) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *ListReassignmentsResponse) GetPartitions() []*OngoingReassignment {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+type OngoingReassignment struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Topic          string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	Partition      int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
+	TopicId        []byte                 `protobuf:"bytes,3,opt,name=topic_id,json=topicId,proto3" json:"topic_id,omitempty"`
+	PartitionEpoch int32                  `protobuf:"varint,4,opt,name=partition_epoch,json=partitionEpoch,proto3" json:"partition_epoch,omitempty"`
+	Move           *PartitionMove         `protobuf:"bytes,5,opt,name=move,proto3" json:"move,omitempty"`
+	// Absent while the partition is offline.
+	LeaderId *int32 `protobuf:"varint,6,opt,name=leader_id,json=leaderId,proto3,oneof" json:"leader_id,omitempty"`
+	// Set only by the partition's leader.
+	Progress *MoveProgress `protobuf:"bytes,7,opt,name=progress,proto3" json:"progress,omitempty"`
+	// A human-readable reason why the move makes no progress. Empty if none is known.
+	StallReason   string `protobuf:"bytes,8,opt,name=stall_reason,json=stallReason,proto3" json:"stall_reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OngoingReassignment) Reset() {
+	*x = OngoingReassignment{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OngoingReassignment) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OngoingReassignment) ProtoMessage() {}
+
+func (x *OngoingReassignment) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OngoingReassignment.ProtoReflect.Descriptor instead.
+func (*OngoingReassignment) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *OngoingReassignment) GetTopic() string {
+	if x != nil {
+		return x.Topic
+	}
+	return ""
+}
+
+func (x *OngoingReassignment) GetPartition() int32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *OngoingReassignment) GetTopicId() []byte {
+	if x != nil {
+		return x.TopicId
+	}
+	return nil
+}
+
+func (x *OngoingReassignment) GetPartitionEpoch() int32 {
+	if x != nil {
+		return x.PartitionEpoch
+	}
+	return 0
+}
+
+func (x *OngoingReassignment) GetMove() *PartitionMove {
+	if x != nil {
+		return x.Move
+	}
+	return nil
+}
+
+func (x *OngoingReassignment) GetLeaderId() int32 {
+	if x != nil && x.LeaderId != nil {
+		return *x.LeaderId
+	}
+	return 0
+}
+
+func (x *OngoingReassignment) GetProgress() *MoveProgress {
+	if x != nil {
+		return x.Progress
+	}
+	return nil
+}
+
+func (x *OngoingReassignment) GetStallReason() string {
+	if x != nil {
+		return x.StallReason
+	}
+	return ""
+}
+
+// Estimates for all adding replicas of a partition together.
+type MoveProgress struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	TotalBytes  int64                  `protobuf:"varint,1,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	CopiedBytes int64                  `protobuf:"varint,2,opt,name=copied_bytes,json=copiedBytes,proto3" json:"copied_bytes,omitempty"`
+	// The average over the last ten seconds.
+	RateBytesPerSecond int64 `protobuf:"varint,3,opt,name=rate_bytes_per_second,json=rateBytesPerSecond,proto3" json:"rate_bytes_per_second,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *MoveProgress) Reset() {
+	*x = MoveProgress{}
+	mi := &file_logcluster_v1_admin_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MoveProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MoveProgress) ProtoMessage() {}
+
+func (x *MoveProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_admin_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MoveProgress.ProtoReflect.Descriptor instead.
+func (*MoveProgress) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *MoveProgress) GetTotalBytes() int64 {
+	if x != nil {
+		return x.TotalBytes
+	}
+	return 0
+}
+
+func (x *MoveProgress) GetCopiedBytes() int64 {
+	if x != nil {
+		return x.CopiedBytes
+	}
+	return 0
+}
+
+func (x *MoveProgress) GetRateBytesPerSecond() int64 {
+	if x != nil {
+		return x.RateBytesPerSecond
+	}
+	return 0
+}
+
 type DeleteRecordsRequest struct {
 	state         protoimpl.MessageState    `protogen:"open.v1"`
 	Partitions    []*DeleteRecordsPartition `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
@@ -1392,7 +2494,7 @@ type DeleteRecordsRequest struct {
 
 func (x *DeleteRecordsRequest) Reset() {
 	*x = DeleteRecordsRequest{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[24]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1404,7 +2506,7 @@ func (x *DeleteRecordsRequest) String() string {
 func (*DeleteRecordsRequest) ProtoMessage() {}
 
 func (x *DeleteRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[24]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1417,7 +2519,7 @@ func (x *DeleteRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRecordsRequest.ProtoReflect.Descriptor instead.
 func (*DeleteRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DeleteRecordsRequest) GetPartitions() []*DeleteRecordsPartition {
@@ -1439,7 +2541,7 @@ type DeleteRecordsPartition struct {
 
 func (x *DeleteRecordsPartition) Reset() {
 	*x = DeleteRecordsPartition{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[25]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1451,7 +2553,7 @@ func (x *DeleteRecordsPartition) String() string {
 func (*DeleteRecordsPartition) ProtoMessage() {}
 
 func (x *DeleteRecordsPartition) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[25]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1464,7 +2566,7 @@ func (x *DeleteRecordsPartition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRecordsPartition.ProtoReflect.Descriptor instead.
 func (*DeleteRecordsPartition) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DeleteRecordsPartition) GetTopic() string {
@@ -1497,7 +2599,7 @@ type DeleteRecordsResponse struct {
 
 func (x *DeleteRecordsResponse) Reset() {
 	*x = DeleteRecordsResponse{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[26]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1509,7 +2611,7 @@ func (x *DeleteRecordsResponse) String() string {
 func (*DeleteRecordsResponse) ProtoMessage() {}
 
 func (x *DeleteRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[26]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1522,7 +2624,7 @@ func (x *DeleteRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRecordsResponse.ProtoReflect.Descriptor instead.
 func (*DeleteRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DeleteRecordsResponse) GetPartitions() []*DeleteRecordsResult {
@@ -1544,7 +2646,7 @@ type DeleteRecordsResult struct {
 
 func (x *DeleteRecordsResult) Reset() {
 	*x = DeleteRecordsResult{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[27]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1556,7 +2658,7 @@ func (x *DeleteRecordsResult) String() string {
 func (*DeleteRecordsResult) ProtoMessage() {}
 
 func (x *DeleteRecordsResult) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[27]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1569,7 +2671,7 @@ func (x *DeleteRecordsResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRecordsResult.ProtoReflect.Descriptor instead.
 func (*DeleteRecordsResult) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *DeleteRecordsResult) GetTopic() string {
@@ -1610,7 +2712,7 @@ type DescribeReplicasRequest struct {
 
 func (x *DescribeReplicasRequest) Reset() {
 	*x = DescribeReplicasRequest{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[28]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1622,7 +2724,7 @@ func (x *DescribeReplicasRequest) String() string {
 func (*DescribeReplicasRequest) ProtoMessage() {}
 
 func (x *DescribeReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[28]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1635,7 +2737,7 @@ func (x *DescribeReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeReplicasRequest.ProtoReflect.Descriptor instead.
 func (*DescribeReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DescribeReplicasRequest) GetTopics() []string {
@@ -1658,7 +2760,7 @@ type DescribeReplicasResponse struct {
 
 func (x *DescribeReplicasResponse) Reset() {
 	*x = DescribeReplicasResponse{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[29]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1670,7 +2772,7 @@ func (x *DescribeReplicasResponse) String() string {
 func (*DescribeReplicasResponse) ProtoMessage() {}
 
 func (x *DescribeReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[29]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1683,7 +2785,7 @@ func (x *DescribeReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeReplicasResponse.ProtoReflect.Descriptor instead.
 func (*DescribeReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *DescribeReplicasResponse) GetBrokerId() int32 {
@@ -1729,7 +2831,7 @@ type ReplicaStatus struct {
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[30]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1741,7 +2843,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[30]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1754,7 +2856,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ReplicaStatus) GetTopic() string {
@@ -1860,7 +2962,7 @@ type FollowerStatus struct {
 
 func (x *FollowerStatus) Reset() {
 	*x = FollowerStatus{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[31]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1872,7 +2974,7 @@ func (x *FollowerStatus) String() string {
 func (*FollowerStatus) ProtoMessage() {}
 
 func (x *FollowerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[31]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1885,7 +2987,7 @@ func (x *FollowerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowerStatus.ProtoReflect.Descriptor instead.
 func (*FollowerStatus) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *FollowerStatus) GetBrokerId() int32 {
@@ -1930,7 +3032,7 @@ type DrainBrokerRequest struct {
 
 func (x *DrainBrokerRequest) Reset() {
 	*x = DrainBrokerRequest{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[32]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1942,7 +3044,7 @@ func (x *DrainBrokerRequest) String() string {
 func (*DrainBrokerRequest) ProtoMessage() {}
 
 func (x *DrainBrokerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[32]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1955,7 +3057,7 @@ func (x *DrainBrokerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrokerRequest.ProtoReflect.Descriptor instead.
 func (*DrainBrokerRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DrainBrokerRequest) GetBrokerId() int32 {
@@ -1989,7 +3091,7 @@ type DrainBrokerResponse struct {
 
 func (x *DrainBrokerResponse) Reset() {
 	*x = DrainBrokerResponse{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[33]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2001,7 +3103,7 @@ func (x *DrainBrokerResponse) String() string {
 func (*DrainBrokerResponse) ProtoMessage() {}
 
 func (x *DrainBrokerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[33]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2014,7 +3116,7 @@ func (x *DrainBrokerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrokerResponse.ProtoReflect.Descriptor instead.
 func (*DrainBrokerResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{33}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DrainBrokerResponse) GetLeadersRemaining() int32 {
@@ -2033,7 +3135,7 @@ type UnregisterBrokerRequest struct {
 
 func (x *UnregisterBrokerRequest) Reset() {
 	*x = UnregisterBrokerRequest{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[34]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2045,7 +3147,7 @@ func (x *UnregisterBrokerRequest) String() string {
 func (*UnregisterBrokerRequest) ProtoMessage() {}
 
 func (x *UnregisterBrokerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[34]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2058,7 +3160,7 @@ func (x *UnregisterBrokerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnregisterBrokerRequest.ProtoReflect.Descriptor instead.
 func (*UnregisterBrokerRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{34}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *UnregisterBrokerRequest) GetBrokerId() int32 {
@@ -2076,7 +3178,7 @@ type UnregisterBrokerResponse struct {
 
 func (x *UnregisterBrokerResponse) Reset() {
 	*x = UnregisterBrokerResponse{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[35]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2088,7 +3190,7 @@ func (x *UnregisterBrokerResponse) String() string {
 func (*UnregisterBrokerResponse) ProtoMessage() {}
 
 func (x *UnregisterBrokerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[35]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2101,7 +3203,7 @@ func (x *UnregisterBrokerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnregisterBrokerResponse.ProtoReflect.Descriptor instead.
 func (*UnregisterBrokerResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{35}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{52}
 }
 
 type UpgradeClusterRequest struct {
@@ -2113,7 +3215,7 @@ type UpgradeClusterRequest struct {
 
 func (x *UpgradeClusterRequest) Reset() {
 	*x = UpgradeClusterRequest{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[36]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2125,7 +3227,7 @@ func (x *UpgradeClusterRequest) String() string {
 func (*UpgradeClusterRequest) ProtoMessage() {}
 
 func (x *UpgradeClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[36]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2138,7 +3240,7 @@ func (x *UpgradeClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeClusterRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeClusterRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{36}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *UpgradeClusterRequest) GetValidateOnly() bool {
@@ -2166,7 +3268,7 @@ type UpgradeClusterResponse struct {
 
 func (x *UpgradeClusterResponse) Reset() {
 	*x = UpgradeClusterResponse{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[37]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2178,7 +3280,7 @@ func (x *UpgradeClusterResponse) String() string {
 func (*UpgradeClusterResponse) ProtoMessage() {}
 
 func (x *UpgradeClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[37]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2191,7 +3293,7 @@ func (x *UpgradeClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeClusterResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeClusterResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{37}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *UpgradeClusterResponse) GetFeatureLevel() int32 {
@@ -2242,7 +3344,7 @@ type NodeFeatureLevel struct {
 
 func (x *NodeFeatureLevel) Reset() {
 	*x = NodeFeatureLevel{}
-	mi := &file_logcluster_v1_admin_proto_msgTypes[38]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2254,7 +3356,7 @@ func (x *NodeFeatureLevel) String() string {
 func (*NodeFeatureLevel) ProtoMessage() {}
 
 func (x *NodeFeatureLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_admin_proto_msgTypes[38]
+	mi := &file_logcluster_v1_admin_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2267,7 +3369,7 @@ func (x *NodeFeatureLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeFeatureLevel.ProtoReflect.Descriptor instead.
 func (*NodeFeatureLevel) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{38}
+	return file_logcluster_v1_admin_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *NodeFeatureLevel) GetNodeId() int32 {
@@ -2302,7 +3404,7 @@ var File_logcluster_v1_admin_proto protoreflect.FileDescriptor
 
 const file_logcluster_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x19logcluster/v1/admin.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/errors.proto\"\x89\x01\n" +
+	"\x19logcluster/v1/admin.proto\x12\rlogcluster.v1\x1a\x1blogcluster/v1/balance.proto\x1a\x1alogcluster/v1/errors.proto\x1a\x1clogcluster/v1/metadata.proto\"\x89\x01\n" +
 	"\x12ChangeVoterRequest\x122\n" +
 	"\x06change\x18\x01 \x01(\x0e2\x1a.logcluster.v1.VoterChangeR\x06change\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\x05R\x06nodeId\x12\x12\n" +
@@ -2376,11 +3478,63 @@ const file_logcluster_v1_admin_proto_rawDesc = "" +
 	"\bSetEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x1a\n" +
-	"\x18AlterGroupConfigResponse\"2\n" +
+	"\x18AlterGroupConfigResponse\"\xf3\x01\n" +
+	"\x14AlterSettingsRequest\x12\x1c\n" +
+	"\anode_id\x18\x01 \x01(\x05H\x00R\x06nodeId\x88\x01\x01\x12>\n" +
+	"\x03set\x18\x02 \x03(\v2,.logcluster.v1.AlterSettingsRequest.SetEntryR\x03set\x12\x14\n" +
+	"\x05unset\x18\x03 \x03(\tR\x05unset\x12#\n" +
+	"\rvalidate_only\x18\x04 \x01(\bR\fvalidateOnly\x1a6\n" +
+	"\bSetEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\n" +
+	"\n" +
+	"\b_node_id\"@\n" +
+	"\x15AlterSettingsResponse\x12'\n" +
+	"\x0fmetadata_offset\x18\x01 \x01(\x03R\x0emetadataOffset\"\x9f\x01\n" +
+	"\x17DescribeSettingsRequest\x12\x14\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\x12\x1c\n" +
+	"\anode_id\x18\x02 \x01(\x05H\x00R\x06nodeId\x88\x01\x01\x12.\n" +
+	"\x13metadata_offset_min\x18\x03 \x01(\x03R\x11metadataOffsetMin\x12\x14\n" +
+	"\x05local\x18\x04 \x01(\bR\x05localB\n" +
+	"\n" +
+	"\b_node_id\"\x97\x02\n" +
+	"\x18DescribeSettingsResponse\x12<\n" +
+	"\bsettings\x18\x01 \x03(\v2 .logcluster.v1.SettingDefinitionR\bsettings\x12N\n" +
+	"\acluster\x18\x02 \x03(\v24.logcluster.v1.DescribeSettingsResponse.ClusterEntryR\acluster\x121\n" +
+	"\x05nodes\x18\x03 \x03(\v2\x1b.logcluster.v1.NodeSettingsR\x05nodes\x1a:\n" +
+	"\fClusterEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa2\x01\n" +
+	"\x11SettingDefinition\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12(\n" +
+	"\rdefault_value\x18\x02 \x01(\tH\x00R\fdefaultValue\x88\x01\x01\x12\x1d\n" +
+	"\n" +
+	"is_dynamic\x18\x03 \x01(\bR\tisDynamic\x12\x1e\n" +
+	"\vis_per_node\x18\x04 \x01(\bR\tisPerNodeB\x10\n" +
+	"\x0e_default_value\"\xfa\x02\n" +
+	"\fNodeSettings\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\x05R\x06nodeId\x123\n" +
+	"\x06values\x18\x02 \x03(\v2\x1b.logcluster.v1.SettingValueR\x06values\x12H\n" +
+	"\toverrides\x18\x03 \x03(\v2*.logcluster.v1.NodeSettings.OverridesEntryR\toverrides\x12B\n" +
+	"\aignored\x18\x04 \x03(\v2(.logcluster.v1.NodeSettings.IgnoredEntryR\aignored\x12\x14\n" +
+	"\x05error\x18\x05 \x01(\tR\x05error\x1a<\n" +
+	"\x0eOverridesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
+	"\fIgnoredEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"P\n" +
+	"\fSettingValue\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\x12\x16\n" +
+	"\x06source\x18\x03 \x01(\tR\x06source\"2\n" +
 	"\x1aDescribeGroupConfigRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\"S\n" +
 	"\x1bDescribeGroupConfigResponse\x124\n" +
-	"\aentries\x18\x01 \x03(\v2\x1a.logcluster.v1.ConfigEntryR\aentries\"\x9b\x01\n" +
+	"\aentries\x18\x01 \x03(\v2\x1a.logcluster.v1.ConfigEntryR\aentries\"\x1d\n" +
+	"\x1bListConfiguredGroupsRequest\"6\n" +
+	"\x1cListConfiguredGroupsResponse\x12\x16\n" +
+	"\x06groups\x18\x01 \x03(\tR\x06groups\"\x9b\x01\n" +
 	"\vConfigEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x1d\n" +
@@ -2406,7 +3560,57 @@ const file_logcluster_v1_admin_proto_rawDesc = "" +
 	"\tleader_id\x18\x03 \x01(\x05H\x00R\bleaderId\x88\x01\x01\x120\n" +
 	"\x05error\x18\x04 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05errorB\f\n" +
 	"\n" +
-	"_leader_id\"]\n" +
+	"_leader_id\"\xf0\x02\n" +
+	"\x19AlterReassignmentsRequest\x12;\n" +
+	"\n" +
+	"partitions\x18\x01 \x03(\v2\x1b.logcluster.v1.ReassignmentR\n" +
+	"partitions\x12>\n" +
+	"\x19throttle_bytes_per_second\x18\x02 \x01(\x03H\x00R\x16throttleBytesPerSecond\x88\x01\x01\x12#\n" +
+	"\rthrottle_only\x18\x03 \x01(\bR\fthrottleOnly\x12#\n" +
+	"\rvalidate_only\x18\x04 \x01(\bR\fvalidateOnly\x124\n" +
+	"\x16uses_throttle_settings\x18\x05 \x01(\bR\x14usesThrottleSettings\x128\n" +
+	"\x18keeps_replication_factor\x18\x06 \x01(\bR\x16keepsReplicationFactorB\x1c\n" +
+	"\x1a_throttle_bytes_per_second\"r\n" +
+	"\fReassignment\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
+	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x16\n" +
+	"\x06target\x18\x03 \x03(\x05R\x06target\x12\x16\n" +
+	"\x06cancel\x18\x04 \x01(\bR\x06cancel\"_\n" +
+	"\x1aAlterReassignmentsResponse\x12A\n" +
+	"\n" +
+	"partitions\x18\x01 \x03(\v2!.logcluster.v1.ReassignmentResultR\n" +
+	"partitions\"\x8d\x02\n" +
+	"\x12ReassignmentResult\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
+	"\tpartition\x18\x02 \x01(\x05R\tpartition\x120\n" +
+	"\x05error\x18\x03 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\x120\n" +
+	"\x04move\x18\x04 \x01(\v2\x1c.logcluster.v1.PartitionMoveR\x04move\x12\x1b\n" +
+	"\tis_moving\x18\x05 \x01(\bR\bisMoving\x12\x19\n" +
+	"\btopic_id\x18\x06 \x01(\fR\atopicId\x12'\n" +
+	"\x0fpartition_epoch\x18\a \x01(\x05R\x0epartitionEpoch\"M\n" +
+	"\x18ListReassignmentsRequest\x12\x16\n" +
+	"\x06topics\x18\x01 \x03(\tR\x06topics\x12\x19\n" +
+	"\bled_only\x18\x02 \x01(\bR\aledOnly\"_\n" +
+	"\x19ListReassignmentsResponse\x12B\n" +
+	"\n" +
+	"partitions\x18\x01 \x03(\v2\".logcluster.v1.OngoingReassignmentR\n" +
+	"partitions\"\xcb\x02\n" +
+	"\x13OngoingReassignment\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
+	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x19\n" +
+	"\btopic_id\x18\x03 \x01(\fR\atopicId\x12'\n" +
+	"\x0fpartition_epoch\x18\x04 \x01(\x05R\x0epartitionEpoch\x120\n" +
+	"\x04move\x18\x05 \x01(\v2\x1c.logcluster.v1.PartitionMoveR\x04move\x12 \n" +
+	"\tleader_id\x18\x06 \x01(\x05H\x00R\bleaderId\x88\x01\x01\x127\n" +
+	"\bprogress\x18\a \x01(\v2\x1b.logcluster.v1.MoveProgressR\bprogress\x12!\n" +
+	"\fstall_reason\x18\b \x01(\tR\vstallReasonB\f\n" +
+	"\n" +
+	"_leader_id\"\x85\x01\n" +
+	"\fMoveProgress\x12\x1f\n" +
+	"\vtotal_bytes\x18\x01 \x01(\x03R\n" +
+	"totalBytes\x12!\n" +
+	"\fcopied_bytes\x18\x02 \x01(\x03R\vcopiedBytes\x121\n" +
+	"\x15rate_bytes_per_second\x18\x03 \x01(\x03R\x12rateBytesPerSecond\"]\n" +
 	"\x14DeleteRecordsRequest\x12E\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2%.logcluster.v1.DeleteRecordsPartitionR\n" +
@@ -2478,8 +3682,7 @@ const file_logcluster_v1_admin_proto_rawDesc = "" +
 	"\x18VOTER_CHANGE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10VOTER_CHANGE_ADD\x10\x01\x12\x17\n" +
 	"\x13VOTER_CHANGE_REMOVE\x10\x02\x12\x18\n" +
-	"\x14VOTER_CHANGE_REPLACE\x10\x032\xd5\n" +
-	"\n" +
+	"\x14VOTER_CHANGE_REPLACE\x10\x032\x8c\x11\n" +
 	"\fAdminService\x12W\n" +
 	"\fCreateTopics\x12\".logcluster.v1.CreateTopicsRequest\x1a#.logcluster.v1.CreateTopicsResponse\x12W\n" +
 	"\fDeleteTopics\x12\".logcluster.v1.DeleteTopicsRequest\x1a#.logcluster.v1.DeleteTopicsResponse\x12c\n" +
@@ -2487,11 +3690,19 @@ const file_logcluster_v1_admin_proto_rawDesc = "" +
 	"\x10AlterTopicConfig\x12&.logcluster.v1.AlterTopicConfigRequest\x1a'.logcluster.v1.AlterTopicConfigResponse\x12l\n" +
 	"\x13DescribeTopicConfig\x12).logcluster.v1.DescribeTopicConfigRequest\x1a*.logcluster.v1.DescribeTopicConfigResponse\x12c\n" +
 	"\x10AlterGroupConfig\x12&.logcluster.v1.AlterGroupConfigRequest\x1a'.logcluster.v1.AlterGroupConfigResponse\x12l\n" +
-	"\x13DescribeGroupConfig\x12).logcluster.v1.DescribeGroupConfigRequest\x1a*.logcluster.v1.DescribeGroupConfigResponse\x12W\n" +
-	"\fElectLeaders\x12\".logcluster.v1.ElectLeadersRequest\x1a#.logcluster.v1.ElectLeadersResponse\x12Z\n" +
+	"\x13DescribeGroupConfig\x12).logcluster.v1.DescribeGroupConfigRequest\x1a*.logcluster.v1.DescribeGroupConfigResponse\x12o\n" +
+	"\x14ListConfiguredGroups\x12*.logcluster.v1.ListConfiguredGroupsRequest\x1a+.logcluster.v1.ListConfiguredGroupsResponse\x12Z\n" +
+	"\rAlterSettings\x12#.logcluster.v1.AlterSettingsRequest\x1a$.logcluster.v1.AlterSettingsResponse\x12c\n" +
+	"\x10DescribeSettings\x12&.logcluster.v1.DescribeSettingsRequest\x1a'.logcluster.v1.DescribeSettingsResponse\x12W\n" +
+	"\fElectLeaders\x12\".logcluster.v1.ElectLeadersRequest\x1a#.logcluster.v1.ElectLeadersResponse\x12i\n" +
+	"\x12AlterReassignments\x12(.logcluster.v1.AlterReassignmentsRequest\x1a).logcluster.v1.AlterReassignmentsResponse\x12f\n" +
+	"\x11ListReassignments\x12'.logcluster.v1.ListReassignmentsRequest\x1a(.logcluster.v1.ListReassignmentsResponse\x12Z\n" +
 	"\rDeleteRecords\x12#.logcluster.v1.DeleteRecordsRequest\x1a$.logcluster.v1.DeleteRecordsResponse\x12c\n" +
 	"\x10DescribeReplicas\x12&.logcluster.v1.DescribeReplicasRequest\x1a'.logcluster.v1.DescribeReplicasResponse\x12T\n" +
-	"\vDrainBroker\x12!.logcluster.v1.DrainBrokerRequest\x1a\".logcluster.v1.DrainBrokerResponse\x12c\n" +
+	"\vDrainBroker\x12!.logcluster.v1.DrainBrokerRequest\x1a\".logcluster.v1.DrainBrokerResponse\x12i\n" +
+	"\x12DecommissionBroker\x12(.logcluster.v1.DecommissionBrokerRequest\x1a).logcluster.v1.DecommissionBrokerResponse\x12c\n" +
+	"\x10RebalanceCluster\x12&.logcluster.v1.RebalanceClusterRequest\x1a'.logcluster.v1.RebalanceClusterResponse\x12`\n" +
+	"\x0fDescribeBalance\x12%.logcluster.v1.DescribeBalanceRequest\x1a&.logcluster.v1.DescribeBalanceResponse\x12c\n" +
 	"\x10UnregisterBroker\x12&.logcluster.v1.UnregisterBrokerRequest\x1a'.logcluster.v1.UnregisterBrokerResponse\x12]\n" +
 	"\x0eUpgradeCluster\x12$.logcluster.v1.UpgradeClusterRequest\x1a%.logcluster.v1.UpgradeClusterResponse\x12T\n" +
 	"\vChangeVoter\x12!.logcluster.v1.ChangeVoterRequest\x1a\".logcluster.v1.ChangeVoterResponseb\x06proto3"
@@ -2509,111 +3720,169 @@ func file_logcluster_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_logcluster_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_logcluster_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_logcluster_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
 var file_logcluster_v1_admin_proto_goTypes = []any{
-	(VoterChange)(0),                    // 0: logcluster.v1.VoterChange
-	(*ChangeVoterRequest)(nil),          // 1: logcluster.v1.ChangeVoterRequest
-	(*ChangeVoterResponse)(nil),         // 2: logcluster.v1.ChangeVoterResponse
-	(*CreateTopicsRequest)(nil),         // 3: logcluster.v1.CreateTopicsRequest
-	(*NewTopic)(nil),                    // 4: logcluster.v1.NewTopic
-	(*ReplicaAssignment)(nil),           // 5: logcluster.v1.ReplicaAssignment
-	(*CreateTopicsResponse)(nil),        // 6: logcluster.v1.CreateTopicsResponse
-	(*TopicResult)(nil),                 // 7: logcluster.v1.TopicResult
-	(*DeleteTopicsRequest)(nil),         // 8: logcluster.v1.DeleteTopicsRequest
-	(*DeleteTopicsResponse)(nil),        // 9: logcluster.v1.DeleteTopicsResponse
-	(*CreatePartitionsRequest)(nil),     // 10: logcluster.v1.CreatePartitionsRequest
-	(*CreatePartitionsResponse)(nil),    // 11: logcluster.v1.CreatePartitionsResponse
-	(*AlterTopicConfigRequest)(nil),     // 12: logcluster.v1.AlterTopicConfigRequest
-	(*AlterTopicConfigResponse)(nil),    // 13: logcluster.v1.AlterTopicConfigResponse
-	(*DescribeTopicConfigRequest)(nil),  // 14: logcluster.v1.DescribeTopicConfigRequest
-	(*DescribeTopicConfigResponse)(nil), // 15: logcluster.v1.DescribeTopicConfigResponse
-	(*AlterGroupConfigRequest)(nil),     // 16: logcluster.v1.AlterGroupConfigRequest
-	(*AlterGroupConfigResponse)(nil),    // 17: logcluster.v1.AlterGroupConfigResponse
-	(*DescribeGroupConfigRequest)(nil),  // 18: logcluster.v1.DescribeGroupConfigRequest
-	(*DescribeGroupConfigResponse)(nil), // 19: logcluster.v1.DescribeGroupConfigResponse
-	(*ConfigEntry)(nil),                 // 20: logcluster.v1.ConfigEntry
-	(*ElectLeadersRequest)(nil),         // 21: logcluster.v1.ElectLeadersRequest
-	(*ElectPartition)(nil),              // 22: logcluster.v1.ElectPartition
-	(*ElectLeadersResponse)(nil),        // 23: logcluster.v1.ElectLeadersResponse
-	(*ElectResult)(nil),                 // 24: logcluster.v1.ElectResult
-	(*DeleteRecordsRequest)(nil),        // 25: logcluster.v1.DeleteRecordsRequest
-	(*DeleteRecordsPartition)(nil),      // 26: logcluster.v1.DeleteRecordsPartition
-	(*DeleteRecordsResponse)(nil),       // 27: logcluster.v1.DeleteRecordsResponse
-	(*DeleteRecordsResult)(nil),         // 28: logcluster.v1.DeleteRecordsResult
-	(*DescribeReplicasRequest)(nil),     // 29: logcluster.v1.DescribeReplicasRequest
-	(*DescribeReplicasResponse)(nil),    // 30: logcluster.v1.DescribeReplicasResponse
-	(*ReplicaStatus)(nil),               // 31: logcluster.v1.ReplicaStatus
-	(*FollowerStatus)(nil),              // 32: logcluster.v1.FollowerStatus
-	(*DrainBrokerRequest)(nil),          // 33: logcluster.v1.DrainBrokerRequest
-	(*DrainBrokerResponse)(nil),         // 34: logcluster.v1.DrainBrokerResponse
-	(*UnregisterBrokerRequest)(nil),     // 35: logcluster.v1.UnregisterBrokerRequest
-	(*UnregisterBrokerResponse)(nil),    // 36: logcluster.v1.UnregisterBrokerResponse
-	(*UpgradeClusterRequest)(nil),       // 37: logcluster.v1.UpgradeClusterRequest
-	(*UpgradeClusterResponse)(nil),      // 38: logcluster.v1.UpgradeClusterResponse
-	(*NodeFeatureLevel)(nil),            // 39: logcluster.v1.NodeFeatureLevel
-	nil,                                 // 40: logcluster.v1.NewTopic.ConfigEntry
-	nil,                                 // 41: logcluster.v1.DeleteTopicsRequest.TopicIdsEntry
-	nil,                                 // 42: logcluster.v1.AlterTopicConfigRequest.SetEntry
-	nil,                                 // 43: logcluster.v1.AlterGroupConfigRequest.SetEntry
-	(*ErrorDetail)(nil),                 // 44: logcluster.v1.ErrorDetail
+	(VoterChange)(0),                     // 0: logcluster.v1.VoterChange
+	(*ChangeVoterRequest)(nil),           // 1: logcluster.v1.ChangeVoterRequest
+	(*ChangeVoterResponse)(nil),          // 2: logcluster.v1.ChangeVoterResponse
+	(*CreateTopicsRequest)(nil),          // 3: logcluster.v1.CreateTopicsRequest
+	(*NewTopic)(nil),                     // 4: logcluster.v1.NewTopic
+	(*ReplicaAssignment)(nil),            // 5: logcluster.v1.ReplicaAssignment
+	(*CreateTopicsResponse)(nil),         // 6: logcluster.v1.CreateTopicsResponse
+	(*TopicResult)(nil),                  // 7: logcluster.v1.TopicResult
+	(*DeleteTopicsRequest)(nil),          // 8: logcluster.v1.DeleteTopicsRequest
+	(*DeleteTopicsResponse)(nil),         // 9: logcluster.v1.DeleteTopicsResponse
+	(*CreatePartitionsRequest)(nil),      // 10: logcluster.v1.CreatePartitionsRequest
+	(*CreatePartitionsResponse)(nil),     // 11: logcluster.v1.CreatePartitionsResponse
+	(*AlterTopicConfigRequest)(nil),      // 12: logcluster.v1.AlterTopicConfigRequest
+	(*AlterTopicConfigResponse)(nil),     // 13: logcluster.v1.AlterTopicConfigResponse
+	(*DescribeTopicConfigRequest)(nil),   // 14: logcluster.v1.DescribeTopicConfigRequest
+	(*DescribeTopicConfigResponse)(nil),  // 15: logcluster.v1.DescribeTopicConfigResponse
+	(*AlterGroupConfigRequest)(nil),      // 16: logcluster.v1.AlterGroupConfigRequest
+	(*AlterGroupConfigResponse)(nil),     // 17: logcluster.v1.AlterGroupConfigResponse
+	(*AlterSettingsRequest)(nil),         // 18: logcluster.v1.AlterSettingsRequest
+	(*AlterSettingsResponse)(nil),        // 19: logcluster.v1.AlterSettingsResponse
+	(*DescribeSettingsRequest)(nil),      // 20: logcluster.v1.DescribeSettingsRequest
+	(*DescribeSettingsResponse)(nil),     // 21: logcluster.v1.DescribeSettingsResponse
+	(*SettingDefinition)(nil),            // 22: logcluster.v1.SettingDefinition
+	(*NodeSettings)(nil),                 // 23: logcluster.v1.NodeSettings
+	(*SettingValue)(nil),                 // 24: logcluster.v1.SettingValue
+	(*DescribeGroupConfigRequest)(nil),   // 25: logcluster.v1.DescribeGroupConfigRequest
+	(*DescribeGroupConfigResponse)(nil),  // 26: logcluster.v1.DescribeGroupConfigResponse
+	(*ListConfiguredGroupsRequest)(nil),  // 27: logcluster.v1.ListConfiguredGroupsRequest
+	(*ListConfiguredGroupsResponse)(nil), // 28: logcluster.v1.ListConfiguredGroupsResponse
+	(*ConfigEntry)(nil),                  // 29: logcluster.v1.ConfigEntry
+	(*ElectLeadersRequest)(nil),          // 30: logcluster.v1.ElectLeadersRequest
+	(*ElectPartition)(nil),               // 31: logcluster.v1.ElectPartition
+	(*ElectLeadersResponse)(nil),         // 32: logcluster.v1.ElectLeadersResponse
+	(*ElectResult)(nil),                  // 33: logcluster.v1.ElectResult
+	(*AlterReassignmentsRequest)(nil),    // 34: logcluster.v1.AlterReassignmentsRequest
+	(*Reassignment)(nil),                 // 35: logcluster.v1.Reassignment
+	(*AlterReassignmentsResponse)(nil),   // 36: logcluster.v1.AlterReassignmentsResponse
+	(*ReassignmentResult)(nil),           // 37: logcluster.v1.ReassignmentResult
+	(*ListReassignmentsRequest)(nil),     // 38: logcluster.v1.ListReassignmentsRequest
+	(*ListReassignmentsResponse)(nil),    // 39: logcluster.v1.ListReassignmentsResponse
+	(*OngoingReassignment)(nil),          // 40: logcluster.v1.OngoingReassignment
+	(*MoveProgress)(nil),                 // 41: logcluster.v1.MoveProgress
+	(*DeleteRecordsRequest)(nil),         // 42: logcluster.v1.DeleteRecordsRequest
+	(*DeleteRecordsPartition)(nil),       // 43: logcluster.v1.DeleteRecordsPartition
+	(*DeleteRecordsResponse)(nil),        // 44: logcluster.v1.DeleteRecordsResponse
+	(*DeleteRecordsResult)(nil),          // 45: logcluster.v1.DeleteRecordsResult
+	(*DescribeReplicasRequest)(nil),      // 46: logcluster.v1.DescribeReplicasRequest
+	(*DescribeReplicasResponse)(nil),     // 47: logcluster.v1.DescribeReplicasResponse
+	(*ReplicaStatus)(nil),                // 48: logcluster.v1.ReplicaStatus
+	(*FollowerStatus)(nil),               // 49: logcluster.v1.FollowerStatus
+	(*DrainBrokerRequest)(nil),           // 50: logcluster.v1.DrainBrokerRequest
+	(*DrainBrokerResponse)(nil),          // 51: logcluster.v1.DrainBrokerResponse
+	(*UnregisterBrokerRequest)(nil),      // 52: logcluster.v1.UnregisterBrokerRequest
+	(*UnregisterBrokerResponse)(nil),     // 53: logcluster.v1.UnregisterBrokerResponse
+	(*UpgradeClusterRequest)(nil),        // 54: logcluster.v1.UpgradeClusterRequest
+	(*UpgradeClusterResponse)(nil),       // 55: logcluster.v1.UpgradeClusterResponse
+	(*NodeFeatureLevel)(nil),             // 56: logcluster.v1.NodeFeatureLevel
+	nil,                                  // 57: logcluster.v1.NewTopic.ConfigEntry
+	nil,                                  // 58: logcluster.v1.DeleteTopicsRequest.TopicIdsEntry
+	nil,                                  // 59: logcluster.v1.AlterTopicConfigRequest.SetEntry
+	nil,                                  // 60: logcluster.v1.AlterGroupConfigRequest.SetEntry
+	nil,                                  // 61: logcluster.v1.AlterSettingsRequest.SetEntry
+	nil,                                  // 62: logcluster.v1.DescribeSettingsResponse.ClusterEntry
+	nil,                                  // 63: logcluster.v1.NodeSettings.OverridesEntry
+	nil,                                  // 64: logcluster.v1.NodeSettings.IgnoredEntry
+	(*ErrorDetail)(nil),                  // 65: logcluster.v1.ErrorDetail
+	(*PartitionMove)(nil),                // 66: logcluster.v1.PartitionMove
+	(*DecommissionBrokerRequest)(nil),    // 67: logcluster.v1.DecommissionBrokerRequest
+	(*RebalanceClusterRequest)(nil),      // 68: logcluster.v1.RebalanceClusterRequest
+	(*DescribeBalanceRequest)(nil),       // 69: logcluster.v1.DescribeBalanceRequest
+	(*DecommissionBrokerResponse)(nil),   // 70: logcluster.v1.DecommissionBrokerResponse
+	(*RebalanceClusterResponse)(nil),     // 71: logcluster.v1.RebalanceClusterResponse
+	(*DescribeBalanceResponse)(nil),      // 72: logcluster.v1.DescribeBalanceResponse
 }
 var file_logcluster_v1_admin_proto_depIdxs = []int32{
 	0,  // 0: logcluster.v1.ChangeVoterRequest.change:type_name -> logcluster.v1.VoterChange
 	4,  // 1: logcluster.v1.CreateTopicsRequest.topics:type_name -> logcluster.v1.NewTopic
-	40, // 2: logcluster.v1.NewTopic.config:type_name -> logcluster.v1.NewTopic.ConfigEntry
+	57, // 2: logcluster.v1.NewTopic.config:type_name -> logcluster.v1.NewTopic.ConfigEntry
 	5,  // 3: logcluster.v1.NewTopic.assignments:type_name -> logcluster.v1.ReplicaAssignment
 	7,  // 4: logcluster.v1.CreateTopicsResponse.topics:type_name -> logcluster.v1.TopicResult
-	44, // 5: logcluster.v1.TopicResult.error:type_name -> logcluster.v1.ErrorDetail
-	41, // 6: logcluster.v1.DeleteTopicsRequest.topic_ids:type_name -> logcluster.v1.DeleteTopicsRequest.TopicIdsEntry
+	65, // 5: logcluster.v1.TopicResult.error:type_name -> logcluster.v1.ErrorDetail
+	58, // 6: logcluster.v1.DeleteTopicsRequest.topic_ids:type_name -> logcluster.v1.DeleteTopicsRequest.TopicIdsEntry
 	7,  // 7: logcluster.v1.DeleteTopicsResponse.topics:type_name -> logcluster.v1.TopicResult
 	5,  // 8: logcluster.v1.CreatePartitionsRequest.assignments:type_name -> logcluster.v1.ReplicaAssignment
 	7,  // 9: logcluster.v1.CreatePartitionsResponse.topic:type_name -> logcluster.v1.TopicResult
-	42, // 10: logcluster.v1.AlterTopicConfigRequest.set:type_name -> logcluster.v1.AlterTopicConfigRequest.SetEntry
-	20, // 11: logcluster.v1.DescribeTopicConfigResponse.entries:type_name -> logcluster.v1.ConfigEntry
-	43, // 12: logcluster.v1.AlterGroupConfigRequest.set:type_name -> logcluster.v1.AlterGroupConfigRequest.SetEntry
-	20, // 13: logcluster.v1.DescribeGroupConfigResponse.entries:type_name -> logcluster.v1.ConfigEntry
-	22, // 14: logcluster.v1.ElectLeadersRequest.partitions:type_name -> logcluster.v1.ElectPartition
-	24, // 15: logcluster.v1.ElectLeadersResponse.partitions:type_name -> logcluster.v1.ElectResult
-	44, // 16: logcluster.v1.ElectResult.error:type_name -> logcluster.v1.ErrorDetail
-	26, // 17: logcluster.v1.DeleteRecordsRequest.partitions:type_name -> logcluster.v1.DeleteRecordsPartition
-	28, // 18: logcluster.v1.DeleteRecordsResponse.partitions:type_name -> logcluster.v1.DeleteRecordsResult
-	44, // 19: logcluster.v1.DeleteRecordsResult.error:type_name -> logcluster.v1.ErrorDetail
-	31, // 20: logcluster.v1.DescribeReplicasResponse.replicas:type_name -> logcluster.v1.ReplicaStatus
-	32, // 21: logcluster.v1.ReplicaStatus.followers:type_name -> logcluster.v1.FollowerStatus
-	39, // 22: logcluster.v1.UpgradeClusterResponse.nodes:type_name -> logcluster.v1.NodeFeatureLevel
-	3,  // 23: logcluster.v1.AdminService.CreateTopics:input_type -> logcluster.v1.CreateTopicsRequest
-	8,  // 24: logcluster.v1.AdminService.DeleteTopics:input_type -> logcluster.v1.DeleteTopicsRequest
-	10, // 25: logcluster.v1.AdminService.CreatePartitions:input_type -> logcluster.v1.CreatePartitionsRequest
-	12, // 26: logcluster.v1.AdminService.AlterTopicConfig:input_type -> logcluster.v1.AlterTopicConfigRequest
-	14, // 27: logcluster.v1.AdminService.DescribeTopicConfig:input_type -> logcluster.v1.DescribeTopicConfigRequest
-	16, // 28: logcluster.v1.AdminService.AlterGroupConfig:input_type -> logcluster.v1.AlterGroupConfigRequest
-	18, // 29: logcluster.v1.AdminService.DescribeGroupConfig:input_type -> logcluster.v1.DescribeGroupConfigRequest
-	21, // 30: logcluster.v1.AdminService.ElectLeaders:input_type -> logcluster.v1.ElectLeadersRequest
-	25, // 31: logcluster.v1.AdminService.DeleteRecords:input_type -> logcluster.v1.DeleteRecordsRequest
-	29, // 32: logcluster.v1.AdminService.DescribeReplicas:input_type -> logcluster.v1.DescribeReplicasRequest
-	33, // 33: logcluster.v1.AdminService.DrainBroker:input_type -> logcluster.v1.DrainBrokerRequest
-	35, // 34: logcluster.v1.AdminService.UnregisterBroker:input_type -> logcluster.v1.UnregisterBrokerRequest
-	37, // 35: logcluster.v1.AdminService.UpgradeCluster:input_type -> logcluster.v1.UpgradeClusterRequest
-	1,  // 36: logcluster.v1.AdminService.ChangeVoter:input_type -> logcluster.v1.ChangeVoterRequest
-	6,  // 37: logcluster.v1.AdminService.CreateTopics:output_type -> logcluster.v1.CreateTopicsResponse
-	9,  // 38: logcluster.v1.AdminService.DeleteTopics:output_type -> logcluster.v1.DeleteTopicsResponse
-	11, // 39: logcluster.v1.AdminService.CreatePartitions:output_type -> logcluster.v1.CreatePartitionsResponse
-	13, // 40: logcluster.v1.AdminService.AlterTopicConfig:output_type -> logcluster.v1.AlterTopicConfigResponse
-	15, // 41: logcluster.v1.AdminService.DescribeTopicConfig:output_type -> logcluster.v1.DescribeTopicConfigResponse
-	17, // 42: logcluster.v1.AdminService.AlterGroupConfig:output_type -> logcluster.v1.AlterGroupConfigResponse
-	19, // 43: logcluster.v1.AdminService.DescribeGroupConfig:output_type -> logcluster.v1.DescribeGroupConfigResponse
-	23, // 44: logcluster.v1.AdminService.ElectLeaders:output_type -> logcluster.v1.ElectLeadersResponse
-	27, // 45: logcluster.v1.AdminService.DeleteRecords:output_type -> logcluster.v1.DeleteRecordsResponse
-	30, // 46: logcluster.v1.AdminService.DescribeReplicas:output_type -> logcluster.v1.DescribeReplicasResponse
-	34, // 47: logcluster.v1.AdminService.DrainBroker:output_type -> logcluster.v1.DrainBrokerResponse
-	36, // 48: logcluster.v1.AdminService.UnregisterBroker:output_type -> logcluster.v1.UnregisterBrokerResponse
-	38, // 49: logcluster.v1.AdminService.UpgradeCluster:output_type -> logcluster.v1.UpgradeClusterResponse
-	2,  // 50: logcluster.v1.AdminService.ChangeVoter:output_type -> logcluster.v1.ChangeVoterResponse
-	37, // [37:51] is the sub-list for method output_type
-	23, // [23:37] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	59, // 10: logcluster.v1.AlterTopicConfigRequest.set:type_name -> logcluster.v1.AlterTopicConfigRequest.SetEntry
+	29, // 11: logcluster.v1.DescribeTopicConfigResponse.entries:type_name -> logcluster.v1.ConfigEntry
+	60, // 12: logcluster.v1.AlterGroupConfigRequest.set:type_name -> logcluster.v1.AlterGroupConfigRequest.SetEntry
+	61, // 13: logcluster.v1.AlterSettingsRequest.set:type_name -> logcluster.v1.AlterSettingsRequest.SetEntry
+	22, // 14: logcluster.v1.DescribeSettingsResponse.settings:type_name -> logcluster.v1.SettingDefinition
+	62, // 15: logcluster.v1.DescribeSettingsResponse.cluster:type_name -> logcluster.v1.DescribeSettingsResponse.ClusterEntry
+	23, // 16: logcluster.v1.DescribeSettingsResponse.nodes:type_name -> logcluster.v1.NodeSettings
+	24, // 17: logcluster.v1.NodeSettings.values:type_name -> logcluster.v1.SettingValue
+	63, // 18: logcluster.v1.NodeSettings.overrides:type_name -> logcluster.v1.NodeSettings.OverridesEntry
+	64, // 19: logcluster.v1.NodeSettings.ignored:type_name -> logcluster.v1.NodeSettings.IgnoredEntry
+	29, // 20: logcluster.v1.DescribeGroupConfigResponse.entries:type_name -> logcluster.v1.ConfigEntry
+	31, // 21: logcluster.v1.ElectLeadersRequest.partitions:type_name -> logcluster.v1.ElectPartition
+	33, // 22: logcluster.v1.ElectLeadersResponse.partitions:type_name -> logcluster.v1.ElectResult
+	65, // 23: logcluster.v1.ElectResult.error:type_name -> logcluster.v1.ErrorDetail
+	35, // 24: logcluster.v1.AlterReassignmentsRequest.partitions:type_name -> logcluster.v1.Reassignment
+	37, // 25: logcluster.v1.AlterReassignmentsResponse.partitions:type_name -> logcluster.v1.ReassignmentResult
+	65, // 26: logcluster.v1.ReassignmentResult.error:type_name -> logcluster.v1.ErrorDetail
+	66, // 27: logcluster.v1.ReassignmentResult.move:type_name -> logcluster.v1.PartitionMove
+	40, // 28: logcluster.v1.ListReassignmentsResponse.partitions:type_name -> logcluster.v1.OngoingReassignment
+	66, // 29: logcluster.v1.OngoingReassignment.move:type_name -> logcluster.v1.PartitionMove
+	41, // 30: logcluster.v1.OngoingReassignment.progress:type_name -> logcluster.v1.MoveProgress
+	43, // 31: logcluster.v1.DeleteRecordsRequest.partitions:type_name -> logcluster.v1.DeleteRecordsPartition
+	45, // 32: logcluster.v1.DeleteRecordsResponse.partitions:type_name -> logcluster.v1.DeleteRecordsResult
+	65, // 33: logcluster.v1.DeleteRecordsResult.error:type_name -> logcluster.v1.ErrorDetail
+	48, // 34: logcluster.v1.DescribeReplicasResponse.replicas:type_name -> logcluster.v1.ReplicaStatus
+	49, // 35: logcluster.v1.ReplicaStatus.followers:type_name -> logcluster.v1.FollowerStatus
+	56, // 36: logcluster.v1.UpgradeClusterResponse.nodes:type_name -> logcluster.v1.NodeFeatureLevel
+	3,  // 37: logcluster.v1.AdminService.CreateTopics:input_type -> logcluster.v1.CreateTopicsRequest
+	8,  // 38: logcluster.v1.AdminService.DeleteTopics:input_type -> logcluster.v1.DeleteTopicsRequest
+	10, // 39: logcluster.v1.AdminService.CreatePartitions:input_type -> logcluster.v1.CreatePartitionsRequest
+	12, // 40: logcluster.v1.AdminService.AlterTopicConfig:input_type -> logcluster.v1.AlterTopicConfigRequest
+	14, // 41: logcluster.v1.AdminService.DescribeTopicConfig:input_type -> logcluster.v1.DescribeTopicConfigRequest
+	16, // 42: logcluster.v1.AdminService.AlterGroupConfig:input_type -> logcluster.v1.AlterGroupConfigRequest
+	25, // 43: logcluster.v1.AdminService.DescribeGroupConfig:input_type -> logcluster.v1.DescribeGroupConfigRequest
+	27, // 44: logcluster.v1.AdminService.ListConfiguredGroups:input_type -> logcluster.v1.ListConfiguredGroupsRequest
+	18, // 45: logcluster.v1.AdminService.AlterSettings:input_type -> logcluster.v1.AlterSettingsRequest
+	20, // 46: logcluster.v1.AdminService.DescribeSettings:input_type -> logcluster.v1.DescribeSettingsRequest
+	30, // 47: logcluster.v1.AdminService.ElectLeaders:input_type -> logcluster.v1.ElectLeadersRequest
+	34, // 48: logcluster.v1.AdminService.AlterReassignments:input_type -> logcluster.v1.AlterReassignmentsRequest
+	38, // 49: logcluster.v1.AdminService.ListReassignments:input_type -> logcluster.v1.ListReassignmentsRequest
+	42, // 50: logcluster.v1.AdminService.DeleteRecords:input_type -> logcluster.v1.DeleteRecordsRequest
+	46, // 51: logcluster.v1.AdminService.DescribeReplicas:input_type -> logcluster.v1.DescribeReplicasRequest
+	50, // 52: logcluster.v1.AdminService.DrainBroker:input_type -> logcluster.v1.DrainBrokerRequest
+	67, // 53: logcluster.v1.AdminService.DecommissionBroker:input_type -> logcluster.v1.DecommissionBrokerRequest
+	68, // 54: logcluster.v1.AdminService.RebalanceCluster:input_type -> logcluster.v1.RebalanceClusterRequest
+	69, // 55: logcluster.v1.AdminService.DescribeBalance:input_type -> logcluster.v1.DescribeBalanceRequest
+	52, // 56: logcluster.v1.AdminService.UnregisterBroker:input_type -> logcluster.v1.UnregisterBrokerRequest
+	54, // 57: logcluster.v1.AdminService.UpgradeCluster:input_type -> logcluster.v1.UpgradeClusterRequest
+	1,  // 58: logcluster.v1.AdminService.ChangeVoter:input_type -> logcluster.v1.ChangeVoterRequest
+	6,  // 59: logcluster.v1.AdminService.CreateTopics:output_type -> logcluster.v1.CreateTopicsResponse
+	9,  // 60: logcluster.v1.AdminService.DeleteTopics:output_type -> logcluster.v1.DeleteTopicsResponse
+	11, // 61: logcluster.v1.AdminService.CreatePartitions:output_type -> logcluster.v1.CreatePartitionsResponse
+	13, // 62: logcluster.v1.AdminService.AlterTopicConfig:output_type -> logcluster.v1.AlterTopicConfigResponse
+	15, // 63: logcluster.v1.AdminService.DescribeTopicConfig:output_type -> logcluster.v1.DescribeTopicConfigResponse
+	17, // 64: logcluster.v1.AdminService.AlterGroupConfig:output_type -> logcluster.v1.AlterGroupConfigResponse
+	26, // 65: logcluster.v1.AdminService.DescribeGroupConfig:output_type -> logcluster.v1.DescribeGroupConfigResponse
+	28, // 66: logcluster.v1.AdminService.ListConfiguredGroups:output_type -> logcluster.v1.ListConfiguredGroupsResponse
+	19, // 67: logcluster.v1.AdminService.AlterSettings:output_type -> logcluster.v1.AlterSettingsResponse
+	21, // 68: logcluster.v1.AdminService.DescribeSettings:output_type -> logcluster.v1.DescribeSettingsResponse
+	32, // 69: logcluster.v1.AdminService.ElectLeaders:output_type -> logcluster.v1.ElectLeadersResponse
+	36, // 70: logcluster.v1.AdminService.AlterReassignments:output_type -> logcluster.v1.AlterReassignmentsResponse
+	39, // 71: logcluster.v1.AdminService.ListReassignments:output_type -> logcluster.v1.ListReassignmentsResponse
+	44, // 72: logcluster.v1.AdminService.DeleteRecords:output_type -> logcluster.v1.DeleteRecordsResponse
+	47, // 73: logcluster.v1.AdminService.DescribeReplicas:output_type -> logcluster.v1.DescribeReplicasResponse
+	51, // 74: logcluster.v1.AdminService.DrainBroker:output_type -> logcluster.v1.DrainBrokerResponse
+	70, // 75: logcluster.v1.AdminService.DecommissionBroker:output_type -> logcluster.v1.DecommissionBrokerResponse
+	71, // 76: logcluster.v1.AdminService.RebalanceCluster:output_type -> logcluster.v1.RebalanceClusterResponse
+	72, // 77: logcluster.v1.AdminService.DescribeBalance:output_type -> logcluster.v1.DescribeBalanceResponse
+	53, // 78: logcluster.v1.AdminService.UnregisterBroker:output_type -> logcluster.v1.UnregisterBrokerResponse
+	55, // 79: logcluster.v1.AdminService.UpgradeCluster:output_type -> logcluster.v1.UpgradeClusterResponse
+	2,  // 80: logcluster.v1.AdminService.ChangeVoter:output_type -> logcluster.v1.ChangeVoterResponse
+	59, // [59:81] is the sub-list for method output_type
+	37, // [37:59] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_admin_proto_init() }
@@ -2621,16 +3890,23 @@ func file_logcluster_v1_admin_proto_init() {
 	if File_logcluster_v1_admin_proto != nil {
 		return
 	}
+	file_logcluster_v1_balance_proto_init()
 	file_logcluster_v1_errors_proto_init()
-	file_logcluster_v1_admin_proto_msgTypes[23].OneofWrappers = []any{}
-	file_logcluster_v1_admin_proto_msgTypes[38].OneofWrappers = []any{}
+	file_logcluster_v1_metadata_proto_init()
+	file_logcluster_v1_admin_proto_msgTypes[17].OneofWrappers = []any{}
+	file_logcluster_v1_admin_proto_msgTypes[19].OneofWrappers = []any{}
+	file_logcluster_v1_admin_proto_msgTypes[21].OneofWrappers = []any{}
+	file_logcluster_v1_admin_proto_msgTypes[32].OneofWrappers = []any{}
+	file_logcluster_v1_admin_proto_msgTypes[33].OneofWrappers = []any{}
+	file_logcluster_v1_admin_proto_msgTypes[39].OneofWrappers = []any{}
+	file_logcluster_v1_admin_proto_msgTypes[55].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logcluster_v1_admin_proto_rawDesc), len(file_logcluster_v1_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   43,
+			NumMessages:   64,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

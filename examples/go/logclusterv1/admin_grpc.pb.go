@@ -19,20 +19,28 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	AdminService_CreateTopics_FullMethodName        = "/logcluster.v1.AdminService/CreateTopics"
-	AdminService_DeleteTopics_FullMethodName        = "/logcluster.v1.AdminService/DeleteTopics"
-	AdminService_CreatePartitions_FullMethodName    = "/logcluster.v1.AdminService/CreatePartitions"
-	AdminService_AlterTopicConfig_FullMethodName    = "/logcluster.v1.AdminService/AlterTopicConfig"
-	AdminService_DescribeTopicConfig_FullMethodName = "/logcluster.v1.AdminService/DescribeTopicConfig"
-	AdminService_AlterGroupConfig_FullMethodName    = "/logcluster.v1.AdminService/AlterGroupConfig"
-	AdminService_DescribeGroupConfig_FullMethodName = "/logcluster.v1.AdminService/DescribeGroupConfig"
-	AdminService_ElectLeaders_FullMethodName        = "/logcluster.v1.AdminService/ElectLeaders"
-	AdminService_DeleteRecords_FullMethodName       = "/logcluster.v1.AdminService/DeleteRecords"
-	AdminService_DescribeReplicas_FullMethodName    = "/logcluster.v1.AdminService/DescribeReplicas"
-	AdminService_DrainBroker_FullMethodName         = "/logcluster.v1.AdminService/DrainBroker"
-	AdminService_UnregisterBroker_FullMethodName    = "/logcluster.v1.AdminService/UnregisterBroker"
-	AdminService_UpgradeCluster_FullMethodName      = "/logcluster.v1.AdminService/UpgradeCluster"
-	AdminService_ChangeVoter_FullMethodName         = "/logcluster.v1.AdminService/ChangeVoter"
+	AdminService_CreateTopics_FullMethodName         = "/logcluster.v1.AdminService/CreateTopics"
+	AdminService_DeleteTopics_FullMethodName         = "/logcluster.v1.AdminService/DeleteTopics"
+	AdminService_CreatePartitions_FullMethodName     = "/logcluster.v1.AdminService/CreatePartitions"
+	AdminService_AlterTopicConfig_FullMethodName     = "/logcluster.v1.AdminService/AlterTopicConfig"
+	AdminService_DescribeTopicConfig_FullMethodName  = "/logcluster.v1.AdminService/DescribeTopicConfig"
+	AdminService_AlterGroupConfig_FullMethodName     = "/logcluster.v1.AdminService/AlterGroupConfig"
+	AdminService_DescribeGroupConfig_FullMethodName  = "/logcluster.v1.AdminService/DescribeGroupConfig"
+	AdminService_ListConfiguredGroups_FullMethodName = "/logcluster.v1.AdminService/ListConfiguredGroups"
+	AdminService_AlterSettings_FullMethodName        = "/logcluster.v1.AdminService/AlterSettings"
+	AdminService_DescribeSettings_FullMethodName     = "/logcluster.v1.AdminService/DescribeSettings"
+	AdminService_ElectLeaders_FullMethodName         = "/logcluster.v1.AdminService/ElectLeaders"
+	AdminService_AlterReassignments_FullMethodName   = "/logcluster.v1.AdminService/AlterReassignments"
+	AdminService_ListReassignments_FullMethodName    = "/logcluster.v1.AdminService/ListReassignments"
+	AdminService_DeleteRecords_FullMethodName        = "/logcluster.v1.AdminService/DeleteRecords"
+	AdminService_DescribeReplicas_FullMethodName     = "/logcluster.v1.AdminService/DescribeReplicas"
+	AdminService_DrainBroker_FullMethodName          = "/logcluster.v1.AdminService/DrainBroker"
+	AdminService_DecommissionBroker_FullMethodName   = "/logcluster.v1.AdminService/DecommissionBroker"
+	AdminService_RebalanceCluster_FullMethodName     = "/logcluster.v1.AdminService/RebalanceCluster"
+	AdminService_DescribeBalance_FullMethodName      = "/logcluster.v1.AdminService/DescribeBalance"
+	AdminService_UnregisterBroker_FullMethodName     = "/logcluster.v1.AdminService/UnregisterBroker"
+	AdminService_UpgradeCluster_FullMethodName       = "/logcluster.v1.AdminService/UpgradeCluster"
+	AdminService_ChangeVoter_FullMethodName          = "/logcluster.v1.AdminService/ChangeVoter"
 )
 
 // AdminServiceClient is the client API for AdminService service.
@@ -51,15 +59,34 @@ type AdminServiceClient interface {
 	// Changes a group's settings, such as how its queues deliver records and handle failures.
 	AlterGroupConfig(ctx context.Context, in *AlterGroupConfigRequest, opts ...grpc.CallOption) (*AlterGroupConfigResponse, error)
 	DescribeGroupConfig(ctx context.Context, in *DescribeGroupConfigRequest, opts ...grpc.CallOption) (*DescribeGroupConfigResponse, error)
+	// Returns the groups that have settings of their own, whether or not they have members.
+	ListConfiguredGroups(ctx context.Context, in *ListConfiguredGroupsRequest, opts ...grpc.CallOption) (*ListConfiguredGroupsResponse, error)
+	// Changes dynamic node settings atomically, for the cluster or for one node.
+	AlterSettings(ctx context.Context, in *AlterSettingsRequest, opts ...grpc.CallOption) (*AlterSettingsResponse, error)
+	// Returns the settings in effect on each node. The receiving broker asks the other nodes.
+	DescribeSettings(ctx context.Context, in *DescribeSettingsRequest, opts ...grpc.CallOption) (*DescribeSettingsResponse, error)
 	// Moves leadership to the preferred (first) replica. An unclean election may choose any live
 	// replica.
 	ElectLeaders(ctx context.Context, in *ElectLeadersRequest, opts ...grpc.CallOption) (*ElectLeadersResponse, error)
+	// Starts, changes or cancels moves of partitions to other brokers, without waiting for them to
+	// complete. Repeating a request is safe. Requires feature level 3.
+	AlterReassignments(ctx context.Context, in *AlterReassignmentsRequest, opts ...grpc.CallOption) (*AlterReassignmentsResponse, error)
+	// Returns the moves in progress. Only a partition's leader reports the progress of its move.
+	ListReassignments(ctx context.Context, in *ListReassignmentsRequest, opts ...grpc.CallOption) (*ListReassignmentsResponse, error)
 	// Deletes all records below an offset.
 	DeleteRecords(ctx context.Context, in *DeleteRecordsRequest, opts ...grpc.CallOption) (*DeleteRecordsResponse, error)
 	// Returns the sizes and offsets of the replicas on the broker that receives the call.
 	DescribeReplicas(ctx context.Context, in *DescribeReplicasRequest, opts ...grpc.CallOption) (*DescribeReplicasResponse, error)
 	// Moves all leaderships off a broker and prevents new ones, or cancels such a drain.
 	DrainBroker(ctx context.Context, in *DrainBrokerRequest, opts ...grpc.CallOption) (*DrainBrokerResponse, error)
+	// Starts, changes or cancels the removal of a broker, which may be running or dead. Repeating
+	// the request is harmless. Requires feature level 3.
+	DecommissionBroker(ctx context.Context, in *DecommissionBrokerRequest, opts ...grpc.CallOption) (*DecommissionBrokerResponse, error)
+	// Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders. Requires
+	// feature level 3.
+	RebalanceCluster(ctx context.Context, in *RebalanceClusterRequest, opts ...grpc.CallOption) (*RebalanceClusterResponse, error)
+	// Returns the progress of decommissions and rebalances, and the partitions that cannot move.
+	DescribeBalance(ctx context.Context, in *DescribeBalanceRequest, opts ...grpc.CallOption) (*DescribeBalanceResponse, error)
 	// Permanently removes a broker from the cluster. Fails if the broker is alive or hosts replicas.
 	UnregisterBroker(ctx context.Context, in *UnregisterBrokerRequest, opts ...grpc.CallOption) (*UnregisterBrokerResponse, error)
 	// Raises the cluster's feature level to the highest that all nodes support. This cannot be
@@ -149,10 +176,60 @@ func (c *adminServiceClient) DescribeGroupConfig(ctx context.Context, in *Descri
 	return out, nil
 }
 
+func (c *adminServiceClient) ListConfiguredGroups(ctx context.Context, in *ListConfiguredGroupsRequest, opts ...grpc.CallOption) (*ListConfiguredGroupsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListConfiguredGroupsResponse)
+	err := c.cc.Invoke(ctx, AdminService_ListConfiguredGroups_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) AlterSettings(ctx context.Context, in *AlterSettingsRequest, opts ...grpc.CallOption) (*AlterSettingsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AlterSettingsResponse)
+	err := c.cc.Invoke(ctx, AdminService_AlterSettings_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) DescribeSettings(ctx context.Context, in *DescribeSettingsRequest, opts ...grpc.CallOption) (*DescribeSettingsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DescribeSettingsResponse)
+	err := c.cc.Invoke(ctx, AdminService_DescribeSettings_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminServiceClient) ElectLeaders(ctx context.Context, in *ElectLeadersRequest, opts ...grpc.CallOption) (*ElectLeadersResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ElectLeadersResponse)
 	err := c.cc.Invoke(ctx, AdminService_ElectLeaders_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) AlterReassignments(ctx context.Context, in *AlterReassignmentsRequest, opts ...grpc.CallOption) (*AlterReassignmentsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AlterReassignmentsResponse)
+	err := c.cc.Invoke(ctx, AdminService_AlterReassignments_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) ListReassignments(ctx context.Context, in *ListReassignmentsRequest, opts ...grpc.CallOption) (*ListReassignmentsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListReassignmentsResponse)
+	err := c.cc.Invoke(ctx, AdminService_ListReassignments_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -183,6 +260,36 @@ func (c *adminServiceClient) DrainBroker(ctx context.Context, in *DrainBrokerReq
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DrainBrokerResponse)
 	err := c.cc.Invoke(ctx, AdminService_DrainBroker_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) DecommissionBroker(ctx context.Context, in *DecommissionBrokerRequest, opts ...grpc.CallOption) (*DecommissionBrokerResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DecommissionBrokerResponse)
+	err := c.cc.Invoke(ctx, AdminService_DecommissionBroker_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) RebalanceCluster(ctx context.Context, in *RebalanceClusterRequest, opts ...grpc.CallOption) (*RebalanceClusterResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RebalanceClusterResponse)
+	err := c.cc.Invoke(ctx, AdminService_RebalanceCluster_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) DescribeBalance(ctx context.Context, in *DescribeBalanceRequest, opts ...grpc.CallOption) (*DescribeBalanceResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DescribeBalanceResponse)
+	err := c.cc.Invoke(ctx, AdminService_DescribeBalance_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -235,15 +342,34 @@ type AdminServiceServer interface {
 	// Changes a group's settings, such as how its queues deliver records and handle failures.
 	AlterGroupConfig(context.Context, *AlterGroupConfigRequest) (*AlterGroupConfigResponse, error)
 	DescribeGroupConfig(context.Context, *DescribeGroupConfigRequest) (*DescribeGroupConfigResponse, error)
+	// Returns the groups that have settings of their own, whether or not they have members.
+	ListConfiguredGroups(context.Context, *ListConfiguredGroupsRequest) (*ListConfiguredGroupsResponse, error)
+	// Changes dynamic node settings atomically, for the cluster or for one node.
+	AlterSettings(context.Context, *AlterSettingsRequest) (*AlterSettingsResponse, error)
+	// Returns the settings in effect on each node. The receiving broker asks the other nodes.
+	DescribeSettings(context.Context, *DescribeSettingsRequest) (*DescribeSettingsResponse, error)
 	// Moves leadership to the preferred (first) replica. An unclean election may choose any live
 	// replica.
 	ElectLeaders(context.Context, *ElectLeadersRequest) (*ElectLeadersResponse, error)
+	// Starts, changes or cancels moves of partitions to other brokers, without waiting for them to
+	// complete. Repeating a request is safe. Requires feature level 3.
+	AlterReassignments(context.Context, *AlterReassignmentsRequest) (*AlterReassignmentsResponse, error)
+	// Returns the moves in progress. Only a partition's leader reports the progress of its move.
+	ListReassignments(context.Context, *ListReassignmentsRequest) (*ListReassignmentsResponse, error)
 	// Deletes all records below an offset.
 	DeleteRecords(context.Context, *DeleteRecordsRequest) (*DeleteRecordsResponse, error)
 	// Returns the sizes and offsets of the replicas on the broker that receives the call.
 	DescribeReplicas(context.Context, *DescribeReplicasRequest) (*DescribeReplicasResponse, error)
 	// Moves all leaderships off a broker and prevents new ones, or cancels such a drain.
 	DrainBroker(context.Context, *DrainBrokerRequest) (*DrainBrokerResponse, error)
+	// Starts, changes or cancels the removal of a broker, which may be running or dead. Repeating
+	// the request is harmless. Requires feature level 3.
+	DecommissionBroker(context.Context, *DecommissionBrokerRequest) (*DecommissionBrokerResponse, error)
+	// Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders. Requires
+	// feature level 3.
+	RebalanceCluster(context.Context, *RebalanceClusterRequest) (*RebalanceClusterResponse, error)
+	// Returns the progress of decommissions and rebalances, and the partitions that cannot move.
+	DescribeBalance(context.Context, *DescribeBalanceRequest) (*DescribeBalanceResponse, error)
 	// Permanently removes a broker from the cluster. Fails if the broker is alive or hosts replicas.
 	UnregisterBroker(context.Context, *UnregisterBrokerRequest) (*UnregisterBrokerResponse, error)
 	// Raises the cluster's feature level to the highest that all nodes support. This cannot be
@@ -284,8 +410,23 @@ func (UnimplementedAdminServiceServer) AlterGroupConfig(context.Context, *AlterG
 func (UnimplementedAdminServiceServer) DescribeGroupConfig(context.Context, *DescribeGroupConfigRequest) (*DescribeGroupConfigResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DescribeGroupConfig not implemented")
 }
+func (UnimplementedAdminServiceServer) ListConfiguredGroups(context.Context, *ListConfiguredGroupsRequest) (*ListConfiguredGroupsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListConfiguredGroups not implemented")
+}
+func (UnimplementedAdminServiceServer) AlterSettings(context.Context, *AlterSettingsRequest) (*AlterSettingsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AlterSettings not implemented")
+}
+func (UnimplementedAdminServiceServer) DescribeSettings(context.Context, *DescribeSettingsRequest) (*DescribeSettingsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DescribeSettings not implemented")
+}
 func (UnimplementedAdminServiceServer) ElectLeaders(context.Context, *ElectLeadersRequest) (*ElectLeadersResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ElectLeaders not implemented")
+}
+func (UnimplementedAdminServiceServer) AlterReassignments(context.Context, *AlterReassignmentsRequest) (*AlterReassignmentsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AlterReassignments not implemented")
+}
+func (UnimplementedAdminServiceServer) ListReassignments(context.Context, *ListReassignmentsRequest) (*ListReassignmentsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListReassignments not implemented")
 }
 func (UnimplementedAdminServiceServer) DeleteRecords(context.Context, *DeleteRecordsRequest) (*DeleteRecordsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteRecords not implemented")
@@ -295,6 +436,15 @@ func (UnimplementedAdminServiceServer) DescribeReplicas(context.Context, *Descri
 }
 func (UnimplementedAdminServiceServer) DrainBroker(context.Context, *DrainBrokerRequest) (*DrainBrokerResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DrainBroker not implemented")
+}
+func (UnimplementedAdminServiceServer) DecommissionBroker(context.Context, *DecommissionBrokerRequest) (*DecommissionBrokerResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DecommissionBroker not implemented")
+}
+func (UnimplementedAdminServiceServer) RebalanceCluster(context.Context, *RebalanceClusterRequest) (*RebalanceClusterResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RebalanceCluster not implemented")
+}
+func (UnimplementedAdminServiceServer) DescribeBalance(context.Context, *DescribeBalanceRequest) (*DescribeBalanceResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DescribeBalance not implemented")
 }
 func (UnimplementedAdminServiceServer) UnregisterBroker(context.Context, *UnregisterBrokerRequest) (*UnregisterBrokerResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UnregisterBroker not implemented")
@@ -452,6 +602,60 @@ func _AdminService_DescribeGroupConfig_Handler(srv interface{}, ctx context.Cont
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AdminService_ListConfiguredGroups_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListConfiguredGroupsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).ListConfiguredGroups(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_ListConfiguredGroups_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).ListConfiguredGroups(ctx, req.(*ListConfiguredGroupsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_AlterSettings_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AlterSettingsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).AlterSettings(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_AlterSettings_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).AlterSettings(ctx, req.(*AlterSettingsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_DescribeSettings_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DescribeSettingsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).DescribeSettings(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_DescribeSettings_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).DescribeSettings(ctx, req.(*DescribeSettingsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AdminService_ElectLeaders_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ElectLeadersRequest)
 	if err := dec(in); err != nil {
@@ -466,6 +670,42 @@ func _AdminService_ElectLeaders_Handler(srv interface{}, ctx context.Context, de
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServiceServer).ElectLeaders(ctx, req.(*ElectLeadersRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_AlterReassignments_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AlterReassignmentsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).AlterReassignments(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_AlterReassignments_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).AlterReassignments(ctx, req.(*AlterReassignmentsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_ListReassignments_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListReassignmentsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).ListReassignments(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_ListReassignments_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).ListReassignments(ctx, req.(*ListReassignmentsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -520,6 +760,60 @@ func _AdminService_DrainBroker_Handler(srv interface{}, ctx context.Context, dec
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServiceServer).DrainBroker(ctx, req.(*DrainBrokerRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_DecommissionBroker_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DecommissionBrokerRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).DecommissionBroker(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_DecommissionBroker_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).DecommissionBroker(ctx, req.(*DecommissionBrokerRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_RebalanceCluster_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RebalanceClusterRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).RebalanceCluster(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_RebalanceCluster_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).RebalanceCluster(ctx, req.(*RebalanceClusterRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_DescribeBalance_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DescribeBalanceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).DescribeBalance(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_DescribeBalance_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).DescribeBalance(ctx, req.(*DescribeBalanceRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -614,8 +908,28 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _AdminService_DescribeGroupConfig_Handler,
 		},
 		{
+			MethodName: "ListConfiguredGroups",
+			Handler:    _AdminService_ListConfiguredGroups_Handler,
+		},
+		{
+			MethodName: "AlterSettings",
+			Handler:    _AdminService_AlterSettings_Handler,
+		},
+		{
+			MethodName: "DescribeSettings",
+			Handler:    _AdminService_DescribeSettings_Handler,
+		},
+		{
 			MethodName: "ElectLeaders",
 			Handler:    _AdminService_ElectLeaders_Handler,
+		},
+		{
+			MethodName: "AlterReassignments",
+			Handler:    _AdminService_AlterReassignments_Handler,
+		},
+		{
+			MethodName: "ListReassignments",
+			Handler:    _AdminService_ListReassignments_Handler,
 		},
 		{
 			MethodName: "DeleteRecords",
@@ -628,6 +942,18 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DrainBroker",
 			Handler:    _AdminService_DrainBroker_Handler,
+		},
+		{
+			MethodName: "DecommissionBroker",
+			Handler:    _AdminService_DecommissionBroker_Handler,
+		},
+		{
+			MethodName: "RebalanceCluster",
+			Handler:    _AdminService_RebalanceCluster_Handler,
+		},
+		{
+			MethodName: "DescribeBalance",
+			Handler:    _AdminService_DescribeBalance_Handler,
 		},
 		{
 			MethodName: "UnregisterBroker",

@@ -643,9 +643,10 @@ type FetchRequest struct {
 	// selects slightly less than 4 MiB. Set a higher value only if the client accepts larger
 	// messages. Data that cannot fit into any response causes a MessageTooLarge error that states its
 	// size.
-	MaxBytes      int32             `protobuf:"varint,3,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
-	Isolation     Isolation         `protobuf:"varint,4,opt,name=isolation,proto3,enum=logcluster.v1.Isolation" json:"isolation,omitempty"`
-	Format        FetchFormat       `protobuf:"varint,5,opt,name=format,proto3,enum=logcluster.v1.FetchFormat" json:"format,omitempty"`
+	MaxBytes  int32       `protobuf:"varint,3,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	Isolation Isolation   `protobuf:"varint,4,opt,name=isolation,proto3,enum=logcluster.v1.Isolation" json:"isolation,omitempty"`
+	Format    FetchFormat `protobuf:"varint,5,opt,name=format,proto3,enum=logcluster.v1.FetchFormat" json:"format,omitempty"`
+	// The rack of the client. It applies to the partitions that set `accepts_follower`.
 	RackId        string            `protobuf:"bytes,6,opt,name=rack_id,json=rackId,proto3" json:"rack_id,omitempty"`
 	Partitions    []*FetchPartition `protobuf:"bytes,7,rep,name=partitions,proto3" json:"partitions,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -743,9 +744,13 @@ type FetchPartition struct {
 	// that it fits into the response.
 	MaxBytes int32 `protobuf:"varint,6,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	// As in PartitionProduce.
-	TopicId       []byte `protobuf:"bytes,7,opt,name=topic_id,json=topicId,proto3,oneof" json:"topic_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	TopicId []byte `protobuf:"bytes,7,opt,name=topic_id,json=topicId,proto3,oneof" json:"topic_id,omitempty"`
+	// The client handles `preferred_read_replica`. Set it in requests to the leader and to the
+	// follower. After any error from a follower, fetch from the leader, and leave this unset for a
+	// few seconds.
+	AcceptsFollower bool `protobuf:"varint,8,opt,name=accepts_follower,json=acceptsFollower,proto3" json:"accepts_follower,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *FetchPartition) Reset() {
@@ -827,6 +832,13 @@ func (x *FetchPartition) GetTopicId() []byte {
 	return nil
 }
 
+func (x *FetchPartition) GetAcceptsFollower() bool {
+	if x != nil {
+		return x.AcceptsFollower
+	}
+	return false
+}
+
 type FetchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The partitions that have something to report, in request order. When the response is full, the
@@ -897,8 +909,10 @@ type PartitionFetch struct {
 	Error               *ErrorDetail          `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`
 	Leader              *LeaderHint           `protobuf:"bytes,10,opt,name=leader,proto3" json:"leader,omitempty"`
 	// Set if the consumer's history diverges from the leader's log, starting at this point.
-	DivergingEpoch       *EpochEndOffset `protobuf:"bytes,11,opt,name=diverging_epoch,json=divergingEpoch,proto3" json:"diverging_epoch,omitempty"`
-	PreferredReadReplica int32           `protobuf:"varint,12,opt,name=preferred_read_replica,json=preferredReadReplica,proto3" json:"preferred_read_replica,omitempty"`
+	DivergingEpoch *EpochEndOffset `protobuf:"bytes,11,opt,name=diverging_epoch,json=divergingEpoch,proto3" json:"diverging_epoch,omitempty"`
+	// The follower in the client's rack from which to fetch this partition, or -1. If it is set, there
+	// are no records.
+	PreferredReadReplica int32 `protobuf:"varint,12,opt,name=preferred_read_replica,json=preferredReadReplica,proto3" json:"preferred_read_replica,omitempty"`
 	// The `fetch_offset` for the next request. It may be inside a batch, or beyond the last returned
 	// record if control records were skipped.
 	NextOffset    int64 `protobuf:"varint,13,opt,name=next_offset,json=nextOffset,proto3" json:"next_offset,omitempty"`
@@ -1827,7 +1841,7 @@ const file_logcluster_v1_data_proto_rawDesc = "" +
 	"\arack_id\x18\x06 \x01(\tR\x06rackId\x12=\n" +
 	"\n" +
 	"partitions\x18\a \x03(\v2\x1d.logcluster.v1.FetchPartitionR\n" +
-	"partitions\"\xb4\x02\n" +
+	"partitions\"\xdf\x02\n" +
 	"\x0eFetchPartition\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12!\n" +
@@ -1835,7 +1849,8 @@ const file_logcluster_v1_data_proto_rawDesc = "" +
 	"\fleader_epoch\x18\x04 \x01(\x05H\x00R\vleaderEpoch\x88\x01\x01\x121\n" +
 	"\x12last_fetched_epoch\x18\x05 \x01(\x05H\x01R\x10lastFetchedEpoch\x88\x01\x01\x12\x1b\n" +
 	"\tmax_bytes\x18\x06 \x01(\x05R\bmaxBytes\x12\x1e\n" +
-	"\btopic_id\x18\a \x01(\fH\x02R\atopicId\x88\x01\x01B\x0f\n" +
+	"\btopic_id\x18\a \x01(\fH\x02R\atopicId\x88\x01\x01\x12)\n" +
+	"\x10accepts_follower\x18\b \x01(\bR\x0facceptsFollowerB\x0f\n" +
 	"\r_leader_epochB\x15\n" +
 	"\x13_last_fetched_epochB\v\n" +
 	"\t_topic_id\"o\n" +

@@ -315,22 +315,30 @@ func (x *GetMetadataResponse) GetLeaders() []*TopicLeaders {
 }
 
 type Broker struct {
-	state       protoimpl.MessageState `protogen:"open.v1"`
-	BrokerId    int32                  `protobuf:"varint,1,opt,name=broker_id,json=brokerId,proto3" json:"broker_id,omitempty"`
-	Host        string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
-	GrpcPort    int32                  `protobuf:"varint,3,opt,name=grpc_port,json=grpcPort,proto3" json:"grpc_port,omitempty"`
-	LanePort    int32                  `protobuf:"varint,4,opt,name=lane_port,json=lanePort,proto3" json:"lane_port,omitempty"`
-	HttpPort    int32                  `protobuf:"varint,5,opt,name=http_port,json=httpPort,proto3" json:"http_port,omitempty"`
-	Rack        string                 `protobuf:"bytes,6,opt,name=rack,proto3" json:"rack,omitempty"`
-	BrokerEpoch int64                  `protobuf:"varint,7,opt,name=broker_epoch,json=brokerEpoch,proto3" json:"broker_epoch,omitempty"`
-	State       BrokerState            `protobuf:"varint,8,opt,name=state,proto3,enum=logcluster.v1.BrokerState" json:"state,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	BrokerId int32                  `protobuf:"varint,1,opt,name=broker_id,json=brokerId,proto3" json:"broker_id,omitempty"`
+	// The host and ports that this client should use; see `is_external`.
+	Host        string      `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
+	GrpcPort    int32       `protobuf:"varint,3,opt,name=grpc_port,json=grpcPort,proto3" json:"grpc_port,omitempty"`
+	LanePort    int32       `protobuf:"varint,4,opt,name=lane_port,json=lanePort,proto3" json:"lane_port,omitempty"`
+	HttpPort    int32       `protobuf:"varint,5,opt,name=http_port,json=httpPort,proto3" json:"http_port,omitempty"`
+	Rack        string      `protobuf:"bytes,6,opt,name=rack,proto3" json:"rack,omitempty"`
+	BrokerEpoch int64       `protobuf:"varint,7,opt,name=broker_epoch,json=brokerEpoch,proto3" json:"broker_epoch,omitempty"`
+	State       BrokerState `protobuf:"varint,8,opt,name=state,proto3,enum=logcluster.v1.BrokerState" json:"state,omitempty"`
 	// True if the broker rejects records from producers because its disk is full.
 	DiskFull bool `protobuf:"varint,9,opt,name=disk_full,json=diskFull,proto3" json:"disk_full,omitempty"`
 	// The port for Kafka clients, or 0 if the Kafka listener is disabled.
 	KafkaPort int32 `protobuf:"varint,10,opt,name=kafka_port,json=kafkaPort,proto3" json:"kafka_port,omitempty"`
 	// The machine that runs the broker. Brokers on one machine fail together, so the replicas of a
 	// partition are placed on different machines where possible.
-	Machine       string `protobuf:"bytes,11,opt,name=machine,proto3" json:"machine,omitempty"`
+	Machine string `protobuf:"bytes,11,opt,name=machine,proto3" json:"machine,omitempty"`
+	// True if the broker is being removed from the cluster. It gets no new replicas.
+	Decommissioning bool `protobuf:"varint,12,opt,name=decommissioning,proto3" json:"decommissioning,omitempty"`
+	// Absent if the broker has no external ports.
+	External *ExternalAddress `protobuf:"bytes,13,opt,name=external,proto3" json:"external,omitempty"`
+	// True if the request arrived on an external port. `host` and the ports then repeat `external`,
+	// and `http_port` is 0. If `host` is empty, the client cannot reach this broker.
+	IsExternal    bool `protobuf:"varint,14,opt,name=is_external,json=isExternal,proto3" json:"is_external,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -442,6 +450,97 @@ func (x *Broker) GetMachine() string {
 	return ""
 }
 
+func (x *Broker) GetDecommissioning() bool {
+	if x != nil {
+		return x.Decommissioning
+	}
+	return false
+}
+
+func (x *Broker) GetExternal() *ExternalAddress {
+	if x != nil {
+		return x.External
+	}
+	return nil
+}
+
+func (x *Broker) GetIsExternal() bool {
+	if x != nil {
+		return x.IsExternal
+	}
+	return false
+}
+
+// The address at which clients outside the cluster's network reach a broker.
+type ExternalAddress struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Host     string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	GrpcPort int32                  `protobuf:"varint,2,opt,name=grpc_port,json=grpcPort,proto3" json:"grpc_port,omitempty"`
+	LanePort int32                  `protobuf:"varint,3,opt,name=lane_port,json=lanePort,proto3" json:"lane_port,omitempty"`
+	// 0 if the Kafka listener is disabled.
+	KafkaPort     int32 `protobuf:"varint,4,opt,name=kafka_port,json=kafkaPort,proto3" json:"kafka_port,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExternalAddress) Reset() {
+	*x = ExternalAddress{}
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExternalAddress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExternalAddress) ProtoMessage() {}
+
+func (x *ExternalAddress) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExternalAddress.ProtoReflect.Descriptor instead.
+func (*ExternalAddress) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ExternalAddress) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *ExternalAddress) GetGrpcPort() int32 {
+	if x != nil {
+		return x.GrpcPort
+	}
+	return 0
+}
+
+func (x *ExternalAddress) GetLanePort() int32 {
+	if x != nil {
+		return x.LanePort
+	}
+	return 0
+}
+
+func (x *ExternalAddress) GetKafkaPort() int32 {
+	if x != nil {
+		return x.KafkaPort
+	}
+	return 0
+}
+
 type Topic struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -455,7 +554,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[4]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -467,7 +566,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[4]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -480,7 +579,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{4}
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Topic) GetName() string {
@@ -529,13 +628,16 @@ type Partition struct {
 	InSyncReplicas         []int32 `protobuf:"varint,6,rep,packed,name=in_sync_replicas,json=inSyncReplicas,proto3" json:"in_sync_replicas,omitempty"`
 	EligibleLeaderReplicas []int32 `protobuf:"varint,7,rep,packed,name=eligible_leader_replicas,json=eligibleLeaderReplicas,proto3" json:"eligible_leader_replicas,omitempty"`
 	OfflineReplicas        []int32 `protobuf:"varint,8,rep,packed,name=offline_replicas,json=offlineReplicas,proto3" json:"offline_replicas,omitempty"`
-	unknownFields          protoimpl.UnknownFields
-	sizeCache              protoimpl.SizeCache
+	// Set while the partition is moving. `replicas` then contains the original and the target
+	// replicas.
+	Move          *PartitionMove `protobuf:"bytes,9,opt,name=move,proto3" json:"move,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[5]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -547,7 +649,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[5]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -560,7 +662,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{5}
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Partition) GetPartition() int32 {
@@ -619,6 +721,86 @@ func (x *Partition) GetOfflineReplicas() []int32 {
 	return nil
 }
 
+func (x *Partition) GetMove() *PartitionMove {
+	if x != nil {
+		return x.Move
+	}
+	return nil
+}
+
+// A change of a partition's replicas.
+type PartitionMove struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The replicas before the move, which a cancellation restores.
+	Original []int32 `protobuf:"varint,1,rep,packed,name=original,proto3" json:"original,omitempty"`
+	// The replicas after the move, with the preferred leader first.
+	Target []int32 `protobuf:"varint,2,rep,packed,name=target,proto3" json:"target,omitempty"`
+	// 0 if unlimited.
+	ThrottleBytesPerSecond int64 `protobuf:"varint,3,opt,name=throttle_bytes_per_second,json=throttleBytesPerSecond,proto3" json:"throttle_bytes_per_second,omitempty"`
+	// "operator", "decommission", "dead-broker", "full-disk" or "rebalance".
+	Origin        string `protobuf:"bytes,4,opt,name=origin,proto3" json:"origin,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PartitionMove) Reset() {
+	*x = PartitionMove{}
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PartitionMove) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PartitionMove) ProtoMessage() {}
+
+func (x *PartitionMove) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PartitionMove.ProtoReflect.Descriptor instead.
+func (*PartitionMove) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *PartitionMove) GetOriginal() []int32 {
+	if x != nil {
+		return x.Original
+	}
+	return nil
+}
+
+func (x *PartitionMove) GetTarget() []int32 {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *PartitionMove) GetThrottleBytesPerSecond() int64 {
+	if x != nil {
+		return x.ThrottleBytesPerSecond
+	}
+	return 0
+}
+
+func (x *PartitionMove) GetOrigin() string {
+	if x != nil {
+		return x.Origin
+	}
+	return ""
+}
+
 type DescribeQuorumRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -627,7 +809,7 @@ type DescribeQuorumRequest struct {
 
 func (x *DescribeQuorumRequest) Reset() {
 	*x = DescribeQuorumRequest{}
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[6]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -639,7 +821,7 @@ func (x *DescribeQuorumRequest) String() string {
 func (*DescribeQuorumRequest) ProtoMessage() {}
 
 func (x *DescribeQuorumRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[6]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -652,7 +834,7 @@ func (x *DescribeQuorumRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeQuorumRequest.ProtoReflect.Descriptor instead.
 func (*DescribeQuorumRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{6}
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{8}
 }
 
 type DescribeQuorumResponse struct {
@@ -669,7 +851,7 @@ type DescribeQuorumResponse struct {
 
 func (x *DescribeQuorumResponse) Reset() {
 	*x = DescribeQuorumResponse{}
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[7]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -681,7 +863,7 @@ func (x *DescribeQuorumResponse) String() string {
 func (*DescribeQuorumResponse) ProtoMessage() {}
 
 func (x *DescribeQuorumResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[7]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -694,7 +876,7 @@ func (x *DescribeQuorumResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeQuorumResponse.ProtoReflect.Descriptor instead.
 func (*DescribeQuorumResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{7}
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DescribeQuorumResponse) GetLeaderId() int32 {
@@ -750,7 +932,7 @@ type QuorumVoter struct {
 
 func (x *QuorumVoter) Reset() {
 	*x = QuorumVoter{}
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[8]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -762,7 +944,7 @@ func (x *QuorumVoter) String() string {
 func (*QuorumVoter) ProtoMessage() {}
 
 func (x *QuorumVoter) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[8]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -775,7 +957,7 @@ func (x *QuorumVoter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuorumVoter.ProtoReflect.Descriptor instead.
 func (*QuorumVoter) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{8}
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *QuorumVoter) GetNodeId() int32 {
@@ -835,7 +1017,7 @@ type GetNodeStatusRequest struct {
 
 func (x *GetNodeStatusRequest) Reset() {
 	*x = GetNodeStatusRequest{}
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[9]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -847,7 +1029,7 @@ func (x *GetNodeStatusRequest) String() string {
 func (*GetNodeStatusRequest) ProtoMessage() {}
 
 func (x *GetNodeStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[9]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -860,7 +1042,7 @@ func (x *GetNodeStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetNodeStatusRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{9}
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{11}
 }
 
 type GetNodeStatusResponse struct {
@@ -882,14 +1064,19 @@ type GetNodeStatusResponse struct {
 	// The CPU time used by this process.
 	CpuTimeMs int64 `protobuf:"varint,14,opt,name=cpu_time_ms,json=cpuTimeMs,proto3" json:"cpu_time_ms,omitempty"`
 	// The Python interpreter, for example "CPython 3.13.2, optimised".
-	Interpreter   string `protobuf:"bytes,15,opt,name=interpreter,proto3" json:"interpreter,omitempty"`
+	Interpreter string `protobuf:"bytes,15,opt,name=interpreter,proto3" json:"interpreter,omitempty"`
+	// The free space on the disk of the log directory, less the reserve, as last measured.
+	DiskAvailableBytes *int64 `protobuf:"varint,16,opt,name=disk_available_bytes,json=diskAvailableBytes,proto3,oneof" json:"disk_available_bytes,omitempty"`
+	// Whether `logcluster broker drain --self` is running on the node, which means that it is about to
+	// be stopped.
+	StopAnnounced bool `protobuf:"varint,17,opt,name=stop_announced,json=stopAnnounced,proto3" json:"stop_announced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetNodeStatusResponse) Reset() {
 	*x = GetNodeStatusResponse{}
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[10]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -901,7 +1088,7 @@ func (x *GetNodeStatusResponse) String() string {
 func (*GetNodeStatusResponse) ProtoMessage() {}
 
 func (x *GetNodeStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_metadata_proto_msgTypes[10]
+	mi := &file_logcluster_v1_metadata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -914,7 +1101,7 @@ func (x *GetNodeStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetNodeStatusResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{10}
+	return file_logcluster_v1_metadata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *GetNodeStatusResponse) GetNodeId() int32 {
@@ -1022,6 +1209,20 @@ func (x *GetNodeStatusResponse) GetInterpreter() string {
 	return ""
 }
 
+func (x *GetNodeStatusResponse) GetDiskAvailableBytes() int64 {
+	if x != nil && x.DiskAvailableBytes != nil {
+		return *x.DiskAvailableBytes
+	}
+	return 0
+}
+
+func (x *GetNodeStatusResponse) GetStopAnnounced() bool {
+	if x != nil {
+		return x.StopAnnounced
+	}
+	return false
+}
+
 var File_logcluster_v1_metadata_proto protoreflect.FileDescriptor
 
 const file_logcluster_v1_metadata_proto_rawDesc = "" +
@@ -1050,7 +1251,7 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\abrokers\x18\x04 \x03(\v2\x15.logcluster.v1.BrokerR\abrokers\x12,\n" +
 	"\x06topics\x18\x05 \x03(\v2\x14.logcluster.v1.TopicR\x06topics\x125\n" +
 	"\aleaders\x18\x06 \x03(\v2\x1b.logcluster.v1.TopicLeadersR\aleadersB\x10\n" +
-	"\x0e_controller_id\"\xcf\x02\n" +
+	"\x0e_controller_id\"\xd6\x03\n" +
 	"\x06Broker\x12\x1b\n" +
 	"\tbroker_id\x18\x01 \x01(\x05R\bbrokerId\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x1b\n" +
@@ -1064,7 +1265,17 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\n" +
 	"kafka_port\x18\n" +
 	" \x01(\x05R\tkafkaPort\x12\x18\n" +
-	"\amachine\x18\v \x01(\tR\amachine\"\xbe\x01\n" +
+	"\amachine\x18\v \x01(\tR\amachine\x12(\n" +
+	"\x0fdecommissioning\x18\f \x01(\bR\x0fdecommissioning\x12:\n" +
+	"\bexternal\x18\r \x01(\v2\x1e.logcluster.v1.ExternalAddressR\bexternal\x12\x1f\n" +
+	"\vis_external\x18\x0e \x01(\bR\n" +
+	"isExternal\"~\n" +
+	"\x0fExternalAddress\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\x12\x1b\n" +
+	"\tgrpc_port\x18\x02 \x01(\x05R\bgrpcPort\x12\x1b\n" +
+	"\tlane_port\x18\x03 \x01(\x05R\blanePort\x12\x1d\n" +
+	"\n" +
+	"kafka_port\x18\x04 \x01(\x05R\tkafkaPort\"\xbe\x01\n" +
 	"\x05Topic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\btopic_id\x18\x02 \x01(\fR\atopicId\x12\x1a\n" +
@@ -1072,7 +1283,7 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\x04 \x03(\v2\x18.logcluster.v1.PartitionR\n" +
 	"partitions\x120\n" +
-	"\x05error\x18\x05 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\"\xd0\x02\n" +
+	"\x05error\x18\x05 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\"\x82\x03\n" +
 	"\tPartition\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x05R\tpartition\x12 \n" +
 	"\tleader_id\x18\x02 \x01(\x05H\x00R\bleaderId\x88\x01\x01\x12!\n" +
@@ -1081,9 +1292,15 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\breplicas\x18\x05 \x03(\x05R\breplicas\x12(\n" +
 	"\x10in_sync_replicas\x18\x06 \x03(\x05R\x0einSyncReplicas\x128\n" +
 	"\x18eligible_leader_replicas\x18\a \x03(\x05R\x16eligibleLeaderReplicas\x12)\n" +
-	"\x10offline_replicas\x18\b \x03(\x05R\x0fofflineReplicasB\f\n" +
+	"\x10offline_replicas\x18\b \x03(\x05R\x0fofflineReplicas\x120\n" +
+	"\x04move\x18\t \x01(\v2\x1c.logcluster.v1.PartitionMoveR\x04moveB\f\n" +
 	"\n" +
-	"_leader_id\"\x17\n" +
+	"_leader_id\"\x96\x01\n" +
+	"\rPartitionMove\x12\x1a\n" +
+	"\boriginal\x18\x01 \x03(\x05R\boriginal\x12\x16\n" +
+	"\x06target\x18\x02 \x03(\x05R\x06target\x129\n" +
+	"\x19throttle_bytes_per_second\x18\x03 \x01(\x03R\x16throttleBytesPerSecond\x12\x16\n" +
+	"\x06origin\x18\x04 \x01(\tR\x06origin\"\x17\n" +
 	"\x15DescribeQuorumRequest\"\xe9\x01\n" +
 	"\x16DescribeQuorumResponse\x12 \n" +
 	"\tleader_id\x18\x01 \x01(\x05H\x00R\bleaderId\x88\x01\x01\x12\x12\n" +
@@ -1103,7 +1320,7 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\x0flast_contact_ms\x18\x06 \x01(\x03H\x00R\rlastContactMs\x88\x01\x01\x12\x1b\n" +
 	"\tdisk_lost\x18\a \x01(\bR\bdiskLostB\x12\n" +
 	"\x10_last_contact_ms\"\x16\n" +
-	"\x14GetNodeStatusRequest\"\x81\x04\n" +
+	"\x14GetNodeStatusRequest\"\xf8\x04\n" +
 	"\x15GetNodeStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x05R\x06nodeId\x12\x1d\n" +
 	"\n" +
@@ -1121,8 +1338,11 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\x0fmetadata_offset\x18\f \x01(\x03R\x0emetadataOffset\x12\x10\n" +
 	"\x03pid\x18\r \x01(\x03R\x03pid\x12\x1e\n" +
 	"\vcpu_time_ms\x18\x0e \x01(\x03R\tcpuTimeMs\x12 \n" +
-	"\vinterpreter\x18\x0f \x01(\tR\vinterpreterB\x10\n" +
-	"\x0e_controller_id*}\n" +
+	"\vinterpreter\x18\x0f \x01(\tR\vinterpreter\x125\n" +
+	"\x14disk_available_bytes\x18\x10 \x01(\x03H\x01R\x12diskAvailableBytes\x88\x01\x01\x12%\n" +
+	"\x0estop_announced\x18\x11 \x01(\bR\rstopAnnouncedB\x10\n" +
+	"\x0e_controller_idB\x17\n" +
+	"\x15_disk_available_bytes*}\n" +
 	"\vBrokerState\x12\x1c\n" +
 	"\x18BROKER_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13BROKER_STATE_FENCED\x10\x01\x12\x17\n" +
@@ -1146,43 +1366,47 @@ func file_logcluster_v1_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_logcluster_v1_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_logcluster_v1_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_logcluster_v1_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_logcluster_v1_metadata_proto_goTypes = []any{
 	(BrokerState)(0),               // 0: logcluster.v1.BrokerState
 	(*GetMetadataRequest)(nil),     // 1: logcluster.v1.GetMetadataRequest
 	(*TopicLeaders)(nil),           // 2: logcluster.v1.TopicLeaders
 	(*GetMetadataResponse)(nil),    // 3: logcluster.v1.GetMetadataResponse
 	(*Broker)(nil),                 // 4: logcluster.v1.Broker
-	(*Topic)(nil),                  // 5: logcluster.v1.Topic
-	(*Partition)(nil),              // 6: logcluster.v1.Partition
-	(*DescribeQuorumRequest)(nil),  // 7: logcluster.v1.DescribeQuorumRequest
-	(*DescribeQuorumResponse)(nil), // 8: logcluster.v1.DescribeQuorumResponse
-	(*QuorumVoter)(nil),            // 9: logcluster.v1.QuorumVoter
-	(*GetNodeStatusRequest)(nil),   // 10: logcluster.v1.GetNodeStatusRequest
-	(*GetNodeStatusResponse)(nil),  // 11: logcluster.v1.GetNodeStatusResponse
-	(*ErrorDetail)(nil),            // 12: logcluster.v1.ErrorDetail
+	(*ExternalAddress)(nil),        // 5: logcluster.v1.ExternalAddress
+	(*Topic)(nil),                  // 6: logcluster.v1.Topic
+	(*Partition)(nil),              // 7: logcluster.v1.Partition
+	(*PartitionMove)(nil),          // 8: logcluster.v1.PartitionMove
+	(*DescribeQuorumRequest)(nil),  // 9: logcluster.v1.DescribeQuorumRequest
+	(*DescribeQuorumResponse)(nil), // 10: logcluster.v1.DescribeQuorumResponse
+	(*QuorumVoter)(nil),            // 11: logcluster.v1.QuorumVoter
+	(*GetNodeStatusRequest)(nil),   // 12: logcluster.v1.GetNodeStatusRequest
+	(*GetNodeStatusResponse)(nil),  // 13: logcluster.v1.GetNodeStatusResponse
+	(*ErrorDetail)(nil),            // 14: logcluster.v1.ErrorDetail
 }
 var file_logcluster_v1_metadata_proto_depIdxs = []int32{
 	2,  // 0: logcluster.v1.GetMetadataRequest.lost_leaders:type_name -> logcluster.v1.TopicLeaders
 	4,  // 1: logcluster.v1.GetMetadataResponse.brokers:type_name -> logcluster.v1.Broker
-	5,  // 2: logcluster.v1.GetMetadataResponse.topics:type_name -> logcluster.v1.Topic
+	6,  // 2: logcluster.v1.GetMetadataResponse.topics:type_name -> logcluster.v1.Topic
 	2,  // 3: logcluster.v1.GetMetadataResponse.leaders:type_name -> logcluster.v1.TopicLeaders
 	0,  // 4: logcluster.v1.Broker.state:type_name -> logcluster.v1.BrokerState
-	6,  // 5: logcluster.v1.Topic.partitions:type_name -> logcluster.v1.Partition
-	12, // 6: logcluster.v1.Topic.error:type_name -> logcluster.v1.ErrorDetail
-	9,  // 7: logcluster.v1.DescribeQuorumResponse.voters:type_name -> logcluster.v1.QuorumVoter
-	9,  // 8: logcluster.v1.DescribeQuorumResponse.joining:type_name -> logcluster.v1.QuorumVoter
-	1,  // 9: logcluster.v1.MetadataService.GetMetadata:input_type -> logcluster.v1.GetMetadataRequest
-	7,  // 10: logcluster.v1.MetadataService.DescribeQuorum:input_type -> logcluster.v1.DescribeQuorumRequest
-	10, // 11: logcluster.v1.MetadataService.GetNodeStatus:input_type -> logcluster.v1.GetNodeStatusRequest
-	3,  // 12: logcluster.v1.MetadataService.GetMetadata:output_type -> logcluster.v1.GetMetadataResponse
-	8,  // 13: logcluster.v1.MetadataService.DescribeQuorum:output_type -> logcluster.v1.DescribeQuorumResponse
-	11, // 14: logcluster.v1.MetadataService.GetNodeStatus:output_type -> logcluster.v1.GetNodeStatusResponse
-	12, // [12:15] is the sub-list for method output_type
-	9,  // [9:12] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	5,  // 5: logcluster.v1.Broker.external:type_name -> logcluster.v1.ExternalAddress
+	7,  // 6: logcluster.v1.Topic.partitions:type_name -> logcluster.v1.Partition
+	14, // 7: logcluster.v1.Topic.error:type_name -> logcluster.v1.ErrorDetail
+	8,  // 8: logcluster.v1.Partition.move:type_name -> logcluster.v1.PartitionMove
+	11, // 9: logcluster.v1.DescribeQuorumResponse.voters:type_name -> logcluster.v1.QuorumVoter
+	11, // 10: logcluster.v1.DescribeQuorumResponse.joining:type_name -> logcluster.v1.QuorumVoter
+	1,  // 11: logcluster.v1.MetadataService.GetMetadata:input_type -> logcluster.v1.GetMetadataRequest
+	9,  // 12: logcluster.v1.MetadataService.DescribeQuorum:input_type -> logcluster.v1.DescribeQuorumRequest
+	12, // 13: logcluster.v1.MetadataService.GetNodeStatus:input_type -> logcluster.v1.GetNodeStatusRequest
+	3,  // 14: logcluster.v1.MetadataService.GetMetadata:output_type -> logcluster.v1.GetMetadataResponse
+	10, // 15: logcluster.v1.MetadataService.DescribeQuorum:output_type -> logcluster.v1.DescribeQuorumResponse
+	13, // 16: logcluster.v1.MetadataService.GetNodeStatus:output_type -> logcluster.v1.GetNodeStatusResponse
+	14, // [14:17] is the sub-list for method output_type
+	11, // [11:14] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_metadata_proto_init() }
@@ -1192,17 +1416,17 @@ func file_logcluster_v1_metadata_proto_init() {
 	}
 	file_logcluster_v1_errors_proto_init()
 	file_logcluster_v1_metadata_proto_msgTypes[2].OneofWrappers = []any{}
-	file_logcluster_v1_metadata_proto_msgTypes[5].OneofWrappers = []any{}
-	file_logcluster_v1_metadata_proto_msgTypes[7].OneofWrappers = []any{}
-	file_logcluster_v1_metadata_proto_msgTypes[8].OneofWrappers = []any{}
+	file_logcluster_v1_metadata_proto_msgTypes[6].OneofWrappers = []any{}
+	file_logcluster_v1_metadata_proto_msgTypes[9].OneofWrappers = []any{}
 	file_logcluster_v1_metadata_proto_msgTypes[10].OneofWrappers = []any{}
+	file_logcluster_v1_metadata_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logcluster_v1_metadata_proto_rawDesc), len(file_logcluster_v1_metadata_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   11,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
