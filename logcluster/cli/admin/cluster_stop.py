@@ -2,11 +2,15 @@
 
 A replica that is down may be restarting, so its absence proves nothing. The evidence is that no broker remains: each
 one is down or is being stopped too. In a rolling restart, some broker always remains.
+
+`helm uninstall` deletes the Services along with the pods. No broker can then be asked, and the evidence is that their
+names no longer exist.
 """
 
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import Collection, Mapping
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
@@ -65,6 +69,22 @@ async def wait_for_cluster_stop(client: Client, own_ids: Collection[int], clock:
             others = {broker_id: await task for broker_id, task in asked.items()}
         if is_cluster_stopping(others, min(own_ids), has_controller=has_controller):
             return
+
+
+async def wait_for_names_to_vanish(hosts: Collection[str], clock: Clock) -> None:
+    """Return when DNS denies that any of the brokers' host names exists, which may be never."""
+    while True:
+        await clock.sleep_ms(POLL_MS)
+        if all(await asyncio.gather(*map(_is_unknown_name, hosts))):
+            return
+
+
+async def _is_unknown_name(host: str) -> bool:
+    try:
+        await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    except socket.gaierror as error:
+        return error.errno == socket.EAI_NONAME  # other errors mean that DNS itself is failing
+    return False
 
 
 async def _presence(client: Client, broker: BrokerFacts, *, has_controller: bool) -> Presence:

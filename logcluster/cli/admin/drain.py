@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.admin.cluster_stop import wait_for_cluster_stop
+from logcluster.cli.admin.cluster_stop import wait_for_cluster_stop, wait_for_names_to_vanish
 from logcluster.cli.command import Settings, command
 from logcluster.cli.connection import open_client
 from logcluster.cli.local_node import CONFIG_VARIABLE, own_configuration, own_settings
@@ -169,7 +169,8 @@ async def broker_drain(
         for directory in announced:
             stack.enter_context(stop_notice(directory))
         client = await stack.enter_async_context(open_client(settings))
-        broker_ids = await _registered(client, broker_ids)
+        brokers = await client.admin.list_brokers()
+        broker_ids = _registered([facts.broker_id for facts in brokers], broker_ids)
         if undo:
             for one in broker_ids:
                 await client.admin.drain_broker(one, drain=False)
@@ -178,7 +179,7 @@ async def broker_drain(
             return
         watch = Watch(settings, client, broker_ids, until_restart=is_self)
         if is_self:
-            await _drain_self(settings, client, watch, broker_ids)
+            await _drain_self(settings, client, watch, broker_ids, {facts.host for facts in brokers})
             return
         leaders = await watch.drain()
         if wait:
@@ -186,7 +187,9 @@ async def broker_drain(
         _report(settings, broker_ids, _draining_text(broker_ids, leaders), draining=True, leaders_remaining=leaders)
 
 
-async def _drain_self(settings: Settings, client: Client, watch: Watch, broker_ids: Sequence[int]) -> None:
+async def _drain_self(
+    settings: Settings, client: Client, watch: Watch, broker_ids: Sequence[int], hosts: Collection[str]
+) -> None:
     """Drain the local brokers and undo it, unless the whole cluster turns out to be stopping."""
     from logcluster.runtime.clock import SystemClock
     from logcluster.runtime.scope import TaskScope
@@ -195,17 +198,19 @@ async def _drain_self(settings: Settings, client: Client, watch: Watch, broker_i
     async with TaskScope("drain", on_fault=lambda _name, _error: None) as scope:
         draining = scope.spawn(watch.drain_and_undo(), name="drain")
         stopping = scope.spawn(wait_for_cluster_stop(client, broker_ids, SystemClock()), name="cluster-stop")
-        finished, _ = await asyncio.wait([draining, stopping], return_when=asyncio.FIRST_COMPLETED)
+        vanishing = scope.spawn(wait_for_names_to_vanish(hosts, SystemClock()), name="names")
+        finished, _ = await asyncio.wait([draining, stopping, vanishing], return_when=asyncio.FIRST_COMPLETED)
     if draining in finished:
         leaders = draining.result()
         _report(settings, broker_ids, _draining_text(broker_ids, leaders), draining=False, leaders_remaining=leaders)
         return
-    stopping.result()
-    text = f"not draining {_brokers_text(broker_ids)}: every other broker is down or stopping too"
+    (stopping if stopping in finished else vanishing).result()
+    reason = "every other broker is down or stopping too" if stopping in finished else "no broker's name exists in DNS"
+    text = f"not draining {_brokers_text(broker_ids)}: {reason}"
     _report(settings, broker_ids, text, draining=False, leaders_remaining=watch.led_count, cluster_stopping=True)
 
 
-async def _registered(client: Client, broker_ids: Sequence[int]) -> Sequence[int]:
+def _registered(known: Sequence[int], broker_ids: Sequence[int]) -> Sequence[int]:
     """Those of the brokers that the cluster knows; of several, some may never have started.
 
     Raises:
@@ -213,7 +218,6 @@ async def _registered(client: Client, broker_ids: Sequence[int]) -> Sequence[int
     """
     from logcluster.model.errors import NotFound
 
-    known = [facts.broker_id for facts in await client.admin.list_brokers()]
     found = [broker_id for broker_id in broker_ids if broker_id in known]
     if not found:
         hint = f"registered brokers: {', '.join(map(str, known))} (logcluster broker ls)"

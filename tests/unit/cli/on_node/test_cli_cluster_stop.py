@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+import socket
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
 
-from logcluster.cli.admin.cluster_stop import Presence, _presence, is_cluster_stopping
+from logcluster.cli.admin.cluster_stop import Presence, _presence, is_cluster_stopping, wait_for_names_to_vanish
 from logcluster.client.metadata_cache import BrokerFacts
 from logcluster.model.errors import ClusterAuthorizationFailed, Disconnected, RequestTimedOut
 from logcluster.runtime.stop_notice import has_stop_notice, stop_notice
@@ -53,6 +55,16 @@ async def test_a_slow_or_restarted_broker_stays(response: object, state: str, ha
     client = SimpleNamespace(admin=SimpleNamespace(node_status=AsyncMock(side_effect=[response])))
     broker = BrokerFacts(broker_id=1, host="h", grpc_port=1, lane_port=2, state=state)
     assert await _presence(client, broker, has_controller=has_controller) is expected
+
+
+async def test_the_drain_ends_only_when_dns_denies_every_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    unknown, failing = socket.gaierror(socket.EAI_NONAME, "unknown"), socket.gaierror(socket.EAI_AGAIN, "failing")
+    polls = [([], []), (unknown, []), (failing, failing), (unknown, failing), (unknown, unknown)]
+    answers = AsyncMock(side_effect=[answer for poll in polls for answer in poll])
+    monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", answers)
+    clock = SimpleNamespace(sleep_ms=AsyncMock())
+    await wait_for_names_to_vanish(["a", "b"], clock)
+    assert clock.sleep_ms.await_count == len(polls)
 
 
 def test_the_notice_lasts_until_the_last_drain_ends(tmp_path: Path) -> None:
