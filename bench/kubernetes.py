@@ -72,8 +72,13 @@ def measure(cluster: Deployment, *, rounds: int, stable_addresses: bool) -> dict
         figures[name] = {f"{client}_gap_s": [gap[client] for gap in gaps] for client in CLIENTS}
         figures[name]["duration_s"] = [round(end_s - begin_s) for begin_s, end_s in several]
     begin_s = time.monotonic()
-    cluster.kubectl("delete", "statefulset", "logcluster", "--cascade=foreground")
-    return figures | {"delete_all_pods_s": round(time.monotonic() - begin_s)}
+    cluster.kubectl("delete", "pods", "--selector", "app.kubernetes.io/component=broker")
+    figures["delete_all_pods_s"] = round(time.monotonic() - begin_s)
+    cluster.kubectl("rollout", "status", "statefulset", "logcluster", "--timeout", "10m")
+    begin_s = time.monotonic()
+    cluster.node.run("helm", "uninstall", "logcluster", "--namespace", cluster.namespace)
+    until("all pods are gone", lambda: not cluster.pods())
+    return figures | {"uninstall_s": round(time.monotonic() - begin_s)}
 
 
 def main() -> None:

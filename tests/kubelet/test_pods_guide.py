@@ -142,11 +142,18 @@ class Reader:
         assert [self.claim(3), self.claim(4)] == volumes
         self.writing.close()
         self.traffic.verify()
+        failed_drains = self.failed_drains()
+        begin_s = time.monotonic()
         run()
         until("all pods are gone", lambda: not self.cluster.pods())
+        print(f"all pods were gone after {time.monotonic() - begin_s:.0f} s")
+        assert self.failed_drains() == failed_drains, "a pod waited until its drain timed out"
         self.terminal.run(self.install_command, [])
         until("the names are current", self.are_names_current)
         print(f"{self.traffic.verify()} records")
+
+    def failed_drains(self) -> str:
+        return self.cluster.kubectl("get", "events", "--field-selector", "reason=FailedPreStopHook", "-o", "name")
 
     def are_names_current(self) -> bool:
         """A new installation has new Services, whose predecessors may still be in the DNS cache."""
