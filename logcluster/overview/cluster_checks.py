@@ -95,6 +95,21 @@ def advertised_host(subject: str, broker: BrokerFacts, addresses: Sequence[str],
     return passed(name, subject, shown)
 
 
+def shared_external_addresses(brokers: Iterable[BrokerFacts]) -> list[Check]:
+    """Report external addresses that several brokers advertise. Clients then reach only one of those brokers."""
+    owners: dict[tuple[str, int], list[int]] = {}
+    for broker in brokers:
+        if (external := broker.external) is not None:
+            for port in filter(None, (external.grpc_port, external.lane_port, external.kafka_port)):
+                owners.setdefault((external.host.lower(), port), []).append(broker.broker_id)
+    shared = {tuple(ids): f"{host}:{port}" for (host, port), ids in reversed(owners.items()) if len(ids) > 1}
+    step = "give each broker its own external.host, or its own advertised external ports"
+    return [
+        failed("advertised", f"brokers {', '.join(map(str, ids))}", f"advertise the same external address {one}", step)
+        for ids, one in sorted(shared.items())
+    ]
+
+
 def cluster_ids(found: Mapping[str, str]) -> Check:
     """Check that all responses have the same cluster id.
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from logcluster.client.metadata_cache import BrokerFacts
 from logcluster.config import NodeConfig, load
 from logcluster.model.errors import InvalidConfig
-from logcluster.model.external import NO_EXTERNAL_ADDRESS
+from logcluster.model.external import NO_EXTERNAL_ADDRESS, ExternalAddress
+from logcluster.overview.cluster_checks import shared_external_addresses
 
 BASE = ("cluster.id=c", "node.id=2", 'quorum.voters=["2@a:7071"]', "data.dir=/d", "external.host=outside")
 
@@ -57,3 +59,15 @@ def test_names_and_addresses_are_accepted(host: str) -> None:
 def test_mistakes_are_named(overrides: list[str], message: str) -> None:
     with pytest.raises(InvalidConfig, match=message):
         configured(*overrides)
+
+
+def test_doctor_reports_brokers_that_share_an_external_address():
+    addresses = [ExternalAddress("nat", 1, 2), ExternalAddress("NAT", 1, 2), ExternalAddress("nat", 3, 4), None, None]
+    brokers = [
+        BrokerFacts(broker_id=number, host="in", grpc_port=7070, lane_port=7071, external=external)
+        for number, external in enumerate(addresses)
+    ]
+
+    (check,) = shared_external_addresses(brokers)
+    assert (check.subject, check.found) == ("brokers 0, 1", "advertise the same external address nat:1")
+    assert shared_external_addresses(brokers[1:]) == []

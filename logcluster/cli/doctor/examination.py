@@ -49,6 +49,7 @@ from logcluster.overview.cluster_checks import (
     partitions,
     passed,
     quorum,
+    shared_external_addresses,
     transactions,
     voters_apart,
     warned,
@@ -118,6 +119,7 @@ class Examination:
             asked[0], nodes=[broker.grpc_endpoint for broker in brokers if broker.is_active and broker.host]
         )
         results += await self._all([self._advertised(broker) for broker in brokers])
+        results += shared_external_addresses(brokers)
         results.append(cluster_ids(self._cluster_ids))
         results += await self._quorum(asked, brokers)
         results += broker_states(brokers)
