@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 from dataclasses import replace
 from functools import partial
@@ -151,7 +152,9 @@ def read_password(directory: Path, key: str, source: str) -> str:
     """Return the first line of a `password_file`, relative to `directory`, or of a `password_env` variable."""
     if key == "password_env":
         if source not in os.environ:
-            raise CommandFailed(f"the environment variable {source!r} is not set")
+            # Anything else may be the password itself.
+            name = repr(source) if re.fullmatch(r"[A-Z][A-Z0-9_]*", source) else "that password_env names"
+            raise CommandFailed(f"the environment variable {name} is not set")
         text, where = os.environ[source], f"the environment variable {source!r}"
     else:
         path = directory / source

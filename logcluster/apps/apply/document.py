@@ -33,6 +33,8 @@ class Scalar:
 
     line: int
     text: str | None
+    is_blank: bool = False
+    """Whether the null is written as nothing at all, as a template with a missing variable leaves it."""
 
 
 @dataclass(frozen=True, slots=True)

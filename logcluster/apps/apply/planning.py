@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Final
 
 from logcluster.apps.apply.changes import Change, Difference, Extra, Plan, Step
 from logcluster.apps.apply.document import Problem
@@ -13,6 +14,8 @@ from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.names import DEAD_LETTER_TOPICS
+
+DEAD_LETTER_KEY: Final = "queue.dead.letter.topic"
 
 
 def make_plan(spec: Spec, state: State, *, prune: bool) -> Plan:
@@ -56,6 +59,11 @@ def _plan_topic(plan: Plan, name: str, topic: TopicSpec, state: State, *, prune:
         plan.changes.append(Change(step, Kind.TOPICS, "update", name, topic.lines.get(key, topic.line), fields))
 
     facts = state.topics.get(name)
+    replicas = topic.replication_factor or (len(facts.partitions[0].target_replicas) if facts else None)
+    if replicas and int(topic.config.get("min.insync.replicas") or 0) > replicas:
+        plan.warnings.append(
+            f"min.insync.replicas of {name!r} exceeds the replication factor, so the effective value is {replicas}"
+        )
     if facts is None:
         given = {"partitions": topic.partitions, "replication_factor": topic.replication_factor, **topic.config}
         fields = {key: Difference(None, value) for key, value in given.items() if value is not None}
@@ -78,14 +86,22 @@ def _plan_topic(plan: Plan, name: str, topic: TopicSpec, state: State, *, prune:
 
 
 def _plan_extra_topics(plan: Plan, spec: Spec, state: State, *, prune: bool) -> None:
-    policies: list[Mapping[str, str | None]] = [*state.queues.values(), *(q.config for q in spec.queues.values())]
-    dead_letter_topics = {policy.get("queue.dead.letter.topic") for policy in policies}
+    named_now = {policy.get(DEAD_LETTER_KEY) for policy in state.queues.values()}
+    named_afterwards = {queue.config.get(DEAD_LETTER_KEY) for queue in spec.queues.values()}
+    if Kind.QUEUES not in spec.kinds or not prune:
+        named_afterwards |= named_now
     for name, facts in state.topics.items():
         if name in spec.topics or facts.is_internal or is_internal(name):
             continue
         protection = None
-        if name in dead_letter_topics or name.startswith(DEAD_LETTER_TOPICS):
+        if name in named_afterwards or name.startswith(DEAD_LETTER_TOPICS):
             protection = "it holds dead letters"
+        elif name in named_now:
+            # Keeping it would only postpone the deletion to the next run, which nobody reviews.
+            protection = "it holds dead letters"
+            message = f"the file omits both the dead-letter topic {name!r} and the queue policy that names it"
+            hint = f"declare the topic to keep it, or run `logcluster topic delete {name}`"
+            plan.problems.append(Problem(spec.kinds[Kind.QUEUES], message, hint))
         elif state.topic_configs.get(name, {}).get(RESTORE_KEY):
             protection = "it is being restored"
         elif (Kind.TOPICS, name) in state.denied:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from difflib import get_close_matches
 from typing import Final
 
 from logcluster.apps.apply.changes import Change, Difference, Extra, Plan, Step
@@ -14,7 +15,7 @@ from logcluster.core.rights.authorizer import Authorizer, Question
 from logcluster.core.rights.quotas import quota_key
 from logcluster.model.caller import NODE_USER
 from logcluster.model.principals import acl_principal_key, principal_key
-from logcluster.model.rights import CLUSTER_NAME, Acl, AclOperation, Permission, QuotaKey, ResourceType, User
+from logcluster.model.rights import CLUSTER_NAME, USER, Acl, AclOperation, Permission, QuotaKey, ResourceType, User
 
 HIDDEN: Final = "(hidden)"
 """Stands for a password in a change."""
@@ -30,7 +31,18 @@ def plan_rights(plan: Plan, spec: Spec, state: State, *, prune: bool) -> None:
     acls = _plan_acls(plan, spec, state, before, prune=prune) if Kind.ACLS in kinds else state.acls
     if Kind.USERS in kinds:
         users = _UserPlanner(plan, spec, state, users, prune=prune).run()
+    _warn_of_misspelled_users(plan, spec, users)
     _check_caller(plan, spec, state, RightsImage(users=users, acls=dict.fromkeys(acls)))
+
+
+def _warn_of_misspelled_users(plan: Plan, spec: Spec, users: Mapping[str, User]) -> None:
+    """Certificate and token users need not exist, so only a name that resembles a user's is suspicious."""
+    created = (change.subject for change in plan.changes if change.kind is Kind.ACLS and change.action == "create")
+    named = {acl.principal: spec.acls[acl] for acl in created if isinstance(acl, Acl)}
+    for principal, line in named.items():
+        name = principal.removeprefix(USER)
+        if principal.startswith(USER) and name not in users and (close := get_close_matches(name, users, 1, 0.8)):
+            plan.warnings.append(f"the ACL on line {line} names the unknown user {name!r}; did you mean {close[0]!r}?")
 
 
 def _plan_quotas(plan: Plan, spec: Spec, state: State, rights: RightsImage, *, prune: bool) -> None:

@@ -16,6 +16,7 @@ from logcluster.model.units import parse_duration_ms, parse_size_bytes
 _NUMBER: Final = re.compile(r"[+-]?(?:[0-9]+(?:_[0-9]+)*(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})?")
 _LEADING_ZERO: Final = re.compile(r"[+-]?0[0-9_]+")
 _KUBERNETES_SIZE: Final = re.compile(r"[0-9.]+[KMGT]i")
+_CAPITAL_M: Final = re.compile(r"[0-9]M(?![Ss])")
 _NUMBER_LENGTH_MAX: Final = 64
 _BOOLEANS: Final = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 
@@ -85,6 +86,9 @@ def number_of(node: Node, what: str) -> Decimal:
         return Decimal(text)
     value, wanted = None, "a number"
     if what.endswith(".ms"):
+        if is_short and _CAPITAL_M.search(text):
+            message = f"{what} is {shown(text)}, where M could mean minutes, months or millions"
+            raise InvalidValueError(node.line, message, "use m for minutes, d for days, or plain milliseconds")
         value = parse_duration_ms(text) if is_short else None
         wanted = "a number of milliseconds or a duration such as 30s, 12h or 7d"
     elif what.endswith(("bytes", "byte_rate")):
@@ -114,6 +118,8 @@ def count_of(node: Node, what: str, count_max: int) -> int:
 
 def setting_of(node: Node, key: ConfigKey) -> str | None:
     """Read a topic or queue setting as the text that the cluster stores. Null, which restores the default, is None."""
+    if isinstance(node, Scalar) and node.is_blank:
+        raise InvalidValueError(node.line, f"{key.name} has no value", "to restore the default, write null")
     if is_null(node):
         return None
     match key.parse.type_name:

@@ -62,7 +62,8 @@ class _Builder:
             raise InvalidValueError(line, "YAML tags are not supported", "a value that starts with ! needs quotes")
         node: Node
         if isinstance(event, yaml.ScalarEvent):
-            node = Scalar(line, None if event.value in _NULLS and not event.style and not event.tag else event.value)
+            is_null = event.value in _NULLS and not event.style and not event.tag
+            node = Scalar(line, None if is_null else event.value, is_blank=is_null and not event.value)
         elif isinstance(event, yaml.SequenceStartEvent):
             node = Items(line, tuple(self._node(item, depth + 1) for item in self._children()))
         else:

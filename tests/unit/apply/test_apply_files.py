@@ -236,3 +236,22 @@ def test_an_unusable_password_is_a_mistake(tmp_path: Path, content: bytes) -> No
 def test_an_inline_password_is_refused_and_not_repeated(user: str) -> None:
     (problem,) = read(f"users:\n  a: {user}")[1]
     assert "s3cret" not in str(problem)
+
+
+@pytest.mark.parametrize(
+    ("text", "complaint"),
+    [
+        ("topics: {t: {config: {retention.ms: 3M}}}", "minutes, months or millions"),
+        ("topics:\n  t:\n    config:\n      retention.ms:\n", "retention.ms has no value"),
+        ("acls: [{principal: 'user:shop', operation: read, topic: t, deny: true}]", "misspelled prefix"),
+    ],
+)
+def test_a_slip_that_would_delete_records_or_grant_access_is_rejected(text: str, complaint: str) -> None:
+    (problem,) = read(text)[1]
+    assert complaint in problem.message
+
+
+def test_a_password_in_place_of_a_variable_name_is_not_repeated() -> None:
+    (problem,) = read("users: {shop: {password_env: s3cr3t-Pa55!}}")[1]
+    assert "is not set" in problem.message
+    assert "s3cr3t" not in problem.message

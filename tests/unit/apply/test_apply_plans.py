@@ -109,7 +109,7 @@ def test_an_empty_file_prunes_nothing() -> None:
 def test_an_omitted_setting_is_reset_only_by_prune_and_null_resets_it_at_once() -> None:
     state = State(NODE, topics=topics("t"), topic_configs={"t": {"retention.ms": "-1"}})
     assert steps(plan("topics: {t: }", state)) == []
-    for found in (plan("topics: {t: }", state, prune=True), plan("topics: {t: {config: {retention.ms: }}}", state)):
+    for found in (plan("topics: {t: }", state, prune=True), plan("topics: {t: {config: {retention.ms: ~}}}", state)):
         assert [change.fields for change in found.changes] == [{"retention.ms": ("-1", None)}]
 
 
@@ -164,7 +164,8 @@ def test_topics_that_are_never_pruned() -> None:
         queues={"other": {"queue.dead.letter.topic": "in-use"}},
         denied={(Kind.TOPICS, "unreadable"): TopicAuthorizationFailed("denied")},
     )
-    found = plan("topics: {}\nqueues: {g: {queue.dead.letter.topic: declared}}", state, prune=True)
+    queues = "{g: {queue.dead.letter.topic: declared}, other: {queue.dead.letter.topic: in-use}}"
+    found = plan(f"topics: {{}}\nqueues: {queues}", state, prune=True)
     assert [subject for step, subject in steps(found) if step is Step.DELETE_TOPIC] == ["old"]
 
 
@@ -244,3 +245,27 @@ def test_a_partial_export_cannot_prune() -> None:
     everything = State(NODE, topics=topics("t", "hidden"))
     assert steps(plan(text, everything)) == []
     assert "partial" in plan(text, everything, prune=True).problems[0].message
+
+
+def test_pruning_a_policy_does_not_leave_its_dead_letters_to_the_next_run() -> None:
+    state = State(NODE, topics=topics("failed"), queues={"w": {"queue.dead.letter.topic": "failed"}})
+
+    (problem,) = plan("topics: {}\nqueues: {}", state, prune=True).problems
+    assert (problem.line, "dead-letter topic 'failed'" in problem.message) == (2, True)
+    assert steps(plan("topics: {failed: {}}\nqueues: {}", state, prune=True)) == [(Step.CONFIGURE_QUEUE, "w")]
+    assert steps(plan("topics: {}", state, prune=True)) == []
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        ("acls: [{principal: shopp, operation: read, topic: t, deny: true}]", "did you mean 'shop'?"),
+        ("acls: [{principal: 'CN=other', operation: read, topic: t}]", None),
+        ("topics: {t: {config: {min.insync.replicas: 2}}}", "the effective value is 1"),
+        ("topics: {t: {replication_factor: 2, config: {min.insync.replicas: 2}}}", None),
+    ],
+)
+def test_a_declaration_without_the_intended_effect_gets_a_warning(text: str, warning: str | None) -> None:
+    found = plan(text, State(NODE, topics=topics("t"), users=users("shop"))).warnings
+
+    assert [warning in one for one in found] == ([True] if warning else [])
