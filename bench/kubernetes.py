@@ -3,7 +3,7 @@
     ONE_NODE_STATE=STATE python bench/kubernetes.py [--rounds 3] [--stable-addresses true false]
 
 It needs the node and the images that `scripts/test-kubelet` uses (docs/development/testing.md). The native client and
-confluent-kafka each write 20 records per second to each of six partitions, with acks=all. A gap is the longest time
+confluent-kafka each write 10 records per second to each of six partitions, with acks=all. A gap is the longest time
 between two acknowledgements of one partition. Prints one JSON object per installation, with one value per round.
 """
 
@@ -71,8 +71,11 @@ def measure(cluster: Deployment, *, rounds: int, stable_addresses: bool) -> dict
         gaps = [traffic.longest_gaps_s(begin_s, end_s + SETTLE_S) for begin_s, end_s in several]
         figures[name] = {f"{client}_gap_s": [gap[client] for gap in gaps] for client in CLIENTS}
         figures[name]["duration_s"] = [round(end_s - begin_s) for begin_s, end_s in several]
+    old = {pod["metadata"]["uid"] for pod in cluster.pods().values()}
     begin_s = time.monotonic()
-    cluster.kubectl("delete", "pods", "--selector", "app.kubernetes.io/component=broker")
+    # kubectl's own wait can hang when new pods take the same names.
+    cluster.kubectl("delete", "pods", "--selector", "app.kubernetes.io/component=broker", "--wait=false")
+    until("the pods are gone", lambda: old.isdisjoint(pod["metadata"]["uid"] for pod in cluster.pods().values()))
     figures["delete_all_pods_s"] = round(time.monotonic() - begin_s)
     cluster.kubectl("rollout", "status", "statefulset", "logcluster", "--timeout", "10m")
     begin_s = time.monotonic()

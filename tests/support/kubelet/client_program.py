@@ -22,7 +22,7 @@ import confluent_kafka
 import logcluster
 from logcluster.model.errors import BrokerNotAvailable
 
-INTERVAL_S = 0.05
+INTERVAL_S = 0.1
 TIMEOUT_MS = 300_000
 
 

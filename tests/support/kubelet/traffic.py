@@ -88,7 +88,7 @@ class Traffic:
             for client, writer in writers.items():
                 assert (line := writer.stdout.readline()) == "writing\n", f"{client} cannot write: {line}"
             yield self
-            time.sleep(0.2)  # so that each writer sends a record after the last event of the block
+            time.sleep(0.3)  # so that each writer sends a record after the last event of the block
             for client, writer in writers.items():
                 output, _ = writer.communicate(timeout=PATIENCE_S)
                 assert writer.returncode == 0, f"the {client} writer failed"
