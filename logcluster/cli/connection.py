@@ -34,20 +34,19 @@ def bootstrap_of(settings: Settings) -> str:
     return ",".join(running_with(settings.bootstrap)) or settings.bootstrap
 
 
-def open_client(settings: Settings, *, transport: str = "lane") -> Client:
+def open_client(settings: Settings, *, transport: str = "lane", connect_ms_max: int | None = None) -> Client:
     """Return a client for a long-running command, for use with `async with`.
 
-    --timeout applies to each of its calls.
+    --timeout applies to each of its calls. `connect_ms_max` limits the first connection even if --timeout is longer.
     """
     import logcluster
 
     settings = with_node_login(settings)
+    connect_ms = settings.timeout_ms if settings.has_timeout else min(settings.timeout_ms, CONNECT_TIMEOUT_MS)
     return logcluster.connect(
         bootstrap_of(settings),
         transport=transport,  # type: ignore[arg-type]  # checked by connect
-        connect_timeout_ms=settings.timeout_ms
-        if settings.has_timeout
-        else min(settings.timeout_ms, CONNECT_TIMEOUT_MS),
+        connect_timeout_ms=min(connect_ms, connect_ms_max or connect_ms),
         request_timeout_ms=settings.timeout_ms,
         tls=settings.tls or False,
         **login_options(settings),

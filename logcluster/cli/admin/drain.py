@@ -36,6 +36,8 @@ if TYPE_CHECKING:
 
 POLL_MS: Final = 200
 UNDO_TIMEOUT_MS: Final = 1_000
+OWN_CONNECT_MS_MAX: Final = 10_000
+"""A node that cannot be reached at its own address serves nobody, so its stop should not wait for it."""
 NAMES_SHOWN_MAX: Final = 5
 MIN_IN_SYNC: Final = "min.insync.replicas"
 
@@ -168,7 +170,8 @@ async def broker_drain(
     async with AsyncExitStack() as stack:
         for directory in announced:
             stack.enter_context(stop_notice(directory))
-        client = await stack.enter_async_context(open_client(settings))
+        opened = open_client(settings, connect_ms_max=OWN_CONNECT_MS_MAX if is_self else None)
+        client = await stack.enter_async_context(opened)
         brokers = await client.admin.list_brokers()
         broker_ids = _registered([facts.broker_id for facts in brokers], broker_ids)
         if undo:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from typer.testing import CliRunner
@@ -12,7 +13,7 @@ from logcluster.cli.app import app
 from logcluster.cli.command import Settings
 from logcluster.cli.local_node import own_configuration, own_settings
 from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
-from logcluster.model.errors import InvalidConfig
+from logcluster.model.errors import BrokerNotAvailable, InvalidConfig
 
 ENVIRONMENT = {
     "LOGCLUSTER_CLUSTER_ID": "c",
@@ -92,6 +93,19 @@ def test_self_is_who_the_configuration_says_and_its_own_listener_is_asked(monkey
 def test_a_configuration_that_cannot_be_read_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(InvalidConfig):
         own_configuration(tmp_path / "nothing.toml")
+
+
+@pytest.mark.parametrize(("target", "connect_ms"), [("--self", 10_000), ("2", 100_000)])
+def test_a_stop_does_not_wait_long_for_its_own_unreachable_node(monkeypatch, target: str, connect_ms: int) -> None:
+    """`helm uninstall` deletes a pod's Service before its preStop hook runs."""
+    for name, value in ENVIRONMENT.items():
+        monkeypatch.setenv(name, value)
+    connect = Mock(side_effect=BrokerNotAvailable("unreachable"))
+    monkeypatch.setattr("logcluster.connect", connect)
+
+    assert CliRunner().invoke(app, ["broker", "drain", target, "--wait", "--timeout", "100s"]).exit_code == 5
+    assert connect.call_args.kwargs["connect_timeout_ms"] == connect_ms
+    assert connect.call_args.kwargs["request_timeout_ms"] == 100_000
 
 
 def test_a_controller_has_nothing_to_hand_over(monkeypatch: pytest.MonkeyPatch) -> None:
