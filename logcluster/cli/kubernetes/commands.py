@@ -109,7 +109,7 @@ def kubernetes_init(
     if found is None:
         text = f"kept {overrides}"
     else:
-        text = "\n  ".join([f"wrote {overrides}", *(f"{name} = {value}" for name, value in found.items())])
+        text = f"wrote {overrides}: {', '.join(f'{name}={value}' for name, value in found.items()) or 'no settings'}"
     done(settings, {"file": overrides, "settings": found, "set_aside": aside and str(aside)}, text)
 
 
