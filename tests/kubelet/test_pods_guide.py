@@ -18,6 +18,13 @@ from support.kubelet.traffic import TOPIC, Access, Traffic, create_topic
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.timeout(2_400)]
 
 EXTERNAL_HOST = "nodes.streams.example.net"
+IMPOSSIBLE_CHANGES = {
+    "brokers.storage.size=1Ti": "...cannot change the volumes...",
+    "clusterId=other": "...Set clusterId=streams...",
+    "controllers.voters=1": "...Set controllers.voters=3...",
+    "tls.enabled=false,tls.existingSecret=": "...The running nodes require TLS...",
+}
+"""The chart finds these by comparing the values with the running StatefulSet."""
 
 
 def for_one_node(values: str) -> str:
@@ -66,9 +73,12 @@ class Reader:
     def install(self, run: Callable[[], None]) -> None:
         run()
         self.install_command = self.periods[-1][0]
+        self.upgrade_command = self.install_command.replace("helm install", "helm upgrade")
         assert [broker["rack"] for broker in self.cluster.brokers().values()] == ["zone-a"] * 3
         assert "billing" in self.cluster.logcluster("user", "ls")
         assert "User:billing" in self.cluster.logcluster("acl", "ls")
+        for change, complaint in IMPOSSIBLE_CHANGES.items():
+            self.terminal.run(f"{self.upgrade_command} --dry-run=server --set {change}  # exit code 1", [complaint])
         create_topic(self.cluster)
         self.access = Access.inside(self.cluster)
         self.traffic = self.writing.enter_context(Traffic(self.access).flowing())
@@ -100,6 +110,12 @@ class Reader:
         assert before.items() < self.identities().items(), "a pod was restarted"
 
     def shrink(self, run: Callable[[], None]) -> None:
+        """The hook refuses while a topic needs more brokers than would remain."""
+        self.cluster.logcluster("topic", "create", "wide", "-p", "1", "-r", "4")
+        self.terminal.run(f"{self.upgrade_command}  # exit code 1", ["...replication factor of wide (4)..."])
+        assert self.cluster.get("statefulset", "logcluster")["spec"]["replicas"] == 5
+        assert len(self.cluster.replica_holders("wide")) == 4
+        self.cluster.logcluster("topic", "delete", "wide", "--yes")
         run()
         assert self.cluster.replica_holders(TOPIC) == self.cluster.brokers().keys() == {0, 1, 2}
         until("two pods are gone", lambda: len(self.cluster.pods()) == 3)
@@ -138,7 +154,7 @@ class Reader:
         """First grows onto the kept claims. Afterwards, a new installation must have all records."""
         volumes = [self.claim(3), self.claim(4)]
         self.terminal.run("sed -i 's/replicas: 3/replicas: 5/' values.yaml", [])
-        self.grow(lambda: self.terminal.run(self.install_command.replace("helm install", "helm upgrade"), []))
+        self.grow(lambda: self.terminal.run(self.upgrade_command, []))
         assert [self.claim(3), self.claim(4)] == volumes
         self.writing.close()
         self.traffic.verify()

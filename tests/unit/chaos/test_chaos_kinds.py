@@ -63,7 +63,7 @@ class FakeClients:
     async def resume(self, names: Sequence[str]) -> None:
         assert names == ["append-0"]
 
-    async def run_command(self, *words: str) -> None:
+    async def run_command(self, *words: str, timeout_s: float) -> None:
         self.commands.append(words)
 
 

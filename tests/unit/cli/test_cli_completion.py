@@ -41,7 +41,7 @@ class Admin:
         return [SimpleNamespace(group="workers", topic=topic) for topic in ("jobs", "orders")]
 
     async def list_brokers(self) -> list[Any]:
-        return [SimpleNamespace(broker_id=number, grpc_endpoint="h:1", state="active") for number in (0, 1)]
+        return [SimpleNamespace(broker_id=number, host="h", grpc_endpoint="h:1", state="active") for number in (0, 1)]
 
 
 @pytest.fixture
