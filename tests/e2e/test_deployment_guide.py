@@ -29,6 +29,7 @@ pytestmark = pytest.mark.cluster
 
 PAGE = (ROOT / "docs" / "deployment.md").read_text(encoding="utf-8")
 BLOCK = re.compile(r"(?:as\s`(\w+\.py)`:\n\n)?```(\w+)\n(.*?)```", re.DOTALL)
+NOT_RUN = re.compile(r"<!-- not run: [^\n]+ -->\s*```.*?```", re.DOTALL)
 WHERE = re.compile(r"# On (the workstation|each node|broker-(\d)\.example\.net)(; fails)?\n")
 SYSTEM_DIRECTORY = re.compile(r"(?<![\w.:/])/(?:etc|opt|usr|var)/")
 BIN = Path(sys.executable).parent
@@ -124,7 +125,7 @@ class Site:
         return text.replace("[listeners]\n", f"[listeners]\n{defaults}").replace("ID=0", f"ID={machine.root.name[-1]}")
 
     def follow(self, page: str) -> None:
-        for file_name, language, text in BLOCK.findall(page):
+        for file_name, language, text in BLOCK.findall(NOT_RUN.sub("", page)):
             if file_name:
                 path = self.workstation.root / "home" / file_name
                 path.write_text(self.localize(text, self.workstation), encoding="utf-8")
