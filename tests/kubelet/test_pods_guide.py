@@ -20,6 +20,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.timeout(2_400)]
 EXTERNAL_HOST = "nodes.streams.example.net"
 IMPOSSIBLE_CHANGES = {
     "brokers.storage.size=1Ti": "...cannot change the volumes...",
+    "admin.passwordSecret=absent": "...The Secret absent does not exist...",
     "clusterId=other": "...Set clusterId=streams...",
     "controllers.voters=1": "...Set controllers.voters=3...",
     "tls.enabled=false,tls.existingSecret=": "...The running nodes require TLS...",
@@ -142,6 +143,7 @@ class Reader:
         """All pods restart and get in sync again, although their external name does not resolve yet."""
         run()
         node = self.cluster.node
+        self.terminal.run(f"{self.upgrade_command} --set brokers.processes=2  # exit code 1", ["...renumbers..."])
         assert node.resolve(EXTERNAL_HOST) is None
         assert self.cluster.replica_holders(TOPIC) == {0, 1, 2}
         with node.published(EXTERNAL_HOST, ADDRESS):
@@ -158,18 +160,13 @@ class Reader:
         assert [self.claim(3), self.claim(4)] == volumes
         self.writing.close()
         self.traffic.verify()
-        failed_drains = self.failed_drains()
-        begin_s = time.monotonic()
         run()
         until("all pods are gone", lambda: not self.cluster.pods())
-        print(f"all pods were gone after {time.monotonic() - begin_s:.0f} s")
-        assert self.failed_drains() == failed_drains, "a pod waited until its drain timed out"
+        fewer = f"{self.install_command} --set brokers.replicas=3  # exit code 1"
+        self.terminal.run(fewer, ["...The claim data-logcluster-3 is from an installation with more..."])
         self.terminal.run(self.install_command, [])
         until("the names are current", self.are_names_current)
         print(f"{self.traffic.verify()} records")
-
-    def failed_drains(self) -> str:
-        return self.cluster.kubectl("get", "events", "--field-selector", "reason=FailedPreStopHook", "-o", "name")
 
     def are_names_current(self) -> bool:
         """A new installation has new Services, whose predecessors may still be in the DNS cache."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -19,6 +20,7 @@ SHRINKING: Final = "logcluster.io/shrinking"
 """`N`: decommissions for a shrink to N replicas have begun, and the shrink has not been approved."""
 CONTROLLER_FIRST: Final = 100
 """The manifests number dedicated controllers from here, and broker pods below."""
+_FURTHER_BROKER: Final = re.compile(r"logcluster-[0-9]+")
 _TOPICS_NAMED_MAX: Final = 5
 
 
@@ -39,6 +41,8 @@ class StatefulSet:
     replicas: int
     generation: int
     first_ordinal: int = 0
+    processes: int = 1
+    """The number of broker containers in each pod."""
     shrinking_to: int | None = None
     """The target of an earlier shrink that has not been approved."""
     has_approval: bool = False
@@ -50,7 +54,9 @@ class StatefulSet:
         metadata, spec = resource["metadata"], resource["spec"]
         annotations = metadata.get("annotations") or {}
         shrinking = annotations.get(SHRINKING, "")
+        containers = spec.get("template", {}).get("spec", {}).get("containers", ())
         return cls(
+            processes=1 + sum(1 for one in containers if _FURTHER_BROKER.fullmatch(one["name"])),
             replicas=spec["replicas"],
             generation=metadata["generation"],
             first_ordinal=(spec.get("ordinals") or {}).get("start", 0),

@@ -118,6 +118,9 @@ async def kubernetes_prepare(
     settings: Settings,
     statefulset: Annotated[str, typer.Option("--statefulset", metavar="NAME", help="The brokers' StatefulSet.")],
     brokers: BrokersOption,
+    processes: Annotated[
+        int | None, typer.Option("--processes", metavar="N", min=1, help="Fail if the pods run more brokers each.")
+    ] = None,
     namespace: NamespaceOption = "",
     create_secret: Annotated[
         str | None,
@@ -132,13 +135,15 @@ async def kubernetes_prepare(
     decommissions of an abandoned shrink. There is no time limit unless you specify --timeout.
     """
     from logcluster.apps.kubernetes.api import KubernetesApi
-    from logcluster.cli.kubernetes.prepare import ensure_secret, prepare_replicas
+    from logcluster.cli.kubernetes.prepare import check_processes, ensure_secret, prepare_replicas
 
     rate = throttle_rate(throttle)
     if not statefulset or create_secret == "":
         raise typer.BadParameter("--statefulset and --create-secret must not be empty")
     with _reporting_to_kubelet():
         api = KubernetesApi(os.environ, namespace, note)
+        if processes is not None:
+            check_processes(api, statefulset, processes)
         is_created = create_secret is not None and ensure_secret(api, create_secret, statefulset)
         removed = await prepare_replicas(settings, api, statefulset, brokers, rate)
     facts = {"secret_created": is_created, "shrink_approved": removed is not None, "decommissioned": removed or []}

@@ -39,6 +39,21 @@ def ensure_secret(api: KubernetesApi, secret: str, name: str) -> bool:
     return is_created
 
 
+def check_processes(api: KubernetesApi, name: str, processes: int) -> None:
+    """Refuse fewer brokers per pod. The hook checks this because a rollback does not evaluate the chart again.
+
+    Raises:
+        CommandFailed: the pods of the StatefulSet `name` run more brokers.
+    """
+    resource = api.stateful_set(name)
+    if resource is not None and (running := StatefulSet.of(resource).processes) > processes:
+        raise CommandFailed(
+            f"cannot lower the brokers per pod from {running} to {processes}, because partitions would lose replicas. "
+            "Nothing was changed",
+            hint=f"upgrade with brokers.processes={running}; to undo other changes, use an upgrade, not a rollback",
+        )
+
+
 async def prepare_replicas(
     settings: Settings, api: KubernetesApi, name: str, target: int, throttle: int | None
 ) -> list[int] | None:

@@ -77,6 +77,14 @@ def test_without_a_shrink_nothing_is_contacted_or_changed(kubernetes, replicas):
     assert (kubernetes.requests, kubernetes.connections) == ([("GET", STATEFUL_SET)], [])
 
 
+def test_a_rollback_cannot_remove_brokers_from_the_pods(kubernetes):
+    kubernetes.add_stateful_set(3)
+    containers = [{"name": name} for name in ("logcluster", "logcluster-1", "istio-proxy")]
+    kubernetes.resources[STATEFUL_SET]["spec"]["template"] = {"spec": {"containers": containers}}
+    assert "from 2 to 1" in prepare("--processes", "1", exit_code=1)
+    prepare("--processes", "2")
+
+
 def test_an_unreadable_stateful_set_is_not_taken_for_a_first_install(kubernetes):
     kubernetes.interfere = lambda *_: 403
     assert "check the roles" in prepare(exit_code=1)

@@ -76,8 +76,15 @@
 {{- range .spec.template.spec.containers -}}
 {{- if regexMatch "^logcluster(-[0-9]+)?$" .name }}{{ $processes = add1 $processes }}{{ end -}}
 {{- end -}}
-{{- if lt (int $.Values.brokers.processes) $processes -}}
-{{- fail (printf "brokers.processes cannot be lowered from %d, because partitions would lose replicas." $processes) -}}
+{{- $exposed := dig "spec" "type" "" (lookup "v1" "Service" $.Release.Namespace (printf "%s-external" $name)) -}}
+{{- if and (gt (int $.Values.brokers.processes) $processes) (eq $exposed "NodePort") (eq $.Values.external.type "NodePort") -}}
+{{- fail "Raising brokers.processes renumbers the node ports, which are in use. Upgrade with external.type=none first." -}}
+{{- end -}}
+{{- /* Otherwise the pods would restart, and reject every client, before the hook misses the password. */ -}}
+{{- range list $.Values.admin.passwordSecret $.Values.tls.existingSecret $.Values.clusterSecret.existingSecret | compact -}}
+{{- if not (lookup "v1" "Secret" $.Release.Namespace .) -}}
+{{- fail (printf "The Secret %s does not exist in the namespace %s. Create it before the upgrade." . $.Release.Namespace) -}}
+{{- end -}}
 {{- end -}}
 {{- $hadTls := contains "LOGCLUSTER_TLS_CERT_FILE" (toJson $container.env) -}}
 {{- if and .status.readyReplicas $.Values.tls.enabled (not $hadTls) (ne (default "" $after.LOGCLUSTER_TLS_ACCEPT_PLAIN) "true") -}}
@@ -85,6 +92,12 @@
 {{- end -}}
 {{- if and .status.readyReplicas $hadTls (not $.Values.tls.enabled) (ne (default "" $before.LOGCLUSTER_TLS_ACCEPT_PLAIN) "true") -}}
 {{- fail "The running nodes require TLS, but tls.enabled is false. Pass the values of the installation. To turn TLS off, upgrade with settings.tls.accept_plain=true first." -}}
+{{- end -}}
+{{- else -}}
+{{- /* Without a StatefulSet, the hook cannot know how many pods the kept data had. */ -}}
+{{- $claim := printf "data-%s-%d" $name (int .Values.brokers.replicas) -}}
+{{- if lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim -}}
+{{- fail (printf "The claim %s is from an installation with more than %d pods, and may hold the only copy of a partition. Raise brokers.replicas to the number of claims, and scale down afterwards. If you had scaled down already, delete the claims of the removed pods instead." $claim (int .Values.brokers.replicas)) -}}
 {{- end -}}
 {{- end -}}
 {{- end }}

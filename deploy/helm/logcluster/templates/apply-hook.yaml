@@ -72,6 +72,7 @@ spec:
             - sh
             - -ec
             - |
+              echo "waiting until all brokers and partitions are healthy; see: logcluster cluster health"
               logcluster cluster wait --brokers {{ mul .Values.brokers.replicas .Values.brokers.processes }} --timeout 1h
               {{- if $own }}
               logcluster apply -f /etc/logcluster/apply/chart.yaml --timeout 5m

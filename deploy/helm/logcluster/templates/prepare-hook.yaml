@@ -69,6 +69,7 @@ spec:
             - prepare
             - --statefulset={{ $name }}
             - --brokers={{ .Values.brokers.replicas }}
+            - --processes={{ .Values.brokers.processes }}
             - --timeout={{ .Values.scaling.timeout }}
             {{- if $createsSecret }}
             - --create-secret={{ include "logcluster.clusterSecret" . }}
