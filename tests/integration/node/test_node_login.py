@@ -28,6 +28,6 @@ def test_commands_in_a_nodes_environment_have_full_access_unless_anonymous() -> 
 
         assert run("user", "create", "admin", "--yes").returncode == 0
         assert "admin" in run("user", "ls").stdout
-        denied = run("user", "ls", "--anonymous")
+        denied = run("user", "ls", "--anonymous", "--bootstrap", cluster.bootstrap)
         assert (denied.returncode, denied.stdout) == (1, ""), denied.stderr
         assert run("node", "status").stdout == "node 0 is ready\n"
