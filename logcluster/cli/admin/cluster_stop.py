@@ -73,9 +73,14 @@ async def wait_for_cluster_stop(client: Client, own_ids: Collection[int], clock:
 
 async def wait_for_names_to_vanish(hosts: Collection[str], clock: Clock) -> None:
     """Return when DNS denies that any of the brokers' host names exists, which may be never."""
+    from logcluster.runtime.scope import TaskScope
+
     while True:
         await clock.sleep_ms(POLL_MS)
-        if all(await asyncio.gather(*map(_is_unknown_name, hosts))):
+        async with TaskScope("names") as scope:
+            lookups = [scope.spawn(_is_unknown_name(host), name="lookup") for host in hosts]
+            answers = [await lookup for lookup in lookups]
+        if all(answers):
             return
 
 
