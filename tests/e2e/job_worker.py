@@ -18,7 +18,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 import logcluster
 
 FAILS_FOR_A_WHILE = 37
-"""Every so-many-th flight fails twice."""
+"""Every 37th flight fails once. The killed worker can add a second failure, which must stay below the limit."""
 
 
 class TowerBusyError(Exception):
@@ -31,7 +31,7 @@ async def main(bootstrap: str, topic: str, group: str, state: str) -> None:
         await asyncio.sleep(0.002)
         if flight["arr_time"] is None and state == "broken":
             raise ValueError(f"flight {flight['row']} has never arrived")
-        if flight["row"] % FAILS_FOR_A_WHILE == 0 and delivery.failure_count < 2:
+        if flight["row"] % FAILS_FOR_A_WHILE == 0 and delivery.failure_count == 0:
             raise TowerBusyError("the tower does not answer")
         print(flight["row"], flush=True)
 
