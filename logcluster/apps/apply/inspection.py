@@ -40,14 +40,10 @@ async def read_state(admin: Admin, spec: Spec, is_password: IsPassword, *, prune
     if spec.kinds.keys() & {Kind.TOPICS, Kind.QUEUES}:  # policies protect their dead-letter topics
         await _read_queues(admin, state, spec.queues)
     passwords = {principal_key(name): user.password for name, user in spec.users.items()}
-
-    async def compare_password(name: str) -> None:
+    for name, user in state.users.items():  # one at a time, or they would compete for the limit on failed logins
         password = passwords.get(principal_key(name))
-        if password is not None and not (state.users[name].mechanisms and await is_password(name, password)):
+        if password is not None and not (user.mechanisms and await is_password(name, password)):
             state.changed_passwords.add(name)
-
-    for name in state.users:  # one at a time, or they would compete for the broker's limit on failed logins
-        await compare_password(name)
     return state
 
 
