@@ -11,6 +11,8 @@ from logcluster.model.errors import InvalidConfig
 if TYPE_CHECKING:
     from logcluster.apps.kubernetes.api import Resource
 
+CONTROLLER_FIRST: Final = 100
+"""The manifests number dedicated controllers from here, and broker pods below."""
 LOAD_BALANCER: Final = "LoadBalancer"
 NODE_PORT: Final = "NodePort"
 POD_NAME_LABEL: Final = "statefulset.kubernetes.io/pod-name"

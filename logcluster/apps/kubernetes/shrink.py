@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from logcluster.apps.kubernetes.pod_settings import CONTROLLER_FIRST
 from logcluster.config.sections import PROCESS_ID_STEP
 from logcluster.model.moves import name_brokers
 
@@ -18,8 +19,6 @@ APPROVED: Final = "logcluster.io/approved-shrink"
 """`GENERATION:N`: the admission policy lets this generation of the StatefulSet shrink to N replicas."""
 SHRINKING: Final = "logcluster.io/shrinking"
 """`N`: decommissions for a shrink to N replicas have begun, and the shrink has not been approved."""
-CONTROLLER_FIRST: Final = 100
-"""The manifests number dedicated controllers from here, and broker pods below."""
 _FURTHER_BROKER: Final = re.compile(r"logcluster-[0-9]+")
 _TOPICS_NAMED_MAX: Final = 5
 

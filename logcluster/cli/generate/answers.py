@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Final
 
-from logcluster.cli.generate.templates import CONTROLLER_FIRST
+from logcluster.apps.kubernetes.pod_settings import CONTROLLER_FIRST
 from logcluster.model.errors import InvalidRequest
 
 VOTERS_IN_BROKERS_MAX: Final = 3

@@ -12,10 +12,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from logcluster.apps.kubernetes.pod_settings import CONTROLLER_FIRST
+
 DIRECTORY: Final = "templates/"
 SUFFIX: Final = ".in"
 GENERATED: Final = "# Generated from the Helm chart by scripts/generate-manifests. Do not edit.\n"
-CONTROLLER_FIRST: Final = 100
 NODE_PORTS: Final = "components/node-ports/"
 BLOCK: Final = re.compile(r"^#for (\w+)\n(.*?)^#end \1\n", re.MULTILINE | re.DOTALL)
 PLACEHOLDER: Final = re.compile(r"\$\{([\w+*]+)\}")
