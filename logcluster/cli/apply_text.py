@@ -11,11 +11,12 @@ from logcluster.apps.apply.changes import Change, Difference, Plan, Step, Subjec
 from logcluster.apps.apply.document import Problem
 from logcluster.apps.apply.execution import Execution, Status
 from logcluster.apps.apply.spec import Kind
-from logcluster.cli.admin.acl_text import rule_json, rule_text
+from logcluster.cli.admin.acl_text import rule_json
 from logcluster.cli.client_advice import command_hint
 from logcluster.cli.command import CommandFailed, Settings
 from logcluster.cli.output import note, print_json
 from logcluster.cli.terminal import echo
+from logcluster.core.rights.wording import rule_text
 from logcluster.model.rights import ANY, Acl, QuotaKey
 
 _NOUNS: Final = {

@@ -97,7 +97,7 @@ def complete_principals(context: typer.Context, incomplete: str) -> Offered:
 
 def complete_operations(incomplete: str) -> Offered:
     """What rules of the access list are about."""
-    from logcluster.cli.admin.acl_text import CLIENT_OPERATIONS, word
+    from logcluster.core.rights.wording import CLIENT_OPERATIONS, word
 
     return _beginning_with(incomplete, [(word(operation), "") for operation in CLIENT_OPERATIONS])
 

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from ipaddress import ip_address
 from typing import Final
 
+from logcluster.model.abbreviation import abbreviated
 from logcluster.model.caller import ANONYMOUS, KAFKAS_ANONYMOUS
 from logcluster.model.errors import InvalidRequest, UnacceptableCredential, UnsupportedSaslMechanism
 from logcluster.model.limits import (
@@ -116,6 +117,26 @@ def canonical_address(text: str) -> str:
         return str(ip_address(text))
     except ValueError:
         return text
+
+
+def full_principal(text: str) -> str:
+    """The principal that a person means: `alice` is `User:alice`; `User:...` and `Role:...` stay as they are.
+
+    Raises:
+        InvalidRequest: there is no name, or the prefix is misspelled, so that an ACL for it would apply to nobody.
+    """
+    for prefix in (USER, ROLE):
+        if text.lower().startswith(prefix.lower()) and not text.startswith(prefix):
+            raise InvalidRequest(
+                f"the principal {abbreviated(text)!r} has a misspelled prefix",
+                hint=f"write {abbreviated(prefix + text[len(prefix) :])!r}",
+            )
+    full = text if text.startswith((USER, ROLE)) else USER + text
+    if full in (USER, ROLE):
+        raise InvalidRequest(f"{text!r} is not a principal", hint="use a value such as alice, Role:billing or 'User:*'")
+    if full == ROLE + ANY:
+        raise InvalidRequest("'Role:*' is not supported", hint="use 'User:*' for everyone")
+    return full
 
 
 def check_acl(acl: Acl) -> None:

@@ -27,8 +27,6 @@ from logcluster.model.rights import (
     CLUSTER_NAME,
     OPERATIONS_OF,
     QUOTA_NAMES,
-    ROLE,
-    USER,
     Acl,
     AclOperation,
     PatternType,
@@ -239,7 +237,7 @@ class _Validator:
                 raise InvalidValueError(node.line, f"the ACL lacks {missing}", hint)
             for who, (operation, kind, name) in product(principals, _pairs(operations, resources, node.line)):
                 pattern = PatternType.PREFIXED if is_prefix and kind != ResourceType.CLUSTER else PatternType.LITERAL
-                acl = Acl(_principal(who, node.line), host, permission, operation, kind, pattern, name)
+                acl = Acl(rights_checks.full_principal(who), host, permission, operation, kind, pattern, name)
                 with self._collecting(node.line):
                     _check_acl(acl, node.line)
                     self.spec.acls.setdefault(acl, node.line)
@@ -321,16 +319,6 @@ def _pairs(
         if operation in operations and all(used is not operation for used, _, _ in pairs):
             raise InvalidValueError(line, f"operation {word} applies to none of the ACL's resources")
     return pairs
-
-
-def _principal(text: str, line: int) -> str:
-    if text.startswith((USER, ROLE)):
-        return text
-    for prefix in (USER, ROLE):
-        if text.lower().startswith(prefix.lower()):
-            meant = shown(prefix + text[len(prefix) :])
-            raise InvalidValueError(line, f"the principal {shown(text)} has a misspelled prefix", f"write {meant}")
-    return USER + text
 
 
 def _check_acl(acl: Acl, line: int) -> None:

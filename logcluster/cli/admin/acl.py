@@ -14,12 +14,10 @@ from logcluster.cli.admin.acl_text import (
     operations_of,
     pairs_of,
     pattern_of,
+    principal_filter_of,
     principal_of,
-    resource_text,
     resources_of,
     rule_json,
-    rule_text,
-    word,
 )
 from logcluster.cli.admin.group_text import count_text
 from logcluster.cli.admin.topics import DryRunOption
@@ -27,6 +25,7 @@ from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, n
 from logcluster.cli.completion import complete_operations, complete_principals
 from logcluster.cli.connection import client_within
 from logcluster.cli.output import note, print_json, print_rows, require_yes
+from logcluster.core.rights.wording import resource_text, rule_text, word
 from logcluster.model.caller import ANONYMOUS, KAFKAS_ANONYMOUS
 from logcluster.model.errors import LogClusterError
 from logcluster.model.rights import ANY, EVERYBODY, USER, Acl, Permission
@@ -304,7 +303,7 @@ def _filters(
     is_match: bool,
 ) -> list[dict[str, Any]]:
     """Arguments of `client.admin.acls`, one for each combination; what was not named does not matter."""
-    whose: list[dict[str, Any]] = [{"principal": principal_of(text)} for text in principals or ()]
+    whose: list[dict[str, Any]] = [{"principal": principal_filter_of(text)} for text in principals or ()]
     which: list[dict[str, Any]] = [{"operation": operation} for operation in operations_of(operations or ())]
     about: list[dict[str, Any]] = [
         {"resource_type": resource.resource_type, "resource_name": resource.name}

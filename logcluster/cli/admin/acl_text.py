@@ -4,32 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from itertools import product
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import typer
 
+from logcluster.core.rights.wording import CLIENT_OPERATIONS, kind_text, word
+from logcluster.model.errors import InvalidRequest
 from logcluster.model.rights import (
     ANY,
     CLUSTER_NAME,
-    EVERYBODY,
     OPERATIONS_OF,
     ROLE,
     USER,
     Acl,
     AclOperation,
     PatternType,
-    Permission,
     ResourceType,
 )
-
-CLIENT_OPERATIONS: Final = tuple(one for one in AclOperation if one is not AclOperation.CLUSTER_ACTION)
-"""The operations that an ACL can name."""
-_OF_CLUSTER_FOR_CLIENTS: Final = (
-    AclOperation.DESCRIBE,
-    AclOperation.CREATE,
-    AclOperation.DESCRIBE_CONFIGS,
-    AclOperation.IDEMPOTENT_WRITE,
-)
+from logcluster.model.rights_checks import full_principal
 
 
 class Resource(NamedTuple):
@@ -39,23 +31,21 @@ class Resource(NamedTuple):
     name: str
 
 
-def word(value: AclOperation | ResourceType | PatternType | Permission) -> str:
-    """A value as it is typed and printed: `describe-configs`."""
-    return value.name.lower().replace("_", "-")
-
-
 def principal_of(text: str) -> str:
     """`alice` is `User:alice`; `User:...` and `Role:...` stay.
 
     Raises:
-        typer.BadParameter: there is no name.
+        typer.BadParameter: there is no name, or the prefix is misspelled.
     """
-    full = text if text.startswith((USER, ROLE)) else USER + text
-    if full in (USER, ROLE):
-        raise typer.BadParameter(f"{text!r} is not a principal; use a value such as alice, Role:billing or 'User:*'")
-    if full == ROLE + ANY:
-        raise typer.BadParameter("'Role:*' is not supported; use 'User:*' for everyone")
-    return full
+    try:
+        return full_principal(text)
+    except InvalidRequest as error:
+        raise typer.BadParameter(f"{error.message}; {error.hint}") from None
+
+
+def principal_filter_of(text: str) -> str:
+    """As `principal_of`, but `user:shop` selects the ACLs that earlier versions stored for it, as `User:user:shop`."""
+    return principal_of(text if text.startswith((USER, ROLE)) else USER + text)
 
 
 def operations_of(texts: Iterable[str]) -> list[AclOperation]:
@@ -140,29 +130,6 @@ def pattern_of(resource: Resource, *, is_prefix: bool) -> PatternType:
     return PatternType.PREFIXED
 
 
-def kind_text(resource_type: ResourceType) -> str:
-    """`transactional id`."""
-    return resource_type.name.lower().replace("_", " ")
-
-
-def resource_text(resource_type: ResourceType, name: str, pattern_type: PatternType = PatternType.LITERAL) -> str:
-    """For example "topic orders", "topics billing.*", "every topic", "the cluster"."""
-    if resource_type is ResourceType.CLUSTER:
-        return "the cluster"
-    if name == ANY:
-        return f"every {kind_text(resource_type)}"
-    if pattern_type is PatternType.PREFIXED:
-        return f"{kind_text(resource_type)}s {name}*"
-    return f"{kind_text(resource_type)} {name}"
-
-
-def rule_text(rule: Acl) -> str:
-    """`allow User:alice read of topic orders`."""
-    what = resource_text(rule.resource_type, rule.resource_name, rule.pattern_type)
-    where = "" if rule.host == ANY else f" from {rule.host}"
-    return f"{word(rule.permission)} {rule.principal} {word(rule.operation)} on {what}{where}"
-
-
 def rule_json(rule: Acl) -> dict[str, object]:
     """One rule with its stable field names."""
     return {
@@ -174,14 +141,3 @@ def rule_json(rule: Acl) -> dict[str, object]:
         "pattern_type": word(rule.pattern_type),
         "host": rule.host,
     }
-
-
-def rules_for_everybody() -> list[Acl]:
-    """Return the ACLs that let anonymous clients do everything except alter the cluster."""
-    resources = (ResourceType.TOPIC, ResourceType.GROUP, ResourceType.TRANSACTIONAL_ID)
-    of_all = [(AclOperation.ALL, resource_type, ANY) for resource_type in resources]
-    of_cluster = [(operation, ResourceType.CLUSTER, CLUSTER_NAME) for operation in _OF_CLUSTER_FOR_CLIENTS]
-    return [
-        Acl(EVERYBODY, ANY, Permission.ALLOW, operation, resource_type, PatternType.LITERAL, name)
-        for operation, resource_type, name in (*of_all, *of_cluster)
-    ]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
@@ -14,13 +14,12 @@ from logcluster.cli.completion import complete_quotas, complete_users
 from logcluster.cli.connection import client_within
 from logcluster.cli.output import done, print_rows
 from logcluster.cli.values import settings_map, size_bytes
+from logcluster.core.rights.wording import QUOTAS_IN_BYTES, entity_text
 from logcluster.model.caller import ANONYMOUS, KAFKAS_ANONYMOUS
 from logcluster.model.principals import principal_key
 from logcluster.model.rights import (
     ANY,
     CONNECTION_CREATION_RATE,
-    CONSUMER_BYTE_RATE,
-    PRODUCER_BYTE_RATE,
     QUOTA_NAMES,
     STORAGE_BYTES,
     QuotaKey,
@@ -29,7 +28,6 @@ from logcluster.model.rights import (
 quotas = new_group("Manage rate and storage quotas.")
 
 COLUMNS = ["user", "client_id", "address", "topic_prefix", "quota", "value"]
-IN_BYTES: Final = (PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, STORAGE_BYTES)
 
 ForUserOption = Annotated[
     str | None,
@@ -95,7 +93,7 @@ async def set_(
         await client.admin.set_quotas({key: wanted}, validate_only=dry_run)
     shown = ", ".join(f"{name}={_plain(value):,}" for name, value in wanted.items())
     facts = {**_entity_json(key), "set": wanted, "dry_run": dry_run}
-    done(settings, facts, f"{'would set' if dry_run else 'set'} {shown} for {_whom(key)}")
+    done(settings, facts, f"{'would set' if dry_run else 'set'} {shown} for {entity_text(key)}")
 
 
 @command(quotas, "ls", example="logcluster quota ls\nlogcluster quota ls -o json")
@@ -144,13 +142,13 @@ async def rm(
         if missing or not existing:
             what = ", ".join(missing) or "quota"
             raise CommandFailed(
-                f"{_whom(key)} has no {what}",
+                f"{entity_text(key)} has no {what}",
                 exit_code=ExitCode.NOT_FOUND,
                 hint="list all quotas with `logcluster quota ls`",
             )
         removed = chosen or list(existing)
         await client.admin.set_quotas({key: dict.fromkeys(removed)})
-    done(settings, {**_entity_json(key), "removed": removed}, f"removed {', '.join(removed)} for {_whom(key)}")
+    done(settings, {**_entity_json(key), "removed": removed}, f"removed {', '.join(removed)} for {entity_text(key)}")
 
 
 def quota_rows(found: Mapping[QuotaKey, Mapping[str, float]], *, user: str | None = None) -> list[dict[str, object]]:
@@ -188,7 +186,7 @@ def _name(text: str) -> str:
 
 
 def _number(name: str, text: str) -> float:
-    if name in IN_BYTES:
+    if name in QUOTAS_IN_BYTES:
         return float(size_bytes(text))
     try:
         value = float(text)
@@ -205,10 +203,3 @@ def _plain(value: float) -> int | float:
 
 def _entity_json(key: QuotaKey) -> dict[str, object]:
     return {name: ANY if text == "" else text for name, text in key._asdict().items()}
-
-
-def _whom(key: QuotaKey) -> str:
-    if key.topic_prefix == "":
-        return "all topics together"
-    named = [(name.replace("_", " "), text) for name, text in key._asdict().items() if text is not None]
-    return ", ".join(f"{name} {text}" if text else f"each {name} without its own quota" for name, text in named)

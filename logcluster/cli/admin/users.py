@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from logcluster.cli.admin.acl import COLUMNS as RULE_COLUMNS
-from logcluster.cli.admin.acl_text import rule_json, rules_for_everybody
+from logcluster.cli.admin.acl_text import rule_json
 from logcluster.cli.admin.group_text import count_text
 from logcluster.cli.admin.quota import COLUMNS as QUOTA_COLUMNS, quota_rows
 from logcluster.cli.command import Settings, command, new_group
@@ -18,6 +18,7 @@ from logcluster.cli.connection import client_within
 from logcluster.cli.output import done, note, print_facts, print_json, print_rows, print_table, require_yes
 from logcluster.cli.passwords import NewPasswordFileOption, login_options, new_password, split_new_password_file
 from logcluster.cli.terminal import echo
+from logcluster.core.rights.wording import rules_for_everybody
 from logcluster.model.caller import KAFKAS_ANONYMOUS
 from logcluster.model.denials import restated
 from logcluster.model.errors import LogClusterError, UserNotFound

@@ -13,8 +13,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from logcluster.cli.admin.acl_text import Resource, resource_text, rule_text, word
+from logcluster.cli.admin.acl_text import Resource
 from logcluster.cli.admin.group_text import count_text
+from logcluster.core.rights.wording import resource_text, rule_text, word
 from logcluster.model.caller import ANONYMOUS
 from logcluster.model.errors import AuthenticationFailed, TlsHandshakeFailed
 from logcluster.model.rights import EVERYBODY, Acl, AclOperation, Permission, ResourceType

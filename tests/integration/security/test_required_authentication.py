@@ -9,7 +9,7 @@ from aiokafka.admin import AIOKafkaAdminClient
 from aiokafka.errors import TopicAuthorizationFailedError
 
 import logcluster
-from logcluster.cli.admin.acl_text import rules_for_everybody
+from logcluster.core.rights.wording import rules_for_everybody
 from logcluster.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

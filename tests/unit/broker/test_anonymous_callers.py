@@ -3,9 +3,9 @@
 import pytest
 
 from logcluster.broker.requests.access import Access, Operation
-from logcluster.cli.admin.acl_text import rules_for_everybody
 from logcluster.config import load
 from logcluster.core.metadata.rights_image import RightsImage
+from logcluster.core.rights.wording import rules_for_everybody
 from logcluster.model.caller import ANONYMOUS, THIS_NODE, Caller
 from logcluster.model.errors import InvalidConfig, LogClusterError
 from logcluster.model.rights import Acl, AclOperation, ResourceType, User

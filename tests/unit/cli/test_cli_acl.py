@@ -70,6 +70,9 @@ def test_a_name_that_no_user_has_is_mentioned(rights: FakeRights) -> None:
         ),
         (["add", "alice", "--operation", "idempotent-write", "--topic", "x"], "does not apply to a topic"),
         (["add", "User:", "--operation", "read", "--topic", "x"], "is not a principal"),
+        (["add", "user:shop", "--operation", "read", "--topic", "x"], "misspelled prefix; write 'User:shop'"),
+        (["add", "ROLE:sales", "--operation", "read", "--topic", "x"], "misspelled prefix; write 'Role:sales'"),
+        (["check", "user:shop", "--operation", "read", "--topic", "x"], "misspelled prefix"),
         (["rm"], "at least one filter"),
         (["check", "alice", "--operation", "read"], "an operation and a resource"),
     ],
@@ -124,3 +127,10 @@ def test_check_of_the_current_user_names_that_user(rights):
 def test_only_operations_that_an_acl_can_name_are_offered(rights, words):
     said = run("add", "alice", "--operation", *words).stderr
     assert "valid operations" in said and "cluster-action" not in said
+
+
+def test_a_rule_that_was_added_with_a_misspelled_prefix_is_removed_as_it_was_typed(rights: FakeRights) -> None:
+    assert run("add", "User:user:shop", "--operation", "read", "--topic", "x").exit_code == 0
+    assert len(json.loads(run("ls", "user:shop", "-o", "json").stdout)) == 1
+    assert run("rm", "user:shop", "--yes").exit_code == 0
+    assert not rights.rules
