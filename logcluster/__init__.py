@@ -69,7 +69,11 @@ if TYPE_CHECKING:
         CallerFacts as CallerFacts,
         UserFacts as UserFacts,
     )
-    from logcluster.client.admin.schedules import ScheduleAdmin as ScheduleAdmin, ScheduleListing as ScheduleListing
+    from logcluster.client.admin.schedules import (
+        ScheduleAdmin as ScheduleAdmin,
+        ScheduleListing as ScheduleListing,
+        SchedulePage as SchedulePage,
+    )
     from logcluster.client.admin.transactions import (
         TransactionAdmin as TransactionAdmin,
         TransactionFacts as TransactionFacts,
@@ -208,6 +212,7 @@ _NAMES = {
     "ScheduleAck": "logcluster.client.records",
     "ScheduleAdmin": "logcluster.client.admin.schedules",
     "ScheduleListing": "logcluster.client.admin.schedules",
+    "SchedulePage": "logcluster.client.admin.schedules",
     "SentRecords": "logcluster.client.futures",
     "SettingFacts": "logcluster.client.admin.node_settings",
     "SettingValue": "logcluster.client.admin.node_settings",

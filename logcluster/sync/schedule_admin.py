@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from logcluster.client.admin.schedules import ScheduleAdmin as _ScheduleAdmin, ScheduleListing
+from logcluster.client.admin.schedules import ScheduleAdmin as _ScheduleAdmin, ScheduleListing, SchedulePage
 from logcluster.sync.blocking import Blocking
 
 
@@ -35,6 +35,32 @@ class BlockingScheduleAdmin(Blocking, of=_ScheduleAdmin):
             LogClusterError: The topic or partition does not exist, or a coordinator did not respond.
         """
         return self._iterate(lambda: self._target.list(topic, partition=partition))
+
+    def upcoming(self, topic: str, *, after: str | None = None, limit: int = 100) -> SchedulePage:
+        """Return the delayed records of a topic that are due next, in all of its partitions.
+
+        Args:
+            topic: The destination topic.
+            after: Continue after the record with this schedule id, even if it has since been delivered.
+            limit: The maximum number of records, up to 1,000. With 0, the records are only counted.
+
+        Raises:
+            InvalidRequest: `after` or `limit` is invalid.
+            LogClusterError: The topic does not exist, or a coordinator did not respond.
+        """
+        return self._wait(self._target.upcoming(topic, after=after, limit=limit))
+
+    def describe(self, schedule_id: str) -> ScheduleListing:
+        """Return one delayed record.
+
+        Args:
+            schedule_id: The id from the record's acknowledgement or from `list`.
+
+        Raises:
+            ScheduleNotFound: The record has been delivered or cancelled.
+            LogClusterError: The topic or partition does not exist, or a coordinator did not respond.
+        """
+        return self._wait(self._target.describe(schedule_id))
 
     def cancel(self, schedule_id: str) -> None:
         """Cancel a delayed record, as described for `Producer.cancel`.

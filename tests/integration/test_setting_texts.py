@@ -7,7 +7,7 @@ from typer.testing import CliRunner
 
 import logcluster.sync
 from logcluster.cli.app import app
-from logcluster.model.errors import InvalidTopic
+from logcluster.model.errors import InvalidTopic, UnknownTopicId
 from logcluster.testing import Cluster
 
 pytestmark = pytest.mark.cluster
@@ -66,3 +66,14 @@ def test_a_quota_set_in_kafkas_spelling_is_removed_in_it(cluster):
     assert quota("rm") == 0
     with logcluster.sync.connect(cluster.bootstrap) as client:
         assert not client.admin.quotas()
+
+
+def test_a_deletion_by_id_spares_a_recreated_topic(cluster):
+    with logcluster.sync.connect(cluster.bootstrap) as client:
+        admin = client.admin
+        old = admin.create_topic("again", partitions=1)
+        admin.delete_topic("again", topic_id=old.topic_id)
+        new = admin.create_topic("again", partitions=1)
+        with pytest.raises(UnknownTopicId):
+            admin.delete_topic("again", topic_id=old.topic_id)
+        assert admin.describe_topic("again").topic_id == new.topic_id

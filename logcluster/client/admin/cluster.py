@@ -134,18 +134,24 @@ class Admin:
             timeout_ms=timeout_ms,
         )
 
-    async def delete_topic(self, name: str, *, missing_ok: bool = False, timeout_ms: int | None = None) -> None:
+    async def delete_topic(
+        self, name: str, *, missing_ok: bool = False, topic_id: bytes | None = None, timeout_ms: int | None = None
+    ) -> None:
         """Delete a topic and its records.
 
         Args:
             name: The topic name.
             missing_ok: Do not raise an error if the topic does not exist.
+            topic_id: Delete the topic only if it has this id, and so was not recreated since it was described.
             timeout_ms: The timeout in milliseconds, including retries. Defaults to the client's `request_timeout_ms`.
 
         Raises:
             UnknownTopicOrPartition: The topic does not exist.
+            UnknownTopicId: The topic has another id than `topic_id`. It was not deleted.
         """
-        await topic_calls.delete_topic(self._calls, name, missing_ok=missing_ok, timeout_ms=timeout_ms)
+        await topic_calls.delete_topic(
+            self._calls, name, missing_ok=missing_ok, topic_id=topic_id, timeout_ms=timeout_ms
+        )
 
     async def list_topics(self, *, include_internal: bool = False) -> dict[str, TopicFacts]:
         """Return the descriptions of all topics by name, in sorted order.

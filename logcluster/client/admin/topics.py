@@ -72,9 +72,11 @@ async def create_topic(
     return await _wait_until_led(calls, name, timeout_ms)
 
 
-async def delete_topic(calls: AdminCalls, name: str, *, missing_ok: bool, timeout_ms: int | None) -> None:
+async def delete_topic(
+    calls: AdminCalls, name: str, *, missing_ok: bool, topic_id: bytes | None, timeout_ms: int | None
+) -> None:
     """Delete a topic. "Does not exist" after an attempt with an unknown outcome counts as success."""
-    request = admin_pb2.DeleteTopicsRequest(names=[name])
+    request = admin_pb2.DeleteTopicsRequest(names=[name], topic_ids={} if topic_id is None else {name: topic_id})
     try:
         response = await calls.ask(
             lambda stubs: stubs.admin.DeleteTopics,

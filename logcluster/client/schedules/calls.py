@@ -38,7 +38,13 @@ class ScheduleId(NamedTuple):
             found = cls(topic, int(partition), int(deliver_at_ms), bytes.fromhex(number))
         except (ValueError, AttributeError):
             found = None
-        if found is None or not found.topic or len(found.id) != ID_SIZE_BYTES or str(found) != text:
+        if (
+            found is None
+            or not found.topic
+            or len(found.id) != ID_SIZE_BYTES
+            or str(found) != text
+            or max(found.partition >> 31, found.deliver_at_ms >> 63)
+        ):
             raise InvalidRequest(
                 f"{text!r} is not a valid schedule id",
                 hint="use the `schedule_id` from the acknowledgement of the scheduled record",

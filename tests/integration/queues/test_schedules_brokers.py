@@ -84,3 +84,28 @@ async def test_the_blocking_client_schedules_lists_and_cancels(cluster: Cluster)
                 time.sleep(0.05)
 
     await asyncio.to_thread(work)
+
+
+async def test_upcoming_records_are_paged_by_time_across_partitions(cluster: Cluster) -> None:
+    async with cluster.client() as client, client.producer() as producer:
+        schedules = client.admin.schedules
+        await client.admin.create_topic("paged", partitions=PARTITIONS)
+        first_ms = int(time.time() * 1000) + 3_600_000
+        # Partition 0 holds more than fits in one response.
+        partitions = [0, 0, 0, 0, 2, 1, 2]
+        for number, partition in reversed(list(enumerate(partitions))):
+            value = bytes(0 if partition else 500_000)
+            await producer.send("paged", value, b"%d" % number, partition=partition, deliver_at_ms=first_ms + number)
+        first = await schedules.upcoming("paged", limit=5)
+        assert ([record.key for record in first.records], first.count) == ([b"0", b"1", b"2", b"3", b"4"], 7)
+        assert await schedules.describe(first.records[2].schedule_id) == first.records[2]
+        await schedules.cancel(first.records[4].schedule_id)
+        with pytest.raises(logcluster.ScheduleNotFound):
+            await schedules.describe(first.records[4].schedule_id)
+        second = await schedules.upcoming("paged", after=first.next_after, limit=2)
+        assert ([record.key for record in second.records], second.next_after) == ([b"5", b"6"], None)
+        assert await schedules.upcoming("paged", limit=0) == logcluster.SchedulePage(
+            records=(), count=6, next_after=None
+        )
+        with pytest.raises(logcluster.InvalidRequest, match="not a valid schedule id"):
+            await schedules.describe(f"paged-0-{2**63}-{'0' * 32}")
