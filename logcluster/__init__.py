@@ -87,6 +87,7 @@ if TYPE_CHECKING:
         DeadLetterListing as DeadLetterListing,
         DeadLetterReceipt as DeadLetterReceipt,
         DeadLetters as DeadLetters,
+        DeadLetterSelection as DeadLetterSelection,
     )
     from logcluster.client.futures import RecordFuture as RecordFuture, SentRecords as SentRecords
     from logcluster.client.group.consumer import GroupConsumer as GroupConsumer
@@ -165,6 +166,7 @@ _NAMES = {
     "DeadLetter": "logcluster.client.dead_letters",
     "DeadLetterListing": "logcluster.client.dead_letters",
     "DeadLetterReceipt": "logcluster.client.dead_letters",
+    "DeadLetterSelection": "logcluster.client.dead_letters",
     "DeadLetters": "logcluster.client.dead_letters",
     "DecommissionStatus": "logcluster.model.balance",
     "Delivery": "logcluster.client.queue.delivery",

@@ -9,14 +9,16 @@ from __future__ import annotations
 
 import builtins
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, Literal
 
 from logcluster.client.admin.topic_readers import groups_reading
 from logcluster.client.context import Context
+from logcluster.client.letters.redrive_targets import RedriveTargets
+from logcluster.client.letters.undecided import UndecidedOffsets
 from logcluster.client.records import ConsumerRecord, RecordsLost
-from logcluster.client.redrive_targets import RedriveTargets
 from logcluster.model.error_families import RequestError
 from logcluster.model.errors import InvalidRequest, QueueNotFound, TransactionAborted, UnknownTopicOrPartition
 from logcluster.model.names import DEAD_LETTER_TOPICS
@@ -93,6 +95,18 @@ class DeadLetterReceipt:
     """Whether this is the result of a dry run."""
     other_groups: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """For the dry run of a redrive, the other groups that would also receive the records, by topic."""
+    is_stopped: bool = False
+    """Whether `should_stop` ended the call early."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeadLetterSelection:
+    """Limits a redrive or purge to certain dead letters, such as those that a person has reviewed."""
+
+    offsets: Mapping[int, range] | None = None
+    """Consecutive offsets by partition of the dead-letter topic. Other partitions are skipped. Defaults to all."""
+    matches: Callable[[DeadLetter], bool] | None = None
+    """A function that returns whether to include a dead letter. By default, all are included."""
 
 
 OnProgress = Callable[[DeadLetterReceipt], object]
@@ -147,8 +161,9 @@ class DeadLetters:
         if not await self._exists(name):
             return
         ends = await self._client.admin.list_offsets(name)
-        async for letter in self._undecided(name, ends, is_wanted):
-            yield letter
+        async with aclosing(self._undecided(name, ends, is_wanted)) as letters:
+            async for letter in letters:
+                yield letter
 
     async def redrive(
         self,
@@ -161,6 +176,8 @@ class DeadLetters:
         rate: float | None = None,
         dry_run: bool = False,
         on_progress: OnProgress | None = None,
+        select: DeadLetterSelection | None = None,
+        should_stop: Callable[[], bool] | None = None,
     ) -> DeadLetterReceipt:
         """Send undecided dead letters back to their original partitions, each exactly once.
 
@@ -181,6 +198,9 @@ class DeadLetters:
             rate: The maximum number of dead letters per second. By default, there is no limit.
             dry_run: Only count the dead letters, and list the other groups that would receive them.
             on_progress: A function that receives the receipt so far after each transaction.
+            select: Limits the call to certain dead letters, in addition to `where`.
+            should_stop: A function that is polled between transactions. When it returns true, the call returns an
+                exact receipt, which a cancellation cannot.
 
         Returns:
             The numbers of dead letters that were redriven and that were left.
@@ -197,6 +217,7 @@ class DeadLetters:
             raise InvalidRequest("`only_group` and `to` cannot be combined")
         admin = self._client.admin
         work = _Work("redriven", rate=rate, on_progress=on_progress, only_group=only_group, to=to)
+        work.limit(select, should_stop)
         if to is None:
             work.targets = RedriveTargets(admin, group, named_topic=(where or {}).get("topic"), only_group=only_group)
         else:
@@ -216,6 +237,8 @@ class DeadLetters:
         topic: str | None = None,
         dry_run: bool = False,
         on_progress: OnProgress | None = None,
+        select: DeadLetterSelection | None = None,
+        should_stop: Callable[[], bool] | None = None,
     ) -> DeadLetterReceipt:
         """Discard undecided dead letters.
 
@@ -229,6 +252,9 @@ class DeadLetters:
             topic: The dead-letter topic. Defaults to the group's `queue.dead.letter.topic` setting.
             dry_run: Only count the dead letters.
             on_progress: A function that receives the receipt so far after each transaction.
+            select: Limits the call to certain dead letters, in addition to `where`.
+            should_stop: A function that is polled between transactions. When it returns true, the call returns an
+                exact receipt, which a cancellation cannot.
 
         Returns:
             The number of dead letters that were purged.
@@ -242,6 +268,7 @@ class DeadLetters:
             The last transaction may or may not have been committed.
         """
         work = _Work("purged", rate=None, on_progress=on_progress)
+        work.limit(select, should_stop)
         return await self._settle(group, work, where=where, topic=topic, dry_run=dry_run)
 
     # Reading.
@@ -257,17 +284,15 @@ class DeadLetters:
             return False
         return True
 
-    async def _records(
-        self, topic: str, starts: Mapping[int, int], ends: Sequence[int]
-    ) -> AsyncIterator[ConsumerRecord]:
-        """What is committed from here to there. Waits for transactions that are open below the end."""
-        wanted = {partition: start for partition, start in starts.items() if start < ends[partition]}
+    async def _records(self, topic: str, spans: Mapping[int, range]) -> AsyncGenerator[ConsumerRecord, None]:
+        """The committed records at these offsets. Waits for transactions that are open below the end."""
+        wanted = {partition: span for partition, span in spans.items() if span}
         if not wanted:
             return
         consumer = self._client.consumer(
             topic,
-            start=wanted,
-            until={partition: ends[partition] for partition in wanted},
+            start={partition: span.start for partition, span in wanted.items()},
+            until={partition: span.stop for partition, span in wanted.items()},
             isolation="read_committed",
             with_expired=True,
         )
@@ -277,23 +302,50 @@ class DeadLetters:
 
     async def _survey(self, topic: str, ends: Sequence[int]) -> _Survey:
         survey = _Survey()
-        begins = await self._client.admin.list_offsets(topic, "earliest")
-        async for record in self._records(topic, dict(enumerate(begins)), ends):
+        async for record in self._records(topic, await self._spans(topic, ends, None)):
             survey.add(record)
         return survey
 
+    async def _spans(self, topic: str, ends: Sequence[int], within: Mapping[int, range] | None) -> dict[int, range]:
+        """The offsets that are in the log and selected, by partition."""
+        begins = await self._client.admin.list_offsets(topic, "earliest")
+        spans = dict(enumerate(map(range, begins, ends)))
+        if within is None:
+            return spans
+        return {
+            partition: range(max(span.start, within[partition].start), min(span.stop, within[partition].stop))
+            for partition, span in spans.items()
+            if partition in within
+        }
+
+    async def _find_undecided(
+        self, topic: str, ends: Sequence[int], work: _Work | None = None
+    ) -> dict[int, UndecidedOffsets]:
+        spans = await self._spans(topic, ends, None if work is None else work.selection.offsets)
+        found = {partition: UndecidedOffsets(span) for partition, span in spans.items()}
+        with_marks = {partition: range(span.start, ends[partition]) for partition, span in spans.items() if span}
+        async with aclosing(self._records(topic, with_marks)) as records:
+            async for record in records:
+                if work is not None and work.stops():
+                    return {}
+                found[record.partition].add(record)
+        return found
+
     async def _undecided(
-        self, topic: str, ends: Sequence[int], is_wanted: Callable[[DeadLetter], bool]
-    ) -> AsyncIterator[DeadLetter]:
-        survey = await self._survey(topic, ends)
-        starts = {partition: min(letters) for partition, letters in survey.undecided.items() if letters}
-        async for record in self._records(topic, starts, ends):
-            history = read_history(record.headers)
-            if history is None or record.offset not in survey.undecided[record.partition]:
-                continue
-            letter = DeadLetter(record=record, history=history, redrive_count=redrive_count(record.headers))
-            if is_wanted(letter):
-                yield letter
+        self, topic: str, ends: Sequence[int], is_wanted: Callable[[DeadLetter], bool], work: _Work | None = None
+    ) -> AsyncGenerator[DeadLetter, None]:
+        undecided = await self._find_undecided(topic, ends, work)
+        spans = {partition: offsets.bounds() for partition, offsets in undecided.items()}
+        async with aclosing(self._records(topic, spans)) as records:
+            async for record in records:
+                if work is not None and work.stops():
+                    return
+                history = read_history(record.headers) if record.offset in undecided[record.partition] else None
+                if history is None:
+                    continue
+                letter = DeadLetter(record=record, history=history, redrive_count=redrive_count(record.headers))
+                if is_wanted(letter) and (work is None or await work.admits(letter)):
+                    yield letter
 
     # Settling.
 
@@ -309,26 +361,24 @@ class DeadLetters:
             return work.receipt
         if dry_run:
             ends = await self._client.admin.list_offsets(name)
-            async for letter in self._undecided(name, ends, is_wanted):
-                if await work.admits(letter):
-                    work.count([letter])
+            async for letter in self._undecided(name, ends, is_wanted, work):
+                work.count([letter])
             return work.receipt
         # Whoever has settled letters before is fenced when the block is entered, and has written nothing behind `ends`.
         async with self._client.producer(transactional_id=f"{SETTLED_HEADER}:{name}") as producer:
             ends = await self._client.admin.list_offsets(name)
             batch: builtins.list[DeadLetter] = []
             size_bytes = 0
-            async for letter in self._undecided(name, ends, is_wanted):
-                if not await work.admits(letter):
-                    continue
-                batch.append(letter)
-                size_bytes += len(letter.record.value or b"")
-                if len(batch) >= work.batch_records_max or size_bytes >= BATCH_SIZE_BYTES_MAX:
-                    await self._settle_batch(producer, work, batch)
-                    batch, size_bytes = [], 0
-            if batch:
+            async with aclosing(self._undecided(name, ends, is_wanted, work)) as letters:
+                async for letter in letters:
+                    batch.append(letter)
+                    size_bytes += len(letter.record.value or b"")
+                    if len(batch) >= work.batch_records_max or size_bytes >= BATCH_SIZE_BYTES_MAX:
+                        await self._settle_batch(producer, work, batch)
+                        batch, size_bytes = [], 0
+            if batch and not work.stops():
                 await self._settle_batch(producer, work, batch)
-        if work.how == "purged":
+        if work.how == "purged" and not work.receipt.is_stopped:
             await self._delete_settled(name)
         return work.receipt
 
@@ -395,10 +445,13 @@ class DeadLetters:
     async def _delete_settled(self, topic: str) -> None:
         """Delete the settled letters and marks at the beginning of each partition."""
         ends = await self._client.admin.list_offsets(topic)
-        begins = await self._client.admin.list_offsets(topic, "earliest")
-        survey = await self._survey(topic, ends)
-        kept = [survey.first_kept_offset(partition, end) for partition, end in enumerate(ends)]
-        before = {(topic, partition): offset for partition, offset in enumerate(kept) if offset > begins[partition]}
+        before: dict[tuple[str, int], int] = {}
+        for partition, undecided in (await self._find_undecided(topic, ends)).items():
+            kept = undecided.bounds().start
+            if undecided.first_foreign is not None:
+                kept = min(kept, undecided.first_foreign)
+            if kept > undecided.span.start:
+                before[topic, partition] = kept
         if before:
             await self._client.admin.delete_records(before)
 
@@ -434,13 +487,6 @@ class _Survey:
         self.undecided: dict[int, dict[int, tuple[str, int]]] = {}
         """By partition and offset: whose letter it is, and when it was made."""
         self._settled: Counter[str] = Counter()
-        self._first_foreign: dict[int, int] = {}
-        """By partition: the offset of the first record that is neither a letter nor a mark."""
-
-    def first_kept_offset(self, partition: int, end_offset: int) -> int:
-        """Everything below it is a settled letter or a mark."""
-        first_undecided = min(self.undecided.get(partition, {}), default=end_offset)
-        return min(first_undecided, self._first_foreign.get(partition, end_offset))
 
     def add(self, record: ConsumerRecord) -> None:
         letters = self.undecided.setdefault(record.partition, {})
@@ -448,10 +494,7 @@ class _Survey:
         if history is not None:
             letters[record.offset] = history.group, history.time_ms
             return
-        marked = settled_offsets(record.headers, record.value)
-        if marked is None:
-            self._first_foreign.setdefault(record.partition, record.offset)
-        for offsets in marked or ():
+        for offsets in settled_offsets(record.headers, record.value) or ():
             for offset in offsets if len(offsets) <= len(letters) else [one for one in letters if one in offsets]:
                 letter = letters.pop(offset, None)
                 if letter is not None:
@@ -497,10 +540,26 @@ class _Work:
         self.rate = rate
         self.batch_records_max = BATCH_RECORDS_MAX if rate is None else max(1, min(BATCH_RECORDS_MAX, int(rate)))
         self.receipt = DeadLetterReceipt(group="", topic="")
+        self.selection = DeadLetterSelection()
         self._on_progress = on_progress
+        self._should_stop: Callable[[], bool] | None = None
+
+    def limit(self, selection: DeadLetterSelection | None, should_stop: Callable[[], bool] | None) -> None:
+        self.selection = selection or self.selection
+        self._should_stop = should_stop
+        if any(span.step != 1 for span in (self.selection.offsets or {}).values()):
+            raise InvalidRequest("the ranges in `offsets` must have a step of 1", hint="use `matches` to skip letters")
+
+    def stops(self) -> bool:
+        """Whether the caller has asked to stop. The answer is final: letters may have been skipped because of it."""
+        if self._should_stop is not None and not self.receipt.is_stopped and self._should_stop():
+            self.receipt = replace(self.receipt, is_stopped=True)
+        return self.receipt.is_stopped
 
     async def admits(self, letter: DeadLetter) -> bool:
-        """Whether the letter can be settled; if not, the reason is counted."""
+        """Whether the letter is selected and can be settled; if it cannot, the reason is counted."""
+        if self.selection.matches is not None and not self.selection.matches(letter):
+            return False
         obstacle = None if self.targets is None else await self.targets.obstacle(letter.history)
         if obstacle is not None:
             self.leave(obstacle)

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import builtins
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from logcluster.client.dead_letters import (
     DeadLetter,
     DeadLetterListing,
     DeadLetterReceipt,
     DeadLetters as _DeadLetters,
+    DeadLetterSelection,
     OnProgress,
     Where,
 )
@@ -58,6 +59,8 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
         rate: float | None = None,
         dry_run: bool = False,
         on_progress: OnProgress | None = None,
+        select: DeadLetterSelection | None = None,
+        should_stop: Callable[[], bool] | None = None,
     ) -> DeadLetterReceipt:
         """Send undecided dead letters back to their original partitions, each exactly once.
 
@@ -78,6 +81,9 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
             rate: The maximum number of dead letters per second. By default, there is no limit.
             dry_run: Only count the dead letters, and list the other groups that would receive them.
             on_progress: A function that receives the receipt so far after each transaction.
+            select: Limits the call to certain dead letters, in addition to `where`.
+            should_stop: A function that is polled between transactions. When it returns true, the call returns an
+                exact receipt, which a cancellation cannot.
 
         Returns:
             The numbers of dead letters that were redriven and that were left.
@@ -100,6 +106,8 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
                 rate=rate,
                 dry_run=dry_run,
                 on_progress=on_progress,
+                select=select,
+                should_stop=should_stop,
             )
         )
 
@@ -111,6 +119,8 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
         topic: str | None = None,
         dry_run: bool = False,
         on_progress: OnProgress | None = None,
+        select: DeadLetterSelection | None = None,
+        should_stop: Callable[[], bool] | None = None,
     ) -> DeadLetterReceipt:
         """Discard undecided dead letters.
 
@@ -124,6 +134,9 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
             topic: The dead-letter topic. Defaults to the group's `queue.dead.letter.topic` setting.
             dry_run: Only count the dead letters.
             on_progress: A function that receives the receipt so far after each transaction.
+            select: Limits the call to certain dead letters, in addition to `where`.
+            should_stop: A function that is polled between transactions. When it returns true, the call returns an
+                exact receipt, which a cancellation cannot.
 
         Returns:
             The number of dead letters that were purged.
@@ -136,4 +149,14 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
         Ctrl-C:
             The last transaction may or may not have been committed.
         """
-        return self._wait(self._target.purge(group, where=where, topic=topic, dry_run=dry_run, on_progress=on_progress))
+        return self._wait(
+            self._target.purge(
+                group,
+                where=where,
+                topic=topic,
+                dry_run=dry_run,
+                on_progress=on_progress,
+                select=select,
+                should_stop=should_stop,
+            )
+        )

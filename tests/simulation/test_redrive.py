@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from judged_broker import JudgedBroker
 
+from logcluster.client.dead_letters import DeadLetterSelection
 from logcluster.core.metadata.records import AclRecord, UserRecord
 from logcluster.model.errors import (
     GroupAuthorizationFailed,
@@ -190,3 +191,36 @@ async def test_a_hidden_queue_is_an_error_and_not_a_missing_one(world, client):
     grant(world, (AclOperation.ALTER_CONFIGS, GROUP, "g"), (ALL, TOPIC, "*"))
     with pytest.raises(GroupAuthorizationFailed):
         await client.dead_letters.redrive("g", only_group=True, dry_run=True)
+
+
+@simulated
+async def test_a_selection_limits_a_redrive_and_a_purge(world, client):
+    values = [b"a", b"b", b"c", b"d", b"e"]
+    await send(client, "jobs", *values)
+    await work(world, client, "g")
+    for offset, value in enumerate(values):
+        await forge(client, "jobs", offset=offset, value=value)
+    letters = client.dead_letters
+    chosen = DeadLetterSelection(offsets={0: range(1, 4), 7: range(9)}, matches=lambda one: one.record.value != b"c")
+    assert (await letters.redrive("g", select=chosen)).count == 2
+    assert (await letters.redrive("g", select=chosen)).count == 0, "the marks come after the selected offsets"
+    assert (await letters.purge("g", select=DeadLetterSelection(offsets={}))).count == 0
+    assert (await letters.purge("g", select=DeadLetterSelection(offsets={0: range(4, 5)}))).count == 1
+    assert await undecided(client) == [b"a", b"c"]
+    with pytest.raises(InvalidRequest, match="step"):
+        await letters.purge("g", select=DeadLetterSelection(offsets={0: range(0, 4, 2)}))
+
+
+@simulated
+async def test_a_stopped_redrive_returns_an_exact_receipt(world, client):
+    values = [b"%d" % number for number in range(7)]
+    await send(client, "jobs", *values)
+    await work(world, client, "g", rejects=values)
+    receipts = []
+    receipt = await client.dead_letters.redrive(
+        "g", rate=2, on_progress=receipts.append, should_stop=lambda: len(receipts) == 2
+    )
+    assert (receipt.count, receipt.is_stopped) == (4, True)
+    assert (len(await read(client, "jobs")), len(await undecided(client))) == (11, 3)
+    receipt = await client.dead_letters.purge("g", should_stop=lambda: True)
+    assert (receipt.count, receipt.is_stopped, len(await undecided(client))) == (0, True, 3)
