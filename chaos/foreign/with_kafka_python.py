@@ -183,6 +183,9 @@ class KafkaPythonProgram:
 
     def delete(self, topic: str) -> None:
         """Delete a topic."""
+        # kafka-python's producer never forgets a partition, and spins for as long as one of them has no leader.
+        while self._producers:
+            self._producers.popitem()[1].close()
         self._admin.delete_topics([topic])
 
     @property

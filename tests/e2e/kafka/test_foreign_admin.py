@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 from kafka_support import Member, Start, clients, create, new_name, some_records, until
 
+from logcluster.sync import BlockingClient
+
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
@@ -38,3 +40,20 @@ def test_a_topic_that_it_writes_to_is_made(start: Start, kind: str) -> None:
     client, topic = start(kind), new_name("made")
     assert client.ask("send", topic=topic, records=some_records(3, partitions=1)) == [0, 1, 2]
     until(lambda: client.ask("partitions", topic=topic), lambda found: found == 1)
+
+
+def test_kafka_python_forgets_a_topic_that_it_deleted(start: Start, own: BlockingClient) -> None:
+    """A producer that remembers it creates it again, and then spins in search of its other partitions."""
+    client = start("kafka-python")
+    deleted, other = create(client, "deleted", 2), create(client, "other", 2)
+    client.ask("send", topic=deleted, records=some_records(2))
+    client.ask("delete", topic=deleted)
+
+    def exists() -> bool:
+        return deleted in own.admin.list_topics()
+
+    until(exists, lambda found: not found)
+    client.ask("send", topic=other, records=some_records(2))
+    client.ask("send", topic=new_name("made"), records=some_records(1))
+
+    assert not exists()
