@@ -105,6 +105,24 @@ properties:
       acls: *list
       quotas: {type: [object, array]}
       queues: {type: [object, array]}
+  console:
+    properties:
+      enabled: *flag
+      readOnly: *flag
+      publicUrl: {type: string, pattern: "^(https?://[a-z0-9]([a-z0-9.-]*[a-z0-9])?(:[0-9]{1,5})?/?)?$"}
+      allowAnonymous: *flag
+      historyPasswordSecret: *secret
+      clientCertificateSecret: *secret
+      ingress:
+        properties:
+          enabled: *flag
+          className: *text
+          annotations: *labels
+          tlsSecret: *secret
+          from: *list
+      resources: *resources
+      nodeSelector: *labels
+      tolerations: *list
   networkPolicy:
     properties:
       enabled: *flag

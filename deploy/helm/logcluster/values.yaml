@@ -152,6 +152,41 @@ apply:
   # Deletes objects that are not listed, for each kind that is present above. This deletes topics with their records.
   prune: false
 
+# The web console, as the Deployment and Service NAME-console. It needs an image of 0.7.0 or newer. Visitors log in as
+# users of the cluster. It has one replica, because it keeps logins and charts in memory.
+console:
+  enabled: false
+  # Refuses every change, whatever rights the user has.
+  readOnly: false
+  # The address that browsers use through the Ingress or your own proxy, such as https://console.example.net. It cannot
+  # have a path. It requires admin.passwordSecret or allowAnonymous. `kubectl port-forward` works without it.
+  publicUrl: ""
+  # Permits a publicUrl for a cluster without users. Everyone who reaches that address has full access.
+  allowAnonymous: false
+  # With users: a Secret with the key "password". The chart creates the user "console" with it, who can only describe,
+  # so that charts are recorded from the start. Otherwise, they begin when someone logs in.
+  historyPasswordSecret: ""
+  # With tls.clientAuth "required": a Secret with the console's own tls.crt and tls.key. Grant its subject no rights.
+  # If this and tls.existingSecret are empty, cert-manager issues it.
+  clientCertificateSecret: ""
+  # An Ingress for the host of publicUrl.
+  ingress:
+    enabled: false
+    className: ""
+    annotations: {}
+    # A Secret with the certificate for that host. If empty, the ingress controller uses its default.
+    tlsSecret: ""
+    # NetworkPolicy peers that select the ingress controller. Default: any source.
+    from: []
+  resources:
+    requests:
+      cpu: 50m
+      memory: 256Mi
+    limits:
+      memory: 1Gi
+  nodeSelector: {}
+  tolerations: []
+
 networkPolicy:
   enabled: true
   # The namespace whose pods may read metrics.

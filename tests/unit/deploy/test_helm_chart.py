@@ -1,21 +1,17 @@
 """The chart as `helm template` renders it. tests/kubelet installs it, and covers the checks that need an API server."""
 
-import functools
 import json
-import shutil
 import subprocess
 import sys
-from pathlib import Path
 
 import kubernetes_validate
 import pytest
 import yaml
+from support.helm_chart import CHART, ROOT, complaint_about, of_kind, render
 
 import logcluster
 from logcluster.config import load
 
-ROOT = Path(__file__).resolve().parents[3]
-CHART = ROOT / "deploy" / "helm" / "logcluster"
 USERS = {"admin": {"passwordSecret": "admin"}}
 EVERYTHING = {
     **USERS,
@@ -31,24 +27,6 @@ EVERYTHING = {
     "apply": {"prune": True, "topics": {"orders": {"partitions": 6}}, "users": {"billing": {"password_secret": "b"}}},
     "monitoring": {"podMonitor": {"enabled": True, "passwordSecret": "m"}, "prometheusRule": {"enabled": True}},
 }
-
-
-@functools.cache
-def _template(values, release, namespace, options):
-    if shutil.which("helm") is None:
-        pytest.skip("helm is not installed: the chart is not rendered")
-    command = ["helm", "template", release, str(CHART), "--namespace", namespace, "--values", "-", *options]
-    return subprocess.run(command, input=values, capture_output=True, text=True, check=False)
-
-
-def render(values=None, *options, release="logcluster", namespace="streams"):
-    finished = _template(json.dumps(values or {}), release, namespace, options)
-    assert finished.returncode == 0, finished.stderr
-    return [found for found in yaml.load_all(finished.stdout, yaml.CSafeLoader) if found]
-
-
-def of_kind(objects, kind):
-    return {found["metadata"]["name"]: found for found in objects if found["kind"] == kind}
 
 
 def pod_templates(objects):
@@ -269,7 +247,4 @@ def test_the_alert_rules_are_those_of_the_package():
     ],
 )
 def test_bad_values_are_rejected(values, complaint):
-    finished = _template(json.dumps(values), "logcluster", "streams", ())
-
-    assert finished.returncode != 0
-    assert complaint in finished.stderr
+    assert complaint in complaint_about(values)

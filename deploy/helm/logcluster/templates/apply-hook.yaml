@@ -4,9 +4,11 @@
 {{- with .Values.admin.passwordSecret }}
 {{- $_ := set $own "users" (dict $.Values.admin.user (dict "password_secret" . "super_user" true)) }}
 {{- end }}
-{{- with .Values.monitoring.podMonitor.passwordSecret }}
-{{- $_ := set $own.users "monitor" (dict "password_secret" .) }}
-{{- $_ := set $own "acls" (list (dict "principal" "monitor" "operations" (list "describe") "cluster" true "topics" (list "*") "groups" (list "*"))) }}
+{{- range $user, $secret := dict "monitor" .Values.monitoring.podMonitor.passwordSecret "console" (include "logcluster.consoleHistorySecret" .) }}
+{{- if and $secret $own.users }}
+{{- $_ := set $own.users $user (dict "password_secret" $secret) }}
+{{- $_ := set $own "acls" (append (default list $own.acls) (dict "principal" $user "operations" (list "describe") "cluster" true "topics" (list "*") "groups" (list "*"))) }}
+{{- end }}
 {{- end }}
 {{- $declared := omit (deepCopy .Values.apply) "prune" }}
 {{- /* A pruned kind must list the chart's own objects too. */}}

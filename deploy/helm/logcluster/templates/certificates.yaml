@@ -1,6 +1,7 @@
 {{- if and .Values.tls.enabled (not .Values.tls.existingSecret) }}
 {{- $name := include "logcluster.name" . }}
 {{- $manager := .Values.tls.certManager }}
+{{- $issuer := default (dict "name" (printf "%s-authority" $name) "kind" "Issuer") $manager.issuerRef }}
 {{- if not $manager.issuerRef }}
 # A private CA for the nodes in this namespace.
 apiVersion: cert-manager.io/v1
@@ -68,5 +69,24 @@ spec:
   # The loopback addresses are for `kubectl exec POD -- logcluster ...`.
   ipAddresses: {{ concat (list "127.0.0.1" "::1") $manager.ipAddresses (include "logcluster.externalAddress" . | splitList " " | compact) | uniq | toJson }}
   issuerRef:
-    {{- toYaml (default (dict "name" (printf "%s-authority" $name) "kind" "Issuer") $manager.issuerRef) | nindent 4 }}
+    {{- toYaml $issuer | nindent 4 }}
+{{- if and (.Values.console).enabled (eq .Values.tls.clientAuth "required") (not .Values.console.clientCertificateSecret) }}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  {{- include "logcluster.consoleMetadata" . | nindent 2 }}
+spec:
+  secretName: {{ include "logcluster.consoleCertificateSecret" . }}
+  commonName: {{ include "logcluster.consoleName" . }}
+  duration: 2160h
+  renewBefore: 720h
+  privateKey:
+    algorithm: ECDSA
+    size: 256
+    rotationPolicy: Always
+  usages: ["client auth"]
+  issuerRef:
+    {{- toYaml $issuer | nindent 4 }}
+{{- end }}
 {{- end }}

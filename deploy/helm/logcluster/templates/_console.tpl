@@ -1,0 +1,69 @@
+{{- define "logcluster.consoleName" -}}
+{{ include "logcluster.name" . }}-console
+{{- end }}
+
+{{/* The name label differs from the nodes', so that their Services, budgets and policy do not select the console. */}}
+{{- define "logcluster.consoleSelector" -}}
+app.kubernetes.io/name: {{ include "logcluster.consoleName" . }}
+app.kubernetes.io/component: console
+{{- end }}
+
+{{- define "logcluster.consoleMetadata" -}}
+name: {{ include "logcluster.consoleName" . }}
+namespace: {{ .Release.Namespace | quote }}
+labels:
+  {{- include "logcluster.consoleSelector" . | nindent 2 }}
+  {{- include "logcluster.releaseLabels" . | nindent 2 }}
+{{- end }}
+
+{{- define "logcluster.consoleHost" -}}
+{{ (urlParse .Values.console.publicUrl).hostname }}
+{{- end }}
+
+{{/* The Secret with the console's client certificate, if the brokers require one. */}}
+{{- define "logcluster.consoleCertificateSecret" -}}
+{{- if eq .Values.tls.clientAuth "required" -}}
+{{ default (printf "%s-client-tls" (include "logcluster.consoleName" .)) .Values.console.clientCertificateSecret }}
+{{- end -}}
+{{- end }}
+
+{{/* The Secret with the password of the user "console", if there is one. */}}
+{{- define "logcluster.consoleHistorySecret" -}}
+{{- if (.Values.console).enabled }}{{ .Values.console.historyPasswordSecret }}{{ end }}
+{{- end }}
+
+{{- define "logcluster.checkConsole" -}}
+{{- $values := .Values -}}
+{{- $console := $values.console -}}
+{{- $hasUsers := $values.admin.passwordSecret -}}
+{{- $version := regexFind "^[0-9]+\\.[0-9]+\\.[0-9]+" $values.image.tag -}}
+{{- if and (not $values.image.digest) (regexMatch "^0\\.[0-6]\\." $version) -}}
+{{- fail (printf "The image %s has no console. Use 0.7.0 or newer, or set console.enabled=false." $values.image.tag) -}}
+{{- end -}}
+{{- if and (or $console.publicUrl $console.ingress.enabled) (not (or $hasUsers $console.allowAnonymous)) -}}
+{{- fail "console.publicUrl and console.ingress would expose a cluster without users, in which every visitor has full access. Set admin.passwordSecret, or console.allowAnonymous=true if you intend that." -}}
+{{- end -}}
+{{- if and $console.ingress.enabled (not (regexMatch "[a-z]" (include "logcluster.consoleHost" .))) -}}
+{{- fail "console.ingress requires a DNS name. Set console.publicUrl, for example to https://console.example.net." -}}
+{{- end -}}
+{{- if and $console.ingress.enabled $console.ingress.tlsSecret (not (hasPrefix "https:" $console.publicUrl)) -}}
+{{- fail "console.ingress.tlsSecret requires a console.publicUrl that starts with https://." -}}
+{{- end -}}
+{{- if $console.historyPasswordSecret -}}
+{{- if not $hasUsers -}}
+{{- fail "console.historyPasswordSecret requires a first user. Set admin.passwordSecret, or remove it: without users, charts are always recorded." -}}
+{{- end -}}
+{{- if or (eq $values.admin.user "console") (hasKey (default dict $values.apply.users) "console") -}}
+{{- fail "console.historyPasswordSecret creates the user \"console\", but admin.user or apply.users has that name too. Rename that user." -}}
+{{- end -}}
+{{- end -}}
+{{- if ne $values.tls.clientAuth "required" -}}
+{{- if $console.clientCertificateSecret -}}
+{{- fail "console.clientCertificateSecret has no effect unless tls.clientAuth is required." -}}
+{{- end -}}
+{{- else if and $values.tls.existingSecret (not $console.clientCertificateSecret) -}}
+{{- fail "The brokers require client certificates. Set console.clientCertificateSecret to a Secret with a certificate for the console." -}}
+{{- else if eq $console.clientCertificateSecret (include "logcluster.tlsSecret" .) -}}
+{{- fail "console.clientCertificateSecret is the nodes' certificate, with which the console could act as a node. Issue one for the console." -}}
+{{- end -}}
+{{- end }}
