@@ -15,9 +15,8 @@ from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, n
 from logcluster.cli.connection import open_client
 from logcluster.cli.output import done, note, print_json, print_table, progress, require_yes
 from logcluster.cli.positions import say_local_day, time_ms
-from logcluster.cli.top.text import bytes_text
 from logcluster.cli.values import duration_ms, settings_map
-from logcluster.overview.text import span_text
+from logcluster.overview.text import bytes_text, span_text
 
 if TYPE_CHECKING:
     from logcluster.apps.backup import BackupStatus, Progress

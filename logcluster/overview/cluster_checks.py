@@ -23,6 +23,11 @@ VOTER_SILENCE_MS_MAX: Final = 2_000
 
 OVERDUE_MS_MAX: Final = 10_000
 """So long after its timeout a transaction may still be on its way to an end."""
+RECHECK_MS: Final = 1_000
+"""The minimum time between two samples of the quorum that show whether a voter is stuck."""
+START_OUT_OF_SYNC: Final = (
+    "start the brokers that are out of sync; `logcluster partition ls --unhealthy` lists the partitions"
+)
 
 
 class Status(StrEnum):
@@ -137,11 +142,12 @@ def cluster_ids(found: Mapping[str, str]) -> Check:
     )
 
 
-def quorum(before: QuorumFacts, now: QuorumFacts, unreachable: Mapping[int, str]) -> list[Check]:
+def quorum(before: QuorumFacts | None, now: QuorumFacts, unreachable: Mapping[int, str]) -> list[Check]:
     """Check that the metadata quorum has a leader and that each voter follows it.
 
     Args:
-        before: An earlier sample, which distinguishes a stuck voter from one that is briefly behind.
+        before: An earlier sample, which distinguishes a stuck voter from one that is briefly behind. If None, no
+            voter is reported as behind.
         unreachable: The connection error from this machine, by node id. This alone is not a failure, because voters
             may use addresses that only other nodes can reach.
     """
@@ -149,7 +155,8 @@ def quorum(before: QuorumFacts, now: QuorumFacts, unreachable: Mapping[int, str]
         step = "start a majority of the voters in quorum.voters, and check that they can reach each other's lane port"
         return [failed("quorum-leader", "", "no leader: the cluster metadata cannot be changed", step)]
     results = [passed("quorum-leader", "", f"node {now.leader_id} in term {now.term}")]
-    earlier = {voter.node_id: voter for voter in before.voters}
+    earlier = {voter.node_id: voter for voter in (before or now).voters}
+    committed_before = 0 if before is None else before.commit_index
     for voter in now.voters:
         subject, address = f"node {voter.node_id}", f"{voter.host}:{voter.port}"
         problem = unreachable.get(voter.node_id, "")
@@ -166,10 +173,10 @@ def quorum(before: QuorumFacts, now: QuorumFacts, unreachable: Mapping[int, str]
             heard = f"no contact for {voter.last_contact_ms / 1000:.1f} s"
             step += f"; if its disk is lost, run `logcluster cluster quorum replace {voter.node_id}`"
             results.append(failed("quorum-voter", subject, heard, step))
-        elif voter.match_index < before.commit_index and voter.match_index <= then.match_index:
+        elif voter.match_index < committed_before and voter.match_index <= then.match_index:
             found = f"not replicating: stuck {count(behind, 'entry', 'entries')} behind"
             results.append(failed("quorum-voter", subject, f"{found}; {problem}" if problem else found, step))
-        elif voter.match_index < before.commit_index:
+        elif voter.match_index < committed_before:
             found = f"catching up, {count(behind, 'entry', 'entries')} behind"
             results.append(
                 warned("quorum-voter", subject, found, "it should catch up automatically; run the check again")
@@ -215,8 +222,10 @@ def partitions(topics: Iterable[TopicFacts], min_in_sync: Mapping[str, int]) -> 
     for topic in topics:
         for partition in topic.partitions:
             total += 1
-            name = f"{topic.name}-{partition.partition}"
             in_sync = len(partition.in_sync_replicas)
+            if partition.leader_id is not None and in_sync == len(partition.replicas):
+                continue
+            name = f"{topic.name}-{partition.partition}"
             if partition.leader_id is None:
                 offline.append(f"{name} (replicas {', '.join(map(str, partition.replicas))})")
             if in_sync < min(min_in_sync.get(topic.name, 1), partition.replication_factor):
@@ -231,7 +240,7 @@ def partitions(topics: Iterable[TopicFacts], min_in_sync: Mapping[str, int]) -> 
         ),
         _partition_check(
             "partitions-under-min-isr", short, total, "reject writes with acks=all",
-            "start the brokers that are out of sync; `logcluster partition ls --unhealthy` lists the partitions",
+            START_OUT_OF_SYNC,
         ),
         _partition_check(
             "partitions-under-replicated", behind, total, "have replicas out of sync",

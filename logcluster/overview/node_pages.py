@@ -16,6 +16,11 @@ PAGE_BYTES_MAX: Final = 64 * 1024 * 1024
 HANDSHAKE_TIMEOUT_S: Final = 5
 """A port without TLS may wait for the rest of what it takes for a request."""
 _HTTP_OK: Final = "200"
+_HTTP_DENIED: Final = (["401"], ["403"])
+
+
+class PageDenied(OSError):
+    """The node refused the caller's credentials, or the caller lacks the permission for the page."""
 
 
 class NodePages:
@@ -36,7 +41,7 @@ class NodePages:
         """GET a page with HTTP/1.0, so that the response lasts until the connection closes.
 
         Raises:
-            OSError: The connection failed, or the status is not 200.
+            OSError: The connection failed, or the status is not 200. For 401 and 403, it is a `PageDenied`.
         """
         if not port:
             raise OSError("the broker has no HTTP port")
@@ -57,8 +62,8 @@ class NodePages:
             writer.close()
         answer, _, body = b"".join(parts).partition(b"\r\n\r\n")
         status_line = answer.partition(b"\r\n")[0].decode(errors="replace")
-        if status_line.split(" ")[1:2] != [_HTTP_OK]:
-            raise OSError(f"the response was {status_line!r}")
+        if (status := status_line.split(" ")[1:2]) != [_HTTP_OK]:
+            raise (PageDenied if status in _HTTP_DENIED else OSError)(f"the response was {status_line!r}")
         return body.decode(errors="replace")
 
     async def _connect(self, host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:

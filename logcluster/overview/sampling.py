@@ -1,72 +1,238 @@
-"""Takes a snapshot of a cluster: its metadata, the metrics of every broker, and the lag of every group.
+"""Takes snapshots of a cluster: its metadata, brokers, groups, queues, dead letters and work in progress.
 
-Brokers and groups are queried concurrently, each with its own timeout. One that does not respond is marked as such, and
-delays the snapshot by no more than that timeout.
+Only the metadata is required. All other requests run concurrently in the background, each with its own timeout and
+interval. A snapshot waits for them for a limited time, and then contains the latest answer to each.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Mapping
-from typing import TYPE_CHECKING, Final, TypeVar
+from collections.abc import Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
-from logcluster.model.errors import ClusterAuthorizationFailed, LogClusterError
+from logcluster.model.errors import UnsupportedVersion
 from logcluster.model.ids import TopicPartition
+from logcluster.model.rights import CLUSTER_NAME, AclOperation, ResourceType
+from logcluster.overview.backlog_sampling import BacklogSampler
+from logcluster.overview.broker_sampling import STATUS_TIMEOUT_MS_MAX, BrokerSampler
+from logcluster.overview.cluster_checks import needs_min_in_sync
 from logcluster.overview.node_pages import NodePages
-from logcluster.overview.scraped_metrics import END_OFFSET, Metrics, parse_metrics
-from logcluster.overview.view import BrokerSnapshot, EndOffset, GroupSnapshot, Snapshot
+from logcluster.overview.refresh import Fact, Rotation
+from logcluster.overview.scraped_metrics import END_OFFSET
+from logcluster.overview.snapshot import BrokerSnapshot, EndOffset, LogState, Rights, Snapshot
+from logcluster.overview.steps import Steps, each, with_pauses
 from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
-    from logcluster.client.admin.group_descriptions import GroupListing
+    from logcluster.client.admin.descriptions import ClusterFacts, QuorumFacts
+    from logcluster.client.admin.moves import MoveFacts
+    from logcluster.client.admin.node_settings import ClusterSettings
     from logcluster.client.client import Client
-    from logcluster.client.metadata_cache import BrokerFacts, TopicFacts
+    from logcluster.client.metadata_cache import TopicFacts
+    from logcluster.model.balance import BalanceStatus
     from logcluster.runtime.clock import Clock
 
 ANSWER_TIMEOUT_MS_MAX: Final = 2_000
-STATUS_TIMEOUT_S_MAX: Final = 1.0
-"""For a broker that has just not given its metrics."""
-GROUPS_ASKED_MAX: Final = 100
-TOPICS_ASKED_MAX: Final = 100
-ASKED_AT_A_TIME: Final = 8
+GROUPS_PER_SAMPLE: Final = 100
+LISTINGS_PER_CHANGE: Final = 2
+"""The topics are listed twice after a change of the metadata, because the first answer may come from a broker that has
+not applied the change yet."""
+TOPICS_EVERY_MS: Final = 300_000
+SLOW_EVERY_MS: Final = 60_000
+SETTINGS_EVERY_MS: Final = 300_000
+CHEAP_REPLICAS_MAX: Final = 3_000
+"""Up to this number of replicas, sizes are fetched again after every `invalidate`."""
+MIN_IN_SYNC: Final = "min.insync.replicas"
 
-Key = TypeVar("Key")
-Result = TypeVar("Result")
+Item = TypeVar("Item")
 
 
 class Sampler:
-    """Takes snapshots of the cluster that a client is connected to.
+    """Takes snapshots of the cluster that a client is connected to. Close it, or use it as a context manager.
 
     Args:
-        timeout_ms: The limit for each broker's metrics, the list of groups, and each group's lag. It is capped at
-            `ANSWER_TIMEOUT_MS_MAX`.
+        timeout_ms: The limit for each request. It is capped at `ANSWER_TIMEOUT_MS_MAX`.
         pages: The HTTP client that fetches the metrics.
+        groups_per_sample: How many groups, and how many queues, each sample brings up to date.
+
+    Attributes:
+        replica_count: The number of replicas in the latest snapshot.
     """
 
-    def __init__(self, client: Client, clock: Clock, *, timeout_ms: int, pages: NodePages | None = None) -> None:
+    def __init__(
+        self,
+        client: Client,
+        clock: Clock,
+        *,
+        timeout_ms: int,
+        pages: NodePages | None = None,
+        groups_per_sample: int = GROUPS_PER_SAMPLE,
+    ) -> None:
         self._client = client
         self._pages = pages or NodePages()
         self._clock = clock
-        self._timeout_s = min(timeout_ms, ANSWER_TIMEOUT_MS_MAX) / 1000
-        self._listings: list[GroupListing] = []
-        """The groups of the last list that came."""
-        self._concurrency = asyncio.Semaphore(ASKED_AT_A_TIME)
+        self._timeout_ms = timeout_ms = min(timeout_ms, ANSWER_TIMEOUT_MS_MAX)
+        self._scope = scope = TaskScope("sampler")
+        self._interrupted: asyncio.Future[None] | None = None
+        self._version: tuple[str, int] | None = None
+        self._listings_due = 0
+        self._listed_ms = 0
+        self._topics: Mapping[str, TopicFacts] = {}
+        self._out_of_sync: list[str] = []
+        self._has_moves = False
+        self._rights = Rights()
+        self._end_offsets: Mapping[TopicPartition, EndOffset] = {}
+        self._brokers: dict[int, BrokerSampler] = {}
+        self._backlog = BacklogSampler(client, clock, scope, timeout_ms=timeout_ms, per_round=groups_per_sample)
+        self._quorum: Fact[QuorumFacts] = Fact(scope, clock, timeout_ms=timeout_ms)
+        self._moves: Fact[list[MoveFacts]] = Fact(scope, clock, timeout_ms=2 * timeout_ms)
+        self._balance: Fact[BalanceStatus] = Fact(scope, clock, timeout_ms=timeout_ms)
+        self._settings: Fact[ClusterSettings] = Fact(scope, clock, timeout_ms=4 * timeout_ms)
+        self._minimums = Rotation(self._min_in_sync, clock, timeout_ms=timeout_ms, per_round=groups_per_sample)
+        self._minimums_round: Fact[None] = Fact(scope, clock, timeout_ms=SLOW_EVERY_MS)
+        self.replica_count = 0
 
-    async def sample(self) -> Snapshot:
-        """See everything once.
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_error: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Cancel the requests in progress."""
+        await self._scope.close()
+
+    def invalidate(self) -> None:
+        """Make the next snapshot reflect a change that was just made. A snapshot in progress stops waiting."""
+        self._listings_due = max(self._listings_due, self.replica_count <= CHEAP_REPLICAS_MAX)
+        for fact in (self._moves, self._balance):
+            fact.expire()
+        self._backlog.expire()
+        if self.replica_count <= CHEAP_REPLICAS_MAX:
+            for broker in self._brokers.values():
+                broker.logs.expire()
+        if self._interrupted is not None and not self._interrupted.done():
+            self._interrupted.set_result(None)
+
+    async def sample(self, *, wait_ms: int | None = None, metadata_timeout_ms: int | None = None) -> Snapshot:
+        """Take a snapshot. What is only partly known is not an error.
+
+        Args:
+            wait_ms: How long to wait for the optional requests. By default, long enough to find a broker unresponsive.
+            metadata_timeout_ms: The limit for a broker to describe the cluster. Defaults to the client's.
 
         Raises:
-            LogClusterError: no broker describes the cluster. What is only partly known is no error.
+            LogClusterError: No broker describes the cluster.
+            TimeoutError: `metadata_timeout_ms` has passed.
         """
         at_ms, time_ms = self._clock.monotonic_ms(), self._clock.now_ms()
-        cluster = await self._client.admin.describe_cluster()
+        self._interrupted = interrupted = asyncio.get_running_loop().create_future()
+        async with asyncio.timeout(None if metadata_timeout_ms is None else metadata_timeout_ms / 1000):
+            cluster = await self._client.admin.describe_cluster()
+        async with asyncio.timeout(None if metadata_timeout_ms is None else 3 * metadata_timeout_ms / 1000):
+            await self._refresh_metadata(cluster)
+        running = {fact.task for fact in self._facts() if fact.task is not None and not fact.task.done()}
+        self._refresh(cluster)
+        # A count of dead letters may run for minutes; only the sample that started it waits for it.
+        pending = {fact.task for fact in self._facts() if fact.task is not None and not fact.task.done()}
+        if self._backlog.dead_letters.task in running and not self._backlog.is_count_cheap:
+            pending.discard(self._backlog.dead_letters.task)
+        if wait_ms is None:
+            wait_ms = self._timeout_ms + STATUS_TIMEOUT_MS_MAX + 100
+        await _wait(pending, interrupted, wait_ms)
+        return await with_pauses(self._assemble(cluster, at_ms, time_ms), self._clock)
+
+    def _facts(self) -> list[Fact[Any]]:
+        of_brokers: list[Fact[Any]] = [fact for one in self._brokers.values() for fact in (one.state, one.logs)]
+        of_cluster: list[Fact[Any]] = [self._quorum, self._moves, self._balance, self._settings, self._minimums_round]
+        return [*of_brokers, *of_cluster, *self._backlog.facts()]
+
+    async def _refresh_metadata(self, cluster: ClusterFacts) -> None:
+        """Fetch the topics and the caller's rights, which can change only with the metadata offset."""
+        version = cluster.cluster_id, cluster.metadata_offset
+        if version != self._version:
+            self._version, self._listings_due = version, LISTINGS_PER_CHANGE
+        if not self._listings_due and self._clock.monotonic_ms() - self._listed_ms < TOPICS_EVERY_MS:
+            return
+        due = self._listings_due
+        rights = await ask_rights(self._client)
         topics = await self._client.admin.list_topics(include_internal=True)
-        async with TaskScope("top") as scope:
-            groups_task = scope.spawn(self._sample_groups(), name="groups")
-            brokers = await _all_of({facts.broker_id: self._sample_broker(facts) for facts in cluster.brokers})
-            end_offsets = end_offsets_of(topics, brokers)
-            end_offsets |= await self._missing_end_offsets(topics, brokers, end_offsets)
-            groups, groups_error = await groups_task
+        await with_pauses(self._take_topics(topics), self._clock)
+        self._listings_due, self._listed_ms = max(0, due - 1), self._clock.monotonic_ms()
+        if rights != self._rights:
+            self._rights = rights
+            for fact in (self._quorum, self._moves, self._balance, self._settings):
+                fact.forget()
+            self._backlog.forget_denials()
+            for broker in self._brokers.values():
+                broker.forget_denials()
+
+    def _take_topics(self, topics: Mapping[str, TopicFacts]) -> Steps[None]:
+        def look(topic: TopicFacts) -> tuple[int, bool, list[str]]:
+            replicas = sum(len(one.replicas) for one in topic.partitions)
+            return replicas, any(one.move for one in topic.partitions), needs_min_in_sync([topic])
+
+        found = yield from each(topics.values(), look)
+        if not self._rights.sees_all and topics.keys() - self._topics.keys():
+            self._backlog.forget_denials()  # a topic that became visible may be the one that was denied
+        self._topics = topics
+        self.replica_count = sum(one[0] for one in found)
+        self._has_moves = any(one[1] for one in found)
+        self._out_of_sync = [name for one in found for name in one[2]]
+
+    def _refresh(self, cluster: ClusterFacts) -> None:
+        admin, rights, offset = self._client.admin, self._rights, cluster.metadata_offset
+        self._brokers = {
+            facts.broker_id: self._brokers.get(facts.broker_id)
+            or BrokerSampler(self._client, self._clock, self._scope, timeout_ms=self._timeout_ms, pages=self._pages)
+            for facts in cluster.brokers
+        }
+        for facts in cluster.brokers:
+            self._brokers[facts.broker_id].refresh(
+                facts, rights, replica_count=self.replica_count, metadata_offset=offset
+            )
+        self._backlog.refresh(self._topics, self._end_offsets)
+        self._minimums_round.refresh(partial(self._minimums.run_round, self._out_of_sync, every_ms=SLOW_EVERY_MS))
+        if rights.describes_cluster:
+            self._quorum.refresh(admin.describe_quorum)
+            is_idle = self._balance.value is None or self._balance.value.is_idle
+            self._balance.refresh(admin.describe_balance, every_ms=SLOW_EVERY_MS if is_idle else 0, version=offset)
+            if self._has_moves:
+                self._moves.refresh(admin.list_moves)
+            else:
+                self._moves.forget()
+        if rights.describes_settings:
+            self._settings.refresh(
+                admin.describe_settings, every_ms=SETTINGS_EVERY_MS, version=offset, changed_ms=SLOW_EVERY_MS
+            )
+
+    async def _min_in_sync(self, topic: str) -> int | None:
+        admin = self._client.admin
+        if not self._rights.sees_all:
+            decision = await admin.check_acl(AclOperation.DESCRIBE_CONFIGS, ResourceType.TOPIC, topic)
+            if not decision.is_allowed:
+                return None
+        return int((await admin.describe_config(topic))[MIN_IN_SYNC].value)
+
+    def _assemble(self, cluster: ClusterFacts, at_ms: int, time_ms: int) -> Steps[Snapshot]:
+        backlog, topics = self._backlog, self._topics
+        brokers = {one.broker_id: self._brokers[one.broker_id].snapshot(one, self._rights) for one in cluster.brokers}
+        logs_by_broker = {broker_id: one.logs.current or {} for broker_id, one in self._brokers.items()}
+        end_offsets, logs = yield from positions(topics, brokers, logs_by_broker)
+        self._end_offsets = end_offsets
+        groups, queues = (yield from backlog.groups()), (yield from backlog.queues())
+        optional: dict[str, Fact[Any]] = {
+            "quorum": self._quorum,
+            "moves": self._moves,
+            "balance": self._balance,
+            "settings": self._settings,
+            "groups": backlog.group_list,
+            "queues": backlog.queue_list,
+            "dead_letters": backlog.dead_letters,
+            "transactions": backlog.transactions,
+            "prepared": backlog.prepared,
+        }
         return Snapshot(
             at_ms=at_ms,
             time_ms=time_ms,
@@ -74,130 +240,84 @@ class Sampler:
             controller_id=cluster.controller_id,
             brokers=brokers,
             topics=topics,
+            rights=self._rights,
             end_offsets=end_offsets,
-            groups=tuple(groups),
-            groups_error=groups_error,
-        )
-
-    async def _sample_broker(self, facts: BrokerFacts) -> BrokerSnapshot:
-        if facts.is_external:
-            return await self._sample_status(facts, "no metrics: the HTTP port has no external address")
-        try:
-            async with asyncio.timeout(self._timeout_s):
-                metrics = parse_metrics(await self._pages.fetch(facts.host, facts.http_port, "/metrics"))
-            return BrokerSnapshot(facts=facts, at_ms=self._clock.monotonic_ms(), metrics=metrics)
-        except (OSError, TimeoutError) as error:
-            reason = f"no metrics from {facts.host}:{facts.http_port}: {str(error) or 'timed out'}"
-        # The HTTP port may be blocked, for example by a network policy, while the broker is healthy.
-        return await self._sample_status(facts, reason)
-
-    async def _sample_status(self, facts: BrokerFacts, reason: str) -> BrokerSnapshot:
-        """Sample a broker whose metrics are unavailable for the given reason."""
-        memory_bytes = None
-        is_reachable = True
-        try:
-            async with asyncio.timeout(min(self._timeout_s, STATUS_TIMEOUT_S_MAX)):
-                memory_bytes = (await self._client.admin.node_status(facts.broker_id)).resident_size_bytes
-        except ClusterAuthorizationFailed as error:
-            reason = error.message  # the broker is up but denies the request
-        except (LogClusterError, OSError, TimeoutError):
-            is_reachable = False
-        return BrokerSnapshot(
-            facts=facts,
-            at_ms=self._clock.monotonic_ms(),
-            is_reachable=is_reachable,
-            memory_bytes=memory_bytes,
-            error=reason,
-        )
-
-    async def _missing_end_offsets(
-        self,
-        topics: Mapping[str, TopicFacts],
-        brokers: Mapping[int, BrokerSnapshot],
-        known: Mapping[TopicPartition, EndOffset],
-    ) -> dict[TopicPartition, EndOffset]:
-        """Fetch the end offsets that the metrics omit (`metrics.per_partition_max`), where all leaders
-        are reachable.
-        """
-        missing = [
-            topic.name
-            for topic in topics.values()
-            if any(TopicPartition(topic.name, found.partition) not in known for found in topic.partitions)
-            and all(_is_reachable(brokers, found.leader_id) for found in topic.partitions)
-        ]
-        asked = await _all_of({name: self._ask_end_offsets(name) for name in missing[:TOPICS_ASKED_MAX]})
-        return {
-            TopicPartition(topic, partition): end
-            for topic, ends in asked.items()
-            for partition, end in enumerate(ends)
-            if TopicPartition(topic, partition) not in known
-        }
-
-    async def _ask_end_offsets(self, topic: str) -> list[EndOffset]:
-        try:
-            async with asyncio.timeout(self._timeout_s), self._concurrency:
-                offsets = await self._client.admin.list_offsets(topic)
-        except (LogClusterError, TimeoutError):
-            return []
-        at_ms = self._clock.monotonic_ms()
-        return [EndOffset(offset, at_ms) for offset in offsets]
-
-    async def _sample_groups(self) -> tuple[list[GroupSnapshot], str | None]:
-        error_text: str | None = None
-        try:
-            async with asyncio.timeout(self._timeout_s):
-                self._listings = await self._client.admin.groups.list()
-        except LogClusterError as error:
-            error_text = error.message
-        except TimeoutError:
-            error_text = "not all brokers listed their groups in time"
-        asked = {
-            listing.group: self._sample_group(listing, is_asked=number < GROUPS_ASKED_MAX)
-            for number, listing in enumerate(self._listings)
-        }
-        return list((await _all_of(asked)).values()), error_text
-
-    async def _sample_group(self, listing: GroupListing, *, is_asked: bool) -> GroupSnapshot:
-        lags = None
-        if is_asked:
-            try:
-                async with asyncio.timeout(self._timeout_s), self._concurrency:
-                    lags = tuple(await self._client.admin.groups.lag(listing.group))
-            except (LogClusterError, TimeoutError):
-                pass  # shown as not known
-        return GroupSnapshot(
-            group=listing.group,
-            state=listing.state,
-            member_count=listing.member_count,
-            at_ms=self._clock.monotonic_ms(),
-            lags=lags,
+            logs=logs,
+            min_in_sync={name: one.value for name, one in self._minimums.readings.items() if one.value is not None},
+            groups=groups,
+            groups_error=_why_old(backlog.group_list, "the brokers have not listed their groups yet"),
+            queues=queues,
+            queues_error=_why_old(backlog.queue_list, "the brokers have not listed their queues yet"),
+            dead_letters=_frozen(backlog.dead_letters.value),
+            dead_letters_error=_why_old(backlog.dead_letters, "they are still being counted"),
+            quorum=self._quorum.current,
+            moves=_frozen(self._moves.current) if self._has_moves else (),
+            balance=self._balance.current,
+            transactions=_frozen(backlog.transactions.current),
+            prepared=_frozen(backlog.prepared.current),
+            settings=self._settings.current,
+            errors={name: fact.error for name, fact in optional.items() if fact.error is not None},
         )
 
 
-def end_offsets_of(
-    topics: Mapping[str, TopicFacts], brokers: Mapping[int, BrokerSnapshot]
-) -> dict[TopicPartition, EndOffset]:
-    """Return the end offsets from the metrics of the leaders."""
-    found = {}
-    for topic in topics.values():
+async def ask_rights(client: Client) -> Rights:
+    """Ask what the caller may see. Unlike a denied request, this leaves nothing in the audit log."""
+    try:
+        caller = await client.admin.who_am_i()
+    except UnsupportedVersion:
+        return Rights()
+    if caller.is_super or not caller.rights_apply:
+        return Rights()
+    check = client.admin.check_acl
+    return Rights(
+        sees_all=False,
+        describes_cluster=(await check(AclOperation.DESCRIBE, ResourceType.CLUSTER, CLUSTER_NAME)).is_allowed,
+        describes_settings=(await check(AclOperation.DESCRIBE_CONFIGS, ResourceType.CLUSTER, CLUSTER_NAME)).is_allowed,
+    )
+
+
+def positions(
+    topics: Mapping[str, TopicFacts],
+    brokers: Mapping[int, BrokerSnapshot],
+    logs_by_broker: Mapping[int, Mapping[TopicPartition, LogState]],
+) -> Steps[tuple[dict[TopicPartition, EndOffset], dict[TopicPartition, LogState]]]:
+    """Return the end offset and the log of each partition, according to its leader. Metrics take precedence."""
+    end_offsets: dict[TopicPartition, EndOffset] = {}
+    logs: dict[TopicPartition, LogState] = {}
+
+    def add(topic: TopicFacts) -> None:
         for partition in topic.partitions:
             leader = None if partition.leader_id is None else brokers.get(partition.leader_id)
-            metrics = Metrics() if leader is None or leader.metrics is None else leader.metrics
-            offset = metrics.partition(END_OFFSET, topic.name, partition.partition)
-            if leader is not None and offset is not None:
-                found[TopicPartition(topic.name, partition.partition)] = EndOffset(round(offset), leader.at_ms)
-    return found
+            if leader is None:
+                continue
+            name = TopicPartition(topic.name, partition.partition)
+            log = logs_by_broker.get(leader.facts.broker_id, {}).get(name)
+            if log is not None and log.topic_id == topic.topic_id:
+                logs[name] = log
+                end_offsets[name] = EndOffset(log.end_offset, log.at_ms)
+            offset = None if leader.metrics is None else leader.metrics.partition(END_OFFSET, *name)
+            if offset is not None:
+                end_offsets[name] = EndOffset(round(offset), leader.at_ms)
+
+    yield from each(topics.values(), add)
+    return end_offsets, logs
 
 
-def _is_reachable(brokers: Mapping[int, BrokerSnapshot], broker_id: int | None) -> bool:
-    broker = None if broker_id is None else brokers.get(broker_id)
-    return broker is not None and broker.is_reachable
+async def _wait(tasks: set[asyncio.Task[None]], interrupted: asyncio.Future[None], wait_ms: int) -> None:
+    try:
+        async with asyncio.timeout(wait_ms / 1000):
+            while tasks and not interrupted.done():
+                await asyncio.wait([*tasks, interrupted], return_when=asyncio.FIRST_COMPLETED)
+                tasks = {task for task in tasks if not task.done()}
+    except TimeoutError:
+        pass  # the answers go into a later snapshot
 
 
-async def _all_of(works: Mapping[Key, Coroutine[None, None, Result]]) -> dict[Key, Result]:
-    """Run the coroutines concurrently, and return their results by key in the same order."""
-    async with TaskScope("top/ask", on_fault=lambda _name, _error: None) as scope:
-        tasks = {key: scope.spawn(work, name=str(key)) for key, work in works.items()}
-        if tasks:
-            await asyncio.wait(tasks.values())
-        return {key: task.result() for key, task in tasks.items()}
+def _why_old(fact: Fact[Any], pending: str) -> str | None:
+    if fact.error is not None:
+        return fact.error.message
+    return pending if fact.value is None else None
+
+
+def _frozen(items: list[Item] | None) -> tuple[Item, ...] | None:
+    return None if items is None else tuple(items)

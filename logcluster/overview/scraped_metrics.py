@@ -1,4 +1,4 @@
-"""Parses the part of the Prometheus text format that `logcluster top` needs. Performs no I/O.
+"""Parses the part of the Prometheus text format that `top` and the console need. Performs no I/O.
 
 prometheus-client is a server dependency, so this module does not use it. Lines that cannot be parsed are skipped,
 because a newer broker may expose more than this code understands.
@@ -12,12 +12,15 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from logcluster.overview.steps import Steps, at_once
+
 Labels = tuple[tuple[str, str], ...]
 """Names and values, in order of name."""
 
 _SAMPLE: Final = re.compile(r"([a-zA-Z_:][a-zA-Z0-9_:]*)(?:\{(.*)\})? +(\S+)(?: +-?\d+)?")
 _LABEL: Final = re.compile(r'([a-zA-Z_][a-zA-Z0-9_]*)="((?:[^"\\]|\\.)*)"')
 _ESCAPED: Final = re.compile(r"\\(.)")
+_LINES_PER_STEP: Final = 1_000
 _TYPE_PREFIX: Final = "# TYPE "
 
 START_TIME: Final = "process_start_time_seconds"
@@ -77,9 +80,16 @@ class Metrics:
 
 def parse_metrics(text: str) -> Metrics:
     """Parse a scrape, keeping only the metrics in `WANTED`."""
+    return at_once(parse_in_steps(text))
+
+
+def parse_in_steps(text: str) -> Steps[Metrics]:
+    """As `parse_metrics`, with pauses."""
     series: dict[str, dict[Labels, float]] = {}
     declared = set()
-    for line in text.splitlines():
+    for number, line in enumerate(text.splitlines(), 1):
+        if number % _LINES_PER_STEP == 0:
+            yield
         if line.startswith(_TYPE_PREFIX):
             name = line[len(_TYPE_PREFIX) :].partition(" ")[0]
             if name in WANTED:

@@ -1,4 +1,4 @@
-"""Compares two snapshots of a cluster to compute the rows that `logcluster top` shows. Performs no I/O.
+"""Compares two snapshots of a cluster to compute the rows that `top` and the console show. Performs no I/O.
 
 Invariant: an unknown value is None, never an estimate. A counter that was reset by a restart has no rate for one
 snapshot. A partition that did not exist in the earlier snapshot is counted from zero. For a broker that does not
@@ -7,66 +7,24 @@ respond, only its metadata is shown.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
-from logcluster.client.admin.lag import LagSample, LagTotal, LagTrend, PartitionLag, compare, total_lag
+from logcluster.client.admin.lag import LagSample, LagTotal, LagTrend, compare
 from logcluster.model.ids import TopicPartition
 from logcluster.overview import scraped_metrics as names
+from logcluster.overview.health import assess
 from logcluster.overview.scraped_metrics import Metrics, event_loop_lag, increase, is_restart
+from logcluster.overview.snapshot import BrokerSnapshot, EndOffset, GroupSnapshot, QueueSnapshot, Snapshot
+from logcluster.overview.steps import Steps, at_once, each
 from logcluster.overview.text import partition_state
 
 if TYPE_CHECKING:
-    from logcluster.client.metadata_cache import BrokerFacts, TopicFacts
-
-
-class EndOffset(NamedTuple):
-    """A partition's end offset, and the monotonic time at which it was read."""
-
-    offset: int
-    at_ms: int
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BrokerSnapshot:
-    """The state of one broker in a snapshot. `metrics` is None if it returned none."""
-
-    facts: BrokerFacts
-    at_ms: int
-    metrics: Metrics | None = None
-    is_reachable: bool = True
-    memory_bytes: int | None = None
-    """From the broker's status over gRPC, if it returned no metrics."""
-    error: str | None = None
-    """Why there are no metrics."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class GroupSnapshot:
-    """The state of one group in a snapshot. `lags` is None if the lag is unknown."""
-
-    group: str
-    state: str
-    member_count: int
-    at_ms: int
-    lags: tuple[PartitionLag, ...] | None = None
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Snapshot:
-    """The state of a cluster at one time. `at_ms` is monotonic time, and `time_ms` is Unix time."""
-
-    at_ms: int
-    time_ms: int
-    cluster_id: str
-    controller_id: int | None
-    brokers: Mapping[int, BrokerSnapshot]
-    topics: Mapping[str, TopicFacts]
-    end_offsets: Mapping[TopicPartition, EndOffset] = field(default_factory=dict)
-    groups: tuple[GroupSnapshot, ...] = ()
-    groups_error: str | None = None
-    """Why the list of groups is old or missing."""
+    from logcluster.client.dead_letters import DeadLetterListing
+    from logcluster.client.metadata_cache import TopicFacts
+    from logcluster.overview.cluster_checks import Check
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -93,6 +51,8 @@ class BrokerRow:
     log_directory_failed: bool | None = None
     log_directory_full: bool | None = None
     replicas_failed: int | None = None
+    size_bytes: int | None = None
+    """The total size of its replicas."""
     error: str | None = None
 
 
@@ -118,6 +78,12 @@ class TopicRow:
     bytes_per_second: float | None
     unknown_partitions: int
     """Without a rate of records."""
+    size_bytes: int | None = None
+    """The size of one replica of each partition. None unless it is known for all partitions."""
+    records: int | None = None
+    """The number of offsets in the logs, including those of transaction markers and compacted records."""
+    offline_partitions: int = 0
+    under_replicated_partitions: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -129,6 +95,45 @@ class GroupRow:
     members: int
     total: LagTotal
     trend: LagTrend
+    topics: tuple[str, ...] = ()
+    stalled_partitions: int = 0
+    """Partitions with a lag in which nothing was committed."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class QueueRow:
+    """The queues of one group. The figures are None if they are unknown."""
+
+    group: str
+    topics: tuple[str, ...]
+    state: str = "unknown"
+    """`blocked`, `stalled`, `no-workers` (records are waiting), `working`, `idle` or `unknown`."""
+    depth: int | None = None
+    in_flight: int | None = None
+    delayed: int | None = None
+    workers: int | None = None
+    oldest_seconds: float | None = None
+    """The age of the oldest unfinished record; 0 if there is none."""
+    blocked_partitions: int | None = None
+    stalled_partitions: int | None = None
+    unknown_partitions: int = 0
+    """Partitions that are missing from the figures, because their leader did not respond."""
+    hidden_partitions: int = 0
+    """Partitions that are missing from the figures, because the caller may not describe their topics."""
+    dead_letters: int | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Totals:
+    """Sums over the cluster, of what is known. Internal topics do not count."""
+
+    records_per_second: float | None = None
+    in_bytes_per_second: float | None = None
+    out_bytes_per_second: float | None = None
+    size_bytes: int | None = None
+    lag: int | None = None
+    depth: int | None = None
+    dead_letters: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -147,29 +152,121 @@ class View:
     groups: tuple[GroupRow, ...]
     """The furthest behind first."""
     groups_error: str | None = None
+    queues: tuple[QueueRow, ...] = ()
+    """Those that need an operator first, then the deepest."""
+    queues_error: str | None = None
+    dead_letters: tuple[DeadLetterListing, ...] | None = None
+    """The groups with undecided dead letters, those with the most first. None if they are unknown."""
+    dead_letters_error: str | None = None
+    totals: Totals = field(default_factory=Totals)
+    checks: tuple[Check, ...] = ()
 
 
 def compare_snapshots(before: Snapshot, after: Snapshot) -> View:
-    """What happened between two snapshots, and how things are at the later one."""
+    """Compute what happened between two snapshots, and the state at the later one."""
+    return at_once(compare_in_steps(before, after))
+
+
+def compare_in_steps(before: Snapshot, after: Snapshot) -> Steps[View]:
+    """As `compare_snapshots`, with pauses."""
+    placement = _Placement()
+    yield from each(after.topics.values(), placement.add)
+    brokers = tuple(
+        broker_row(
+            before.brokers.get(broker_id),
+            broker,
+            is_controller=broker_id == after.controller_id,
+            leaders=placement.leaders[broker_id],
+            replicas=placement.replicas[broker_id],
+        )
+        for broker_id, broker in sorted(after.brokers.items())
+    )
+    partitions = _partition_counts(after, placement)
+    checks = yield from assess(before, after, brokers, partitions)
+    topics = yield from each(after.topics.values(), lambda facts: _topic_row(before, after, facts))
+    topics.sort(key=_busiest_first)
+    earlier = {group.group: group for group in before.groups}
+    groups = yield from each(after.groups, lambda group: _group_row(earlier.get(group.group), group))
+    groups.sort(key=lambda row: (-(row.total.records or 0), row.group))
+    waiting = [listing for listing in after.dead_letters or () if listing.undecided_count]
+    waiting.sort(key=lambda listing: (-listing.undecided_count, listing.group))
+    counts: Counter[str] = Counter()
+    for listing in waiting:
+        counts[listing.group] += listing.undecided_count
+    known_counts = None if after.dead_letters is None else counts
+    queues = yield from each(after.queues, lambda queue: _queue_row(queue, known_counts, after.time_ms))
+    queues.sort(key=lambda row: (row.state not in {"blocked", "stalled"}, -(row.depth or 0), row.group))
     return View(
         time_ms=after.time_ms,
         seconds=max(0, after.at_ms - before.at_ms) / 1000,
         cluster_id=after.cluster_id,
         controller_id=after.controller_id,
-        brokers=tuple(
-            _broker_row(before.brokers.get(broker_id), broker, after)
-            for broker_id, broker in sorted(after.brokers.items())
-        ),
-        partitions=_partition_counts(after),
-        topics=tuple(sorted((_topic_row(before, after, facts) for facts in after.topics.values()), key=_busiest_first)),
-        groups=tuple(_group_rows(before.groups, after.groups)),
+        brokers=brokers,
+        partitions=partitions,
+        topics=tuple(topics),
+        groups=tuple(groups),
         groups_error=after.groups_error,
+        queues=tuple(queues),
+        queues_error=after.queues_error,
+        dead_letters=None if after.dead_letters is None else tuple(waiting),
+        dead_letters_error=after.dead_letters_error,
+        totals=_totals(after, brokers, topics, groups, queues),
+        checks=checks,
     )
 
 
-def _broker_row(before: BrokerSnapshot | None, after: BrokerSnapshot, snapshot: Snapshot) -> BrokerRow:
-    broker_id = after.facts.broker_id
-    partitions = [partition for topic in snapshot.topics.values() for partition in topic.partitions]
+class _Placement:
+    """Counts partitions by state, and leaders and replicas by broker."""
+
+    def __init__(self) -> None:
+        self.leaders: Counter[int | None] = Counter()
+        self.replicas: Counter[int] = Counter()
+        self.states: Counter[str] = Counter()
+        self.moving = 0
+
+    def add(self, topic: TopicFacts) -> None:
+        for partition in topic.partitions:
+            self.leaders[partition.leader_id] += 1
+            self.states[partition_state(partition)] += 1
+            self.moving += partition.move is not None
+            for broker_id in partition.replicas:
+                self.replicas[broker_id] += 1
+
+
+def _totals(
+    after: Snapshot,
+    brokers: Sequence[BrokerRow],
+    topics: Sequence[TopicRow],
+    groups: Sequence[GroupRow],
+    queues: Sequence[QueueRow],
+) -> Totals:
+    own = [topic for topic in topics if not topic.internal]
+    in_bytes = _sum_of_known(broker.in_bytes_per_second for broker in brokers)
+    if in_bytes is None:  # without metrics
+        in_bytes = _sum_of_known(topic.bytes_per_second for topic in own)
+    lag = _sum_of_known(group.total.records for group in groups)
+    if lag is None and after.groups_error is None and all(group.lags is not None for group in after.groups):
+        lag = 0
+    return Totals(
+        records_per_second=_sum_of_known(topic.records_per_second for topic in own) if own else 0,
+        in_bytes_per_second=in_bytes,
+        out_bytes_per_second=_sum_of_known(broker.out_bytes_per_second for broker in brokers),
+        size_bytes=_whole(_sum_of_known(topic.size_bytes for topic in own)) if own else 0,
+        lag=_whole(lag),
+        depth=_whole(_sum_of_known(queue.depth for queue in queues)) if queues or after.queues_error else 0,
+        dead_letters=None if after.dead_letters is None else sum(one.undecided_count for one in after.dead_letters),
+    )
+
+
+def broker_row(
+    before: BrokerSnapshot | None,
+    after: BrokerSnapshot,
+    *,
+    is_controller: bool = False,
+    leaders: int = 0,
+    replicas: int = 0,
+) -> BrokerRow:
+    """Compare two readings of a broker. Without an earlier one, the row has no rates."""
     now = after.metrics or Metrics()
     then = before.metrics if before is not None and before.metrics is not None else None
     elapsed_ms = 0 if before is None else after.at_ms - before.at_ms
@@ -179,15 +276,17 @@ def _broker_row(before: BrokerSnapshot | None, after: BrokerSnapshot, snapshot: 
 
     mean_seconds, worst_seconds = (None, None) if then is None else event_loop_lag(then, now)
     cpu, memory = rate(names.CPU_SECONDS), now.total(names.MEMORY)
+    if before is not None and before.cpu_time_ms is not None and (after.cpu_time_ms or -1) >= before.cpu_time_ms:
+        cpu = _per_second(((after.cpu_time_ms or 0) - before.cpu_time_ms) / 1000, elapsed_ms)
     failed, full = now.total(names.DISK_FAILED), now.total(names.DISK_FULL)
     return BrokerRow(
-        broker_id=broker_id,
+        broker_id=after.facts.broker_id,
         state=after.facts.state,
         reachable=after.is_reachable,
         restarted=then is not None and is_restart(then, now),
-        is_controller=broker_id == snapshot.controller_id,
-        leaders=sum(partition.leader_id == broker_id for partition in partitions),
-        replicas=sum(broker_id in partition.replicas for partition in partitions),
+        is_controller=is_controller,
+        leaders=leaders,
+        replicas=replicas,
         in_bytes_per_second=rate(names.REQUEST_BYTES, api="Produce"),
         out_bytes_per_second=rate(names.RESPONSE_BYTES, api="Fetch"),
         produce_per_second=rate(names.REQUESTS, api="Produce"),
@@ -201,6 +300,7 @@ def _broker_row(before: BrokerSnapshot | None, after: BrokerSnapshot, snapshot: 
         log_directory_failed=None if failed is None else failed > 0,
         log_directory_full=None if full is None else full > 0,
         replicas_failed=_whole(now.total(names.REPLICAS_FAILED)),
+        size_bytes=after.size_bytes,
         error=after.error,
     )
 
@@ -213,16 +313,15 @@ def _whole(value: float | None) -> int | None:
     return None if value is None else round(value)
 
 
-def _partition_counts(snapshot: Snapshot) -> PartitionCounts:
-    states = [partition_state(partition) for topic in snapshot.topics.values() for partition in topic.partitions]
+def _partition_counts(snapshot: Snapshot, placement: _Placement) -> PartitionCounts:
     said = [broker.metrics.total(names.UNDER_MIN_IN_SYNC) for broker in snapshot.brokers.values() if broker.metrics]
     known = [count for count in said if count is not None]
     return PartitionCounts(
-        count=len(states),
-        offline=states.count("offline"),
+        count=placement.states.total(),
+        offline=placement.states["offline"],
         under_min_in_sync=round(sum(known)) if known else None,
-        under_replicated=states.count("under-replicated"),
-        moving=sum(one.move is not None for topic in snapshot.topics.values() for one in topic.partitions),
+        under_replicated=placement.states["under-replicated"],
+        moving=placement.moving,
     )
 
 
@@ -233,12 +332,19 @@ def _topic_row(before: Snapshot, after: Snapshot, facts: TopicFacts) -> TopicRow
     leaders = {} if earlier is None else {found.partition: found.leader_id for found in earlier.partitions}
     records: list[float | None] = []
     bytes_in: list[float | None] = []
+    logs = []
     for partition in facts.partitions:
         name = TopicPartition(facts.name, partition.partition)
-        is_new = partition.partition not in leaders
+        # A topic that appears to a caller with limited rights may be an old one that was hidden.
+        is_new = partition.partition not in leaders and (earlier is not None or before.rights.sees_all)
         records.append(_record_rate(before, after, name, is_new=is_new))
-        stayed = is_new or leaders[partition.partition] == partition.leader_id
-        bytes_in.append(_byte_rate(before, after, name, partition.leader_id, is_new=is_new) if stayed else None)
+        stayed = is_new or leaders.get(partition.partition) == partition.leader_id
+        rate = _byte_rate(before, after, name, partition.leader_id, is_new=is_new) if stayed else None
+        bytes_in.append(_growth_rate(before, after, name) if rate is None else rate)
+        if (log := after.logs.get(name)) is not None:
+            logs.append(log)
+    states = [partition_state(partition) for partition in facts.partitions]
+    is_complete = len(logs) == len(facts.partitions)
     return TopicRow(
         topic=facts.name,
         internal=facts.is_internal,
@@ -246,6 +352,10 @@ def _topic_row(before: Snapshot, after: Snapshot, facts: TopicFacts) -> TopicRow
         records_per_second=_sum_of_known(records),
         bytes_per_second=_sum_of_known(bytes_in),
         unknown_partitions=records.count(None),
+        size_bytes=sum(log.size_bytes for log in logs) if is_complete else None,
+        records=sum(log.end_offset - log.start_offset for log in logs) if is_complete else None,
+        offline_partitions=states.count("offline"),
+        under_replicated_partitions=states.count("under-replicated"),
     )
 
 
@@ -277,7 +387,17 @@ def _byte_rate(
     return _per_second(later - earlier, now.at_ms - then.at_ms)
 
 
-def _sum_of_known(rates: Sequence[float | None]) -> float | None:
+def _growth_rate(before: Snapshot, after: Snapshot, name: TopicPartition) -> float | None:
+    """By the size of the leader's log, if nothing shows that records were deleted from it."""
+    then, now = before.logs.get(name), after.logs.get(name)
+    if then is None or now is None or now.size_bytes < then.size_bytes:
+        return None
+    if (then.topic_id, then.broker_id, then.start_offset) != (now.topic_id, now.broker_id, now.start_offset):
+        return None
+    return _per_second(now.size_bytes - then.size_bytes, now.at_ms - then.at_ms)
+
+
+def _sum_of_known(rates: Iterable[float | None]) -> float | None:
     known = [rate for rate in rates if rate is not None]
     return sum(known) if known else None
 
@@ -286,21 +406,47 @@ def _busiest_first(row: TopicRow) -> tuple[float, float, str]:
     return -(row.records_per_second or 0), -(row.bytes_per_second or 0), row.topic
 
 
-def _group_rows(before: Sequence[GroupSnapshot], after: Sequence[GroupSnapshot]) -> list[GroupRow]:
-    earlier = {group.group: group for group in before}
-    rows = []
-    for group in after:
-        lags = group.lags or ()
-        now = LagSample(at_ms=group.at_ms, lags=lags)
-        seen = earlier.get(group.group)
-        then = now if seen is None or seen.lags is None else LagSample(at_ms=seen.at_ms, lags=seen.lags)
-        rows.append(
-            GroupRow(
-                group=group.group,
-                state=group.state,
-                members=group.member_count,
-                total=total_lag(lags),
-                trend=compare(then, now).trend,
-            )
-        )
-    return sorted(rows, key=lambda row: (-(row.total.records or 0), row.group))
+def _group_row(before: GroupSnapshot | None, after: GroupSnapshot) -> GroupRow:
+    now = LagSample(at_ms=after.at_ms, lags=after.lags or ())
+    then = now if before is None or before.lags is None else LagSample(at_ms=before.at_ms, lags=before.lags)
+    report = compare(then, now)
+    return GroupRow(
+        group=after.group,
+        state=after.state,
+        members=after.member_count,
+        total=report.total,
+        trend=report.trend,
+        topics=tuple(dict.fromkeys(lag.topic for lag in now.lags)),
+        stalled_partitions=report.stalled_count,
+    )
+
+
+def _queue_row(queue: QueueSnapshot, dead_letters: Mapping[str, int] | None, now_ms: int) -> QueueRow:
+    facts = queue.facts
+    dead_count = None if dead_letters is None else dead_letters.get(queue.group, 0)
+    if facts is None or not facts.partitions:
+        unknown = 0 if facts is None else len(facts.failures)
+        return QueueRow(group=queue.group, topics=queue.topics, unknown_partitions=unknown, dead_letters=dead_count)
+    stalled = sum(stall.reason != "blocked" for stall in facts.stalls)
+    oldest_ms = facts.oldest_timestamp_ms
+    if facts.blocked or stalled:
+        state = "blocked" if facts.blocked else "stalled"
+    elif facts.depth:
+        state = "working" if facts.sessions else "no-workers"
+    else:
+        state = "unknown" if facts.failures else "idle"
+    return QueueRow(
+        group=queue.group,
+        topics=queue.topics,
+        state=state,
+        depth=facts.depth,
+        in_flight=facts.in_flight_count,
+        delayed=facts.delayed_count,
+        workers=len(facts.sessions),
+        oldest_seconds=(None if facts.depth else 0) if oldest_ms is None else max(0, now_ms - oldest_ms) / 1000,
+        blocked_partitions=len(facts.blocked),
+        stalled_partitions=stalled,
+        unknown_partitions=len(facts.failures),
+        hidden_partitions=facts.hidden_partition_count,
+        dead_letters=dead_count,
+    )

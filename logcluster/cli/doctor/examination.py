@@ -34,6 +34,7 @@ from logcluster.model.ids import Endpoint
 from logcluster.overview.backlog_checks import QUESTIONS, Question, not_answered
 from logcluster.overview.balance_checks import balance
 from logcluster.overview.cluster_checks import (
+    RECHECK_MS,
     Check,
     Status,
     advertised_host,
@@ -63,7 +64,6 @@ if TYPE_CHECKING:
     from logcluster.runtime.clock import Clock
 
 Result = TypeVar("Result")
-RECHECK_MS: Final = 1_000
 OF_THE_CLUSTER: Final = (
     "quorum-leader",
     "broker-state",

@@ -65,8 +65,10 @@ async def top_command(
     from logcluster.runtime.clock import SystemClock
 
     clock = SystemClock()
-    async with open_client(settings) as client:
-        sampler = Sampler(client, clock, timeout_ms=settings.timeout_ms, pages=pages_for(settings))
+    async with (
+        open_client(settings) as client,
+        Sampler(client, clock, timeout_ms=settings.timeout_ms, pages=pages_for(settings)) as sampler,
+    ):
         if once:
             await show_once(settings, sampler, clock, rows_max=rows_max)
         else:

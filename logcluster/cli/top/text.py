@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Final
 from logcluster.cli.admin.group_text import clear_text, count_text, seconds_text, time_text, total_json
 from logcluster.cli.output import print_table
 from logcluster.cli.terminal import echo
+from logcluster.overview.health import problems_of
+from logcluster.overview.text import bytes_text
 
 if TYPE_CHECKING:
     from logcluster.overview.view import BrokerRow, GroupRow, TopicRow, View
@@ -17,46 +19,6 @@ BROKER_COLUMNS: Final = ["id", "state", "controller", "leaders", "replicas", "in
                          "loop_lag", "loop_max", "cpu", "memory", "disk_free"]  # fmt: skip
 TOPIC_COLUMNS: Final = ["topic", "partitions", "records/s", "bytes"]
 GROUP_COLUMNS: Final = ["group", "state", "members", "lag", "lag_time", "in/s", "out/s", "trend", "catch_up"]
-DISK_FREE_SHARE_MIN: Final = 0.1
-LOOP_LAG_MS_MAX: Final = 500.0
-"""Both as in the alerts of deploy/prometheus/rules.yaml."""
-
-
-def problems_of(view: View) -> list[str]:
-    """Everything that is not as it should be; empty: all is well. A group that is behind is its own affair."""
-    found = [] if view.controller_id is not None else ["no active controller"]
-    for broker in view.brokers:
-        found += _broker_problems(broker)
-    partitions = view.partitions
-    for count, text in (
-        (partitions.offline, "offline"),
-        (partitions.under_min_in_sync or 0, "under min.insync.replicas"),
-        (partitions.under_replicated, "under-replicated"),
-    ):
-        if count:
-            found.append(f"{count_text(count, 'partition')} {text}")
-    return found
-
-
-def _broker_problems(broker: BrokerRow) -> list[str]:
-    name = f"broker {broker.broker_id}"
-    found = []
-    states = [] if broker.state == "active" else [f"is {broker.state}"]
-    states += [] if broker.reachable else ["is not responding"]
-    if states:
-        found.append(f"{name} {' and '.join(states)}")
-    if broker.log_directory_failed:
-        found.append(f"{name}: its log directory has failed")
-    if broker.replicas_failed:
-        found.append(f"{name}: the log of {count_text(broker.replicas_failed, 'replica')} is damaged")
-    free, size = broker.disk_free_bytes, broker.disk_size_bytes
-    if broker.log_directory_full:
-        found.append(f"{name}: its disk is full")
-    elif free is not None and size and free / size < DISK_FREE_SHARE_MIN:
-        found.append(f"{name}: only {bytes_text(free)} free on its disk")
-    if broker.event_loop_lag_max_ms is not None and broker.event_loop_lag_max_ms > LOOP_LAG_MS_MAX:
-        found.append(f"{name}: its event loop stalled for over {LOOP_LAG_MS_MAX:.0f} ms")
-    return found
 
 
 def view_json(view: View, *, rows_max: int) -> dict[str, object]:
@@ -178,18 +140,6 @@ def _group_json(group: GroupRow) -> dict[str, object]:
         "members": group.members,
         **total_json(group.total, group.trend),
     }
-
-
-def bytes_text(size: float | None, *, per_second: bool = False) -> str:
-    """A size for people: `512 B`, `1.5 kB`, `82.8 GB`, `3.2 MB/s`; `-` when it is not known."""
-    if size is None:
-        return "-"
-    rate = "/s" if per_second else ""
-    for unit in ("B", "kB", "MB", "GB"):
-        if size < 999.5:
-            return f"{size:.0f} {unit}{rate}" if unit == "B" else f"{size:.1f} {unit}{rate}"
-        size /= 1000
-    return f"{size:.1f} TB{rate}"
 
 
 def _lag_text(lag_ms: float | None) -> str:

@@ -159,10 +159,7 @@ class Admin:
         Args:
             include_internal: Also return internal topics, such as `__consumer_offsets`.
         """
-        request = metadata_pb2.GetMetadataRequest(all_topics=True, include_internal=include_internal)
-        response = await self._calls.ask(lambda stubs: stubs.metadata.GetMetadata, request)
-        answer = answer_from_wire(response)
-        return {topic.name: topic for topic in sorted(answer.topics, key=lambda topic: topic.name)}
+        return await topic_calls.list_topics(self._calls, include_internal=include_internal)
 
     async def describe_topic(self, name: str) -> TopicFacts:
         """Return the partitions, replicas and leaders of a topic.

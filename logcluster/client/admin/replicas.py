@@ -8,6 +8,7 @@ from logcluster.client.admin.calls import ATTEMPT_MS, AdminCalls
 from logcluster.client.admin.descriptions import ElectionResult, ReplicaFacts, replica_facts
 from logcluster.client.admin.group_descriptions import detail_error
 from logcluster.client.connections import call
+from logcluster.runtime.loop_budget import in_turns
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
 
 
@@ -21,7 +22,8 @@ async def describe(calls: AdminCalls, broker_ids: Sequence[int], topics: Sequenc
             admin_pb2.DescribeReplicasRequest(topics=topics),
             timeout_ms=calls.timeout_ms(None, ATTEMPT_MS),
         )
-        found += [replica_facts(broker_id, replica) for replica in response.replicas]
+        async for some in in_turns(response.replicas, calls.context.clock):
+            found += [replica_facts(broker_id, replica) for replica in some]
     return found
 
 

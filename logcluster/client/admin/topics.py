@@ -24,6 +24,7 @@ from logcluster.model.errors import (
     UnknownTopicOrPartition,
 )
 from logcluster.model.ids import TopicPartition
+from logcluster.runtime.loop_budget import in_turns
 from logcluster.wire.gen.logcluster.v1 import admin_pb2, metadata_pb2
 
 _POLL_MS = 20
@@ -96,6 +97,17 @@ async def delete_topic(
             calls.context.metadata.forget_topic(name, response.topics[0].topic_id)
             return
     calls.context.metadata.request_refresh()
+
+
+async def list_topics(calls: AdminCalls, *, include_internal: bool) -> dict[str, TopicFacts]:
+    """Describe all topics. A long list is decoded in several turns of the event loop."""
+    request = metadata_pb2.GetMetadataRequest(all_topics=True, include_internal=include_internal)
+    response = await calls.ask(lambda stubs: stubs.metadata.GetMetadata, request)
+    found: dict[str, TopicFacts] = {}
+    async for some in in_turns(response.topics, calls.context.clock):
+        answer = answer_from_wire(metadata_pb2.GetMetadataResponse(topics=some))
+        found.update((topic.name, topic) for topic in answer.topics)
+    return {name: found[name] for name in sorted(found)}
 
 
 async def describe_topic(calls: AdminCalls, name: str) -> TopicFacts:

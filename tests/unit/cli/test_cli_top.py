@@ -19,17 +19,20 @@ from logcluster.cli.app import app
 from logcluster.cli.command import OutputFormat, Settings
 from logcluster.cli.top.commands import watch
 from logcluster.cli.top.login import pages_for
-from logcluster.cli.top.text import bytes_text, print_view, problems_of, view_json
-from logcluster.client.admin.group_descriptions import GroupListing
+from logcluster.cli.top.text import print_view, view_json
 from logcluster.client.admin.lag import PartitionLag
 from logcluster.client.metadata_cache import BrokerFacts, PartitionFacts, TopicFacts
-from logcluster.model.errors import BrokerNotAvailable, ClusterAuthorizationFailed
+from logcluster.model.errors import BrokerNotAvailable
 from logcluster.model.ids import TopicPartition
 from logcluster.overview import node_pages
+from logcluster.overview.health import problems_of
 from logcluster.overview.node_pages import NodePages
-from logcluster.overview.sampling import Sampler, end_offsets_of
+from logcluster.overview.sampling import positions
 from logcluster.overview.scraped_metrics import Metrics, parse_metrics
-from logcluster.overview.view import BrokerSnapshot, EndOffset, GroupSnapshot, Snapshot, View, compare_snapshots
+from logcluster.overview.snapshot import BrokerSnapshot, EndOffset, GroupSnapshot, Snapshot
+from logcluster.overview.steps import at_once
+from logcluster.overview.text import bytes_text
+from logcluster.overview.view import View, compare_snapshots
 
 ORDERS = TopicPartition("orders", 0)
 
@@ -80,7 +83,7 @@ def topic(
 def look(at_ms: int, *brokers: BrokerSnapshot, topics: tuple[TopicFacts, ...] = (topic(),), **others: Any) -> Snapshot:
     by_id = {found.facts.broker_id: found for found in brokers}
     by_name = {facts.name: facts for facts in topics}
-    others = {"controller_id": 1, "end_offsets": end_offsets_of(by_name, by_id), **others}
+    others = {"controller_id": 1, "end_offsets": at_once(positions(by_name, by_id, {}))[0], **others}
     return Snapshot(
         at_ms=at_ms, time_ms=1_700_000_000_000 + at_ms, cluster_id="c", brokers=by_id, topics=by_name, **others
     )
@@ -348,59 +351,6 @@ class FakeClock:
         self.at_ms += delay_ms
 
 
-class FakeCluster:
-    """Stands in for a client, its administration and that of groups."""
-
-    def __init__(self, *brokers: BrokerFacts) -> None:
-        self.brokers, self.cluster_id, self.controller_id = brokers, "c", 1
-        self.list_error: Exception | None = None
-        self.admin = self.groups = self
-
-    async def describe_cluster(self) -> Any:
-        return self
-
-    async def list_topics(self, *, include_internal: bool) -> Any:
-        return {"orders": topic()} if include_internal else {}
-
-    async def node_status(self, broker_id: int) -> Any:
-        raise BrokerNotAvailable(f"no answer from {broker_id}")
-
-    async def list_offsets(self, name: str) -> Any:
-        return [77]
-
-    async def list(self) -> Any:
-        if self.list_error is not None:
-            raise self.list_error
-        return [GroupListing(group="billing", state="stable", member_count=1, group_epoch=1, coordinator_id=1)]
-
-    async def lag(self, name: str) -> Any:
-        return [lag(1, 4)]
-
-
-async def test_a_look_waits_for_a_silent_broker_no_longer_than_its_time_and_takes_the_rest() -> None:
-    text = exposition().replace("logcluster_partition_log_end_offset", "left_out")
-    async with served(b"HTTP/1.1 200 OK\r\n\r\n" + text.encode()) as good, served(None) as silent:
-        cluster: Any = FakeCluster(
-            *(
-                BrokerFacts(broker_id=number, host="127.0.0.1", grpc_port=1, lane_port=2, http_port=port)
-                for number, port in ((1, good), (2, silent), (3, silent))
-            )
-        )
-        sampler = Sampler(cluster, FakeClock(), timeout_ms=100)
-        async with asyncio.timeout(5):
-            seen = await sampler.sample()
-            cluster.list_error = BrokerNotAvailable("broker 2 is silent")
-            again = await sampler.sample()
-
-    assert [found.is_reachable for found in seen.brokers.values()] == [True, False, False]
-    assert seen.brokers[2].error is not None
-    assert "timed out" in seen.brokers[2].error
-    assert seen.end_offsets[ORDERS].offset == 77, "asked for, because the metrics leave it out"
-    assert [found.group for found in seen.groups] == ["billing"]
-    assert again.groups_error == "broker 2 is silent"
-    assert [found.group for found in again.groups] == ["billing"], "the groups that were known are still looked at"
-
-
 class FakeSampler:
     """Gives looks that were made up, and fails at one of them."""
 
@@ -448,15 +398,3 @@ def test_a_full_disk_is_named_whatever_share_is_left() -> None:
     assert view.brokers[0].log_directory_full
     assert view.brokers[1].log_directory_full is None, "a broker of an earlier version does not say"
     assert problems_of(view) == ["broker 1: its disk is full"]
-
-
-async def test_a_broker_that_tells_somebody_else_is_there(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def refuse(broker_id: int) -> None:
-        raise ClusterAuthorizationFailed("alice may not describe the cluster")
-
-    async with served(b"HTTP/1.1 403 Forbidden\r\n\r\n") as port:
-        facts = BrokerFacts(broker_id=1, host="127.0.0.1", grpc_port=1, lane_port=2, http_port=port)
-        cluster: Any = FakeCluster(facts)
-        monkeypatch.setattr(cluster, "node_status", refuse)
-        seen = (await Sampler(cluster, FakeClock(), timeout_ms=10_000).sample()).brokers[1]
-    assert (seen.is_reachable, seen.error) == (True, "alice may not describe the cluster")

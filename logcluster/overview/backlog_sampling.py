@@ -1,0 +1,174 @@
+"""Samples the work that waits in a cluster: groups, queues, dead letters and transactions."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+from logcluster.model.errors import TransactionalIdNotFound
+from logcluster.model.names import DEAD_LETTER_TOPICS
+from logcluster.overview.cluster_checks import OVERDUE_MS_MAX
+from logcluster.overview.refresh import Fact, Rotation, is_denial
+from logcluster.overview.snapshot import EndOffset, GroupSnapshot, QueueSnapshot
+from logcluster.overview.steps import Steps, each
+
+if TYPE_CHECKING:
+    from logcluster.client.admin.group_descriptions import GroupListing
+    from logcluster.client.admin.lag import PartitionLag
+    from logcluster.client.admin.queue_descriptions import QueueFacts
+    from logcluster.client.admin.transactions import TransactionFacts
+    from logcluster.client.client import Client
+    from logcluster.client.dead_letters import DeadLetterListing
+    from logcluster.client.metadata_cache import TopicFacts
+    from logcluster.client.transactions.prepared import PreparedFacts
+    from logcluster.model.ids import TopicPartition
+    from logcluster.runtime.clock import Clock
+    from logcluster.runtime.scope import TaskScope
+
+ROUND_TIMEOUT_MS: Final = 60_000
+QUEUE_TIMEOUT_MS: Final = 4_000
+"""`QueueAdmin.describe` waits three seconds for a partition without a leader before it returns the others."""
+TRANSACTIONS_EVERY_MS: Final = 30_000
+TRANSACTIONS_DESCRIBED_MAX: Final = 20
+COUNT_TIMEOUT_MS: Final = 300_000
+COUNT_EVERY_MS: Final = 300_000
+"""How often dead letters are counted while no known dead-letter topic changes."""
+COUNT_PAUSE_MS_MIN: Final = 4_000
+COUNT_PAUSE_FACTOR: Final = 50
+"""Counting reads the dead-letter topics, so it may take only one part in this many of the time."""
+CHEAP_COUNT_MS_MAX: Final = 1_000
+
+
+class BacklogSampler:
+    """The latest facts about groups, queues, dead letters and transactions.
+
+    Args:
+        timeout_ms: The limit for a list, and for the lag of one group.
+        per_round: How many groups, and how many queues, each refresh brings up to date.
+    """
+
+    def __init__(self, client: Client, clock: Clock, scope: TaskScope, *, timeout_ms: int, per_round: int) -> None:
+        self._client = client
+        self.group_list: Fact[list[GroupListing]] = Fact(scope, clock, timeout_ms=timeout_ms)
+        self.queue_list: Fact[dict[str, list[str]]] = Fact(scope, clock, timeout_ms=timeout_ms)
+        self.dead_letters: Fact[list[DeadLetterListing]] = Fact(scope, clock, timeout_ms=COUNT_TIMEOUT_MS)
+        self.transactions: Fact[list[TransactionFacts]] = Fact(scope, clock, timeout_ms=timeout_ms)
+        self.prepared: Fact[list[PreparedFacts]] = Fact(scope, clock, timeout_ms=timeout_ms)
+        self._lag_round: Fact[None] = Fact(scope, clock, timeout_ms=ROUND_TIMEOUT_MS)
+        self._queue_round: Fact[None] = Fact(scope, clock, timeout_ms=ROUND_TIMEOUT_MS)
+        self._lags: Rotation[list[PartitionLag]] = Rotation(
+            client.admin.groups.lag,
+            clock,
+            timeout_ms=timeout_ms,
+            per_round=per_round,
+            is_busy=lambda lags: any(lag.records or lag.member_id for lag in lags),
+        )
+        self._queues: Rotation[QueueFacts] = Rotation(
+            client.admin.queues.describe,
+            clock,
+            timeout_ms=QUEUE_TIMEOUT_MS,
+            per_round=per_round,
+            is_busy=lambda facts: bool(facts.depth or facts.sessions),
+        )
+
+    @property
+    def is_count_cheap(self) -> bool:
+        """Whether the latest count of dead letters succeeded quickly."""
+        return self.dead_letters.current is not None and self.dead_letters.cost_ms <= CHEAP_COUNT_MS_MAX
+
+    def facts(self) -> list[Fact[Any]]:
+        """Return all recurring requests."""
+        lists: list[Fact[Any]] = [self.group_list, self.queue_list, self._lag_round, self._queue_round]
+        return [*lists, self.dead_letters, self.transactions, self.prepared]
+
+    def expire(self) -> None:
+        """Make all requests due, except an expensive count of dead letters."""
+        for fact in self.facts():
+            if fact is not self.dead_letters or self.is_count_cheap:
+                fact.expire()
+
+    def forget_denials(self) -> None:
+        """Repeat the requests that were denied, because the caller's rights have changed."""
+        self._lags.forget_denials()
+        self._queues.forget_denials()
+        for fact in self.facts():
+            if is_denial(fact.error):
+                fact.forget()
+
+    def refresh(self, topics: Mapping[str, TopicFacts], end_offsets: Mapping[TopicPartition, EndOffset]) -> None:
+        """Start the requests that are due. The arguments show whether a dead-letter topic has changed."""
+        self.group_list.refresh(self._client.admin.groups.list)
+        self.queue_list.refresh(self._list_queues)
+        self._lag_round.refresh(self._ask_lags)
+        self._queue_round.refresh(self._ask_queues)
+        self.transactions.refresh(self._open_transactions, every_ms=TRANSACTIONS_EVERY_MS)
+        self.prepared.refresh(self._client.admin.transactions.prepared, every_ms=TRANSACTIONS_EVERY_MS)
+        known = {listing.topic for listing in self.dead_letters.value or ()}
+        ends: Mapping[Any, EndOffset] = end_offsets
+        version = [
+            (topic.topic_id, ends.get((name, partition.partition), (None,))[0])
+            for name, topic in topics.items()
+            if name.startswith(DEAD_LETTER_TOPICS) or name in known
+            for partition in topic.partitions
+        ]
+        pause_ms = max(COUNT_PAUSE_MS_MIN, COUNT_PAUSE_FACTOR * self.dead_letters.cost_ms)
+        self.dead_letters.refresh(
+            self._client.dead_letters.groups,
+            every_ms=max(COUNT_EVERY_MS, pause_ms),
+            version=(version, len(topics)),
+            changed_ms=pause_ms,
+        )
+
+    def groups(self) -> Steps[tuple[GroupSnapshot, ...]]:
+        """Return the groups of the latest list."""
+
+        def snapshot(listing: GroupListing) -> GroupSnapshot:
+            reading = self._lags.readings.get(listing.group)
+            return GroupSnapshot(
+                group=listing.group,
+                state=listing.state,
+                member_count=listing.member_count,
+                at_ms=0 if reading is None else reading.at_ms,
+                lags=None if reading is None or reading.value is None else tuple(reading.value),
+                error=None if reading is None else reading.error,
+            )
+
+        return tuple((yield from each(self.group_list.value or (), snapshot)))
+
+    def queues(self) -> Steps[tuple[QueueSnapshot, ...]]:
+        """Return the queues of the latest list."""
+
+        def snapshot(item: tuple[str, list[str]]) -> QueueSnapshot:
+            group, topics = item
+            reading = self._queues.readings.get(group)
+            if reading is None:
+                return QueueSnapshot(group=group, topics=tuple(topics))
+            return QueueSnapshot(group=group, topics=tuple(topics), facts=reading.value, error=reading.error)
+
+        return tuple((yield from each((self.queue_list.value or {}).items(), snapshot)))
+
+    async def _list_queues(self) -> dict[str, list[str]]:
+        topics: dict[str, list[str]] = {}
+        for listing in await self._client.admin.queues.list():
+            topics.setdefault(listing.group, []).append(listing.topic)
+        return topics
+
+    async def _ask_lags(self) -> None:
+        await self.group_list.settled()
+        await self._lags.run_round([listing.group for listing in self.group_list.value or ()])
+
+    async def _ask_queues(self) -> None:
+        await self.queue_list.settled()
+        await self._queues.run_round(self.queue_list.value or {})
+
+    async def _open_transactions(self) -> list[TransactionFacts]:
+        admin = self._client.admin.transactions
+        listed = await admin.list(states=("ongoing", "committing", "aborting"))
+        found: list[TransactionFacts] = []
+        old = [listing for listing in listed if (listing.open_ms or 0) > OVERDUE_MS_MAX]
+        for listing in sorted(old, key=lambda one: one.open_ms or 0, reverse=True)[:TRANSACTIONS_DESCRIBED_MAX]:
+            try:
+                found += await admin.describe(listing.transactional_id)
+            except TransactionalIdNotFound:
+                continue
+        return found

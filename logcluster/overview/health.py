@@ -1,0 +1,177 @@
+"""Assesses a sampled cluster with the checks of `logcluster doctor`, for `top` and the console. Performs no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Final
+
+from logcluster.model.errors import UnsupportedVersion
+from logcluster.overview import backlog_checks, cluster_checks
+from logcluster.overview.balance_checks import balance
+from logcluster.overview.cluster_checks import Check, Status, count, failed, passed, warned
+from logcluster.overview.refresh import is_denial
+from logcluster.overview.settings_checks import node_settings
+from logcluster.overview.text import bytes_text
+
+if TYPE_CHECKING:
+    from logcluster.overview.snapshot import Snapshot
+    from logcluster.overview.steps import Steps
+    from logcluster.overview.view import BrokerRow, PartitionCounts, View
+
+DISK_FREE_SHARE_MIN: Final = 0.1
+LOOP_LAG_MS_MAX: Final = 500.0
+"""Both as in the alerts of deploy/prometheus/rules.yaml."""
+NOT_CHECKED: Final = "not checked: "
+UNHEALTHY_WARNINGS: Final = frozenset(
+    {"broker-state", "broker-disk", "broker-event-loop", "partitions-under-replicated"}
+)
+"""The warnings that make `top` report the cluster as unhealthy, as every failure does."""
+_CHECK_OF_FIELD: Final = {
+    "quorum": "quorum-voter",
+    "moves": "partition-moves",
+    "queues": "queues",
+    "dead_letters": "dead-letters",
+    "transactions": "transactions",
+    "prepared": "transactions-undecided",
+    "settings": "settings",
+}
+_START_VOTERS: Final = (
+    "start a majority of the voters in quorum.voters, and check that they can reach each other's lane port"
+)
+
+
+def assess(
+    before: Snapshot, now: Snapshot, brokers: Sequence[BrokerRow], partitions: PartitionCounts
+) -> Steps[tuple[Check, ...]]:
+    """Run every check for which the snapshot has the facts. Checks that need a missing permission are left out."""
+    facts = [broker.facts for _, broker in sorted(now.brokers.items())]
+    checks = _quorum(before, now) + cluster_checks.broker_states(facts)
+    for broker in brokers:
+        checks += [*_reachability(broker), *broker_resources(broker)]
+    offline, short, behind = cluster_checks.partitions(now.topics.values(), now.min_in_sync)
+    if short.status is Status.OK and partitions.under_min_in_sync:
+        # The leaders have counted them before the settings of their topics were read.
+        found = f"{partitions.under_min_in_sync} of {partitions.count} reject writes with acks=all"
+        short = failed(short.name, "", found, cluster_checks.START_OUT_OF_SYNC)
+    checks += [offline, short, behind]
+    if partitions.count > 1_000:
+        yield
+    checks.append(cluster_checks.machines(facts, now.topics.values()))
+    if now.moves:
+        checks.append(cluster_checks.moves(now.moves))
+    if now.balance is not None and not now.balance.is_idle:
+        checks.append(balance(now.balance))
+    return (*checks, *_backlog(now), *_unanswered(now))
+
+
+def _quorum(before: Snapshot, now: Snapshot) -> list[Check]:
+    if now.quorum is not None:
+        # Without an earlier sample, a voter that is one entry behind cannot be told from one that is stuck.
+        earlier = before.quorum if now.at_ms - before.at_ms >= cluster_checks.RECHECK_MS else None
+        facts = [broker.facts for broker in now.brokers.values()]
+        return [*cluster_checks.quorum(earlier, now.quorum, {}), cluster_checks.voters_apart(now.quorum, facts)]
+    error = now.errors.get("quorum")
+    if now.controller_id is None:
+        return [failed("quorum-leader", "", "no active controller", _START_VOTERS)]
+    if error is not None and not is_denial(error):
+        return [failed("quorum-leader", "", f"no leader responded: {error.message}", _START_VOTERS)]
+    return [passed("quorum-leader", "", f"node {now.controller_id}")]
+
+
+def _reachability(broker: BrokerRow) -> list[Check]:
+    if broker.reachable:
+        return []
+    step = f"start broker {broker.broker_id} if it is down; otherwise run `logcluster doctor` to test its addresses"
+    return [failed("broker-reachable", f"broker {broker.broker_id}", "not responding", step)]
+
+
+def broker_resources(broker: BrokerRow) -> list[Check]:
+    """Report the faults that a broker's metrics show: of its disk, its logs and its event loop."""
+    subject, checks = f"broker {broker.broker_id}", []
+    if broker.log_directory_failed:
+        step = "check the kernel log (dmesg), repair or replace the disk, and restart the broker"
+        checks.append(failed("broker-disk", subject, "its log directory has failed", step))
+    if broker.replicas_failed:
+        found = f"the log of {count(broker.replicas_failed, 'replica')} is damaged"
+        step = f"`logcluster broker describe {broker.broker_id}` lists the replicas; the broker's log has the cause"
+        checks.append(failed("broker-logs", subject, found, step))
+    free, size = broker.disk_free_bytes, broker.disk_size_bytes
+    step = "delete topics, reduce retention.ms, or enlarge the disk"
+    if broker.log_directory_full:
+        checks.append(failed("broker-disk", subject, "its disk is full", step))
+    elif free is not None and size and free / size < DISK_FREE_SHARE_MIN:
+        checks.append(warned("broker-disk", subject, f"only {bytes_text(free)} free on its disk", step))
+    if broker.event_loop_lag_max_ms is not None and broker.event_loop_lag_max_ms > LOOP_LAG_MS_MAX:
+        found = f"its event loop stalled for over {LOOP_LAG_MS_MAX:.0f} ms"
+        step = "check that the broker has a core of its own and that its machine does not swap"
+        checks.append(warned("broker-event-loop", subject, found, step))
+    return checks
+
+
+def _backlog(now: Snapshot) -> list[Check]:
+    checks = []
+    if now.transactions is not None:
+        checks.append(cluster_checks.transactions(now.transactions))
+    if now.prepared is not None:
+        checks += backlog_checks.undecided(now.prepared, now.time_ms)
+    if now.queues or now.queues_error is None:
+        checks += backlog_checks.queues([one.facts for one in now.queues if one.facts is not None], now.time_ms)
+    if now.dead_letters is not None:
+        checks += backlog_checks.dead_letters(now.dead_letters, now.time_ms)
+    if now.settings is not None:
+        checks += node_settings((now.settings, frozenset(now.brokers)), now.time_ms)
+    return checks
+
+
+def _unanswered(now: Snapshot) -> list[Check]:
+    return [
+        cluster_checks.not_checked(_CHECK_OF_FIELD[field], error.message)
+        for field, error in now.errors.items()
+        if field in _CHECK_OF_FIELD and not is_denial(error) and not isinstance(error, UnsupportedVersion)
+    ]
+
+
+def not_responding(reason: str) -> Check:
+    """Return the check that replaces all others while no broker describes the cluster."""
+    step = "start the brokers, or run `logcluster doctor` to find out why they cannot be reached"
+    return failed("cluster-reachable", "", f"the cluster is not responding: {reason}", step)
+
+
+def worst(checks: Iterable[Check]) -> Status:
+    """Return the most severe status."""
+    found = {check.status for check in checks}
+    return next((status for status in (Status.FAILED, Status.WARNING) if status in found), Status.OK)
+
+
+def is_problem(check: Check) -> bool:
+    """Return whether a check makes the cluster unhealthy. Other warnings concern applications or planned work."""
+    return check.status is Status.FAILED or (check.status is Status.WARNING and check.name in UNHEALTHY_WARNINGS)
+
+
+def problems_of(view: View) -> list[str]:
+    """Describe in a few words each check that makes the cluster unhealthy."""
+    return list(dict.fromkeys(_summary(check, view) for check in view.checks if is_problem(check)))
+
+
+def warnings_of(view: View) -> list[str]:
+    """Describe the warnings that leave the cluster healthy."""
+    return [_summary(check, view) for check in view.checks if check.status is Status.WARNING and not is_problem(check)]
+
+
+def _summary(check: Check, view: View) -> str:
+    counts = view.partitions
+    if check.name in {"broker-state", "broker-reachable"}:
+        broker = next(one for one in view.brokers if check.subject == f"broker {one.broker_id}")
+        states = [] if broker.state == "active" else [f"is {broker.state}"]
+        states += [] if broker.reachable else ["is not responding"]
+        return f"{check.subject} {' and '.join(states)}" if states else f"{check.subject}: its disk is full"
+    if check.name == "partitions-offline":
+        return f"{count(counts.offline, 'partition')} offline"
+    if check.name == "partitions-under-min-isr" and counts.under_min_in_sync:
+        return f"{count(counts.under_min_in_sync, 'partition')} under min.insync.replicas"
+    if check.name == "partitions-under-replicated":
+        return f"{count(counts.under_replicated, 'partition')} under-replicated"
+    if check.subject:
+        return f"{check.subject}: {check.found}"
+    is_clear = check.name.startswith(("queues-", "dead-letters")) or check.found == "no active controller"
+    return check.found if is_clear and not check.found.startswith(NOT_CHECKED) else f"{check.name}: {check.found}"

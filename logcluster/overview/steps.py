@@ -1,0 +1,47 @@
+"""Runs a pure computation either at once, or in short steps between which the event loop serves others."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable
+from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
+
+if TYPE_CHECKING:
+    from logcluster.runtime.clock import Clock
+
+Item = TypeVar("Item")
+Result = TypeVar("Result")
+Steps: TypeAlias = Generator[None, None, Result]
+"""A computation that yields wherever it may be paused."""
+
+ITEMS_PER_STEP: Final = 256
+
+
+def each(items: Iterable[Item], work: Callable[[Item], Result]) -> Steps[list[Result]]:
+    """Apply `work` to each item, with a pause after every `ITEMS_PER_STEP` of them."""
+    results = []
+    for item in items:
+        results.append(work(item))
+        if len(results) % ITEMS_PER_STEP == 0:
+            yield
+    return results
+
+
+def at_once(steps: Steps[Result]) -> Result:
+    """Run a computation without pauses."""
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            result: Result = end.value
+            return result
+
+
+async def with_pauses(steps: Steps[Result], clock: Clock) -> Result:
+    """Run a computation, one step in each turn of the event loop."""
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            result: Result = end.value
+            return result
+        await clock.sleep_ms(0)
