@@ -109,7 +109,7 @@ properties:
     properties:
       enabled: *flag
       readOnly: *flag
-      publicUrl: {type: string, pattern: "^(https?://[a-z0-9]([a-z0-9.-]*[a-z0-9])?(:[0-9]{1,5})?/?)?$"}
+      publicUrl: {type: string, pattern: "^(https?://[a-z0-9]([a-z0-9.-]*[a-z0-9])?(:[0-9]{1,5})?(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$"}
       allowAnonymous: *flag
       historyPasswordSecret: *secret
       clientCertificateSecret: *secret

@@ -158,7 +158,7 @@ console:
   enabled: false
   # Refuses every change, whatever rights the user has.
   readOnly: false
-  # The address that browsers use through the Ingress or your own proxy, such as https://console.example.net. It cannot
+  # The address that browsers use through the Ingress or your own proxy, such as https://console.example.net. It may
   # have a path. It requires admin.passwordSecret or allowAnonymous. `kubectl port-forward` works without it.
   publicUrl: ""
   # Permits a publicUrl for a cluster without users. Everyone who reaches that address has full access.
@@ -169,7 +169,7 @@ console:
   # With tls.clientAuth "required": a Secret with the console's own tls.crt and tls.key. Grant its subject no rights.
   # If this and tls.existingSecret are empty, cert-manager issues it.
   clientCertificateSecret: ""
-  # An Ingress for the host of publicUrl.
+  # An Ingress for the host and path of publicUrl.
   ingress:
     enabled: false
     className: ""

@@ -22,7 +22,7 @@ EVERYTHING = {
     **USERS,
     **console(
         readOnly=True,
-        publicUrl=f"{URL}:8443/",
+        publicUrl=f"{URL}:8443/logs/",
         historyPasswordSecret="history",
         ingress={
             "enabled": True,
@@ -60,7 +60,7 @@ def secrets(values):
 def test_it_is_off_by_default_and_turning_it_on_changes_nothing_else():
     before, after = render(), render(console())
 
-    assert [one for one in after if one["metadata"]["name"] != NAME] == before
+    assert [one for one in after if not one["metadata"]["name"].startswith(NAME)] == before
     assert {one["kind"] for one in after if one not in before} == {"Deployment", "Service", "NetworkPolicy"}
     assert "type" not in of_kind(after, "Service")[NAME]["spec"]
 
@@ -72,7 +72,7 @@ def test_the_values_of_a_release_without_a_console_still_render():
 
 @pytest.mark.parametrize("values", [console(), EVERYTHING], ids=["defaults", "everything"])
 def test_the_objects_match_the_kubernetes_schemas(values):
-    own = [one for one in render(values) if one["metadata"]["name"] == NAME and one["kind"] != "Certificate"]
+    own = [one for one in render(values) if one["metadata"]["name"].startswith(NAME) and one["kind"] != "Certificate"]
 
     assert own
     for one in own:
@@ -121,8 +121,9 @@ def test_the_ingress_leads_from_the_public_url_to_the_pod():
     assert spec["tls"] == [{"hosts": ["console.example.net"], "secretName": "web"}]
     assert spec["rules"][0]["host"] == "console.example.net"
     assert spec["rules"][0]["http"]["paths"][0]["backend"]["service"] == {"name": NAME, "port": {"name": port["name"]}}
+    assert spec["rules"][0]["http"]["paths"][0]["path"] == "/logs"
     assert port["targetPort"] == pod(EVERYTHING)["spec"]["containers"][0]["ports"][0]["name"]
-    assert environment(EVERYTHING)["LOGCLUSTER_CONSOLE_PUBLIC_URL"] == f"{URL}:8443"
+    assert environment(EVERYTHING)["LOGCLUSTER_CONSOLE_PUBLIC_URL"] == f"{URL}:8443/logs"
     assert environment(EVERYTHING)["LOGCLUSTER_CONSOLE_READ_ONLY"] == "true"
 
 
@@ -133,6 +134,18 @@ def test_the_policy_admits_only_clients_of_the_brokers_and_the_ingress_controlle
     clients = sources(console(), "logcluster")[1]
     assert sources(console(), NAME) == [clients]
     assert sources(EVERYTHING, NAME) == [clients, [CONTROLLER]]
+
+
+def test_the_policies_let_it_reach_the_brokers_and_their_metrics():
+    policies = {name: one["spec"] for name, one in of_kind(render(console()), "NetworkPolicy").items()}
+    (admitted,) = policies[f"{NAME}-metrics"]["ingress"]
+
+    assert admitted == {"from": [{"podSelector": policies[NAME]["podSelector"]}], "ports": [{"port": "http"}]}
+    assert policies[f"{NAME}-metrics"]["podSelector"] == policies["logcluster"]["podSelector"]
+    assert policies[NAME]["egress"][0] == {
+        "to": [{"podSelector": policies["logcluster"]["podSelector"]}],
+        "ports": [{"port": "grpc"}, {"port": "lane"}, {"port": "http"}],
+    }
 
 
 def test_anonymous_visitors_are_allowed_only_without_users():
@@ -175,7 +188,7 @@ def test_the_notes_say_how_to_reach_it_and_warn_of_plain_http(tmp_path):
         (console(ingress={"enabled": True}), "would expose a cluster without users"),
         (USERS | console(ingress={"enabled": True}), "requires a DNS name"),
         (USERS | console(publicUrl="https://192.0.2.1", ingress={"enabled": True}), "requires a DNS name"),
-        (USERS | console(publicUrl=f"{URL}/console"), "publicUrl"),
+        (USERS | console(publicUrl="console.example.net"), "publicUrl"),
         (USERS | console(publicUrl="http://a.example", ingress={"enabled": True, "tlsSecret": "web"}), "https://"),
         (console(historyPasswordSecret="history"), "requires a first user"),
         (USERS | console(historyPasswordSecret="h") | {"apply": {"users": {"console": {}}}}, "Rename that user"),

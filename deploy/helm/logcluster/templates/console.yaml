@@ -170,7 +170,7 @@ spec:
     - host: {{ include "logcluster.consoleHost" . | quote }}
       http:
         paths:
-          - path: /
+          - path: {{ (urlParse $console.publicUrl).path | trimSuffix "/" | default "/" | quote }}
             pathType: Prefix
             backend:
               service:
@@ -213,11 +213,31 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "logcluster.selector" . | nindent 14 }}
-      {{- include "logcluster.policyPorts" (dict "root" . "for" "clients") | nindent 6 }}
+      {{- include "logcluster.policyPorts" (dict "root" . "for" "nodes") | nindent 6 }}
     - ports:
         - port: 53
           protocol: UDP
         - port: 53
           protocol: TCP
+---
+# Lets the console read the nodes' metrics, which other clients cannot reach.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}-metrics
+  namespace: {{ $namespace | quote }}
+  labels:
+    {{- include "logcluster.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "logcluster.selector" . | nindent 6 }}
+  policyTypes: ["Ingress"]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels:
+              {{- $selector | nindent 14 }}
+      {{- include "logcluster.policyPorts" (dict "root" . "for" "monitoring") | nindent 6 }}
 {{- end }}
 {{- end }}
