@@ -207,6 +207,7 @@ class Client:
         self._scope: TaskScope | None = None
         self._context: Context | None = None
         self._admin: Admin | None = None
+        self._dead_letters: DeadLetters | None = None
 
     if not TYPE_CHECKING:
         __enter__ = RequiresAsyncWith()
@@ -277,6 +278,7 @@ class Client:
             producers=OpenProducers(connections.origin, watches_exit=self._sources is None),
         )
         self._admin = Admin(self._context)
+        self._dead_letters = None
         return self
 
     @asynccontextmanager
@@ -334,7 +336,10 @@ class Client:
     @property
     def dead_letters(self) -> DeadLetters:
         """The interface to list, read, redrive and purge dead letters."""
-        return DeadLetters(self, self._open())
+        context = self._open()
+        if self._dead_letters is None:
+            self._dead_letters = DeadLetters(self, context)
+        return self._dead_letters
 
     @property
     def cluster_id(self) -> str | None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import builtins
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, Literal
@@ -17,10 +17,12 @@ from typing import TYPE_CHECKING, Final, Literal
 from logcluster.client.admin.topic_readers import groups_reading
 from logcluster.client.context import Context
 from logcluster.client.letters.redrive_targets import RedriveTargets
+from logcluster.client.letters.survey import Survey
 from logcluster.client.letters.undecided import UndecidedOffsets
 from logcluster.client.records import ConsumerRecord, RecordsLost
 from logcluster.model.error_families import RequestError
 from logcluster.model.errors import InvalidRequest, QueueNotFound, TransactionAborted, UnknownTopicOrPartition
+from logcluster.model.limits import KIB, MIB
 from logcluster.model.names import DEAD_LETTER_TOPICS
 from logcluster.record.dead_letters import (
     SETTLED_HEADER,
@@ -28,7 +30,6 @@ from logcluster.record.dead_letters import (
     read_history,
     redrive_count,
     redriven_headers,
-    settled_offsets,
     settled_value,
 )
 
@@ -118,27 +119,32 @@ class DeadLetters:
     def __init__(self, client: Client, context: Context) -> None:
         self._client = client
         self._context = context
+        self._surveys: dict[str, Survey] = {}
 
-    async def groups(self) -> builtins.list[DeadLetterListing]:
+    async def groups(self, *, topics: Collection[str] | None = None) -> builtins.list[DeadLetterListing]:
         """Return the dead-letter counts of every group, sorted by group and topic.
 
-        This reads all topics whose names start with `dlq.`, and all dead-letter topics that are configured for queues.
+        The first call reads the dead-letter topics. Later calls on the same client read only what is new.
+
+        Args:
+            topics: The dead-letter topics to read. Defaults to all topics whose names start with `dlq.`, and all
+                dead-letter topics that are configured for queues.
 
         Raises:
             TopicAuthorizationFailed: The caller has access to a queue, but not to its dead-letter topic.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
-        topics = await self._client.admin.list_topics()
-        names = {name for name in topics if name.startswith(DEAD_LETTER_TOPICS)}
-        # The list omits topics that the caller may not see; asking for one by name raises the error.
-        for group in {queue.group for queue in await self._client.admin.queues.list()}:
-            names.add(await self._topic_of(group))
+        if topics is None:
+            names = {name for name in await self._client.admin.list_topics() if name.startswith(DEAD_LETTER_TOPICS)}
+            # The list omits topics that the caller may not see; asking for one by name raises the error.
+            for group in {queue.group for queue in await self._client.admin.queues.list()}:
+                names.add(await self._topic_of(group))
+            self._surveys = {name: survey for name, survey in self._surveys.items() if name in names}
+        else:
+            names = set(topics)
         found: builtins.list[DeadLetterListing] = []
         for name in sorted(names):
-            if name not in topics and not await self._exists(name):
-                continue
-            survey = await self._survey(name, await self._client.admin.list_offsets(name))
-            found += survey.listings(name)
+            found += await self._listings(name)
         return sorted(found, key=lambda listing: (listing.group, listing.topic))
 
     async def read(
@@ -284,7 +290,9 @@ class DeadLetters:
             return False
         return True
 
-    async def _records(self, topic: str, spans: Mapping[int, range]) -> AsyncGenerator[ConsumerRecord, None]:
+    async def _records(
+        self, topic: str, spans: Mapping[int, range], *, size_bytes: int = 2 * MIB
+    ) -> AsyncGenerator[ConsumerRecord, None]:
         """The committed records at these offsets. Waits for transactions that are open below the end."""
         wanted = {partition: span for partition, span in spans.items() if span}
         if not wanted:
@@ -295,16 +303,44 @@ class DeadLetters:
             until={partition: span.stop for partition, span in wanted.items()},
             isolation="read_committed",
             with_expired=True,
+            partition_size_bytes_max=size_bytes,
         )
         async with consumer:
             async for record in consumer:
                 yield record
 
-    async def _survey(self, topic: str, ends: Sequence[int]) -> _Survey:
-        survey = _Survey()
-        async for record in self._records(topic, await self._spans(topic, ends, None)):
+    async def _listings(self, topic: str) -> builtins.list[DeadLetterListing]:
+        try:
+            topic_id = (await self._client.admin.describe_topic(topic)).topic_id
+        except UnknownTopicOrPartition:
+            self._surveys.pop(topic, None)
+            return []
+        spans = await self._spans(topic, await self._client.admin.list_offsets(topic), None)
+        survey = self._surveys.get(topic)
+        if survey is None or not survey.describes(topic_id, spans):
+            survey = self._surveys[topic] = Survey(topic_id, spans)
+        unread = {partition: range(survey.positions[partition], span.stop) for partition, span in spans.items()}
+        async for record in self._records(topic, unread):
             survey.add(record)
-        return survey
+        for partition, span in spans.items():  # the last offsets may be transaction markers
+            survey.positions[partition] = max(survey.positions[partition], span.stop)
+        counts = [(group, count, survey.settled_counts[group]) for group, count in survey.written_counts.items()]
+        oldest_ms: dict[str, int] = {}
+        # Reading these each time also notices a revoked permission.
+        for partition, offset in list(survey.first_undecided()):
+            async for record in self._records(topic, {partition: range(offset, offset + 1)}, size_bytes=KIB):
+                if (history := read_history(record.headers)) is not None:
+                    oldest_ms[history.group] = min(history.time_ms, oldest_ms.get(history.group, history.time_ms))
+        return [
+            DeadLetterListing(
+                group=group,
+                topic=topic,
+                undecided_count=written_count - settled_count,
+                settled_count=settled_count,
+                oldest_ms=oldest_ms.get(group),
+            )
+            for group, written_count, settled_count in counts
+        ]
 
     async def _spans(self, topic: str, ends: Sequence[int], within: Mapping[int, range] | None) -> dict[int, range]:
         """The offsets that are in the log and selected, by partition."""
@@ -335,12 +371,13 @@ class DeadLetters:
         self, topic: str, ends: Sequence[int], is_wanted: Callable[[DeadLetter], bool], work: _Work | None = None
     ) -> AsyncGenerator[DeadLetter, None]:
         undecided = await self._find_undecided(topic, ends, work)
-        spans = {partition: offsets.bounds() for partition, offsets in undecided.items()}
+        spans = {partition: found.offsets.bounds() for partition, found in undecided.items()}
         async with aclosing(self._records(topic, spans)) as records:
             async for record in records:
                 if work is not None and work.stops():
                     return
-                history = read_history(record.headers) if record.offset in undecided[record.partition] else None
+                is_undecided = record.offset in undecided[record.partition].offsets
+                history = read_history(record.headers) if is_undecided else None
                 if history is None:
                     continue
                 letter = DeadLetter(record=record, history=history, redrive_count=redrive_count(record.headers))
@@ -447,11 +484,8 @@ class DeadLetters:
         ends = await self._client.admin.list_offsets(topic)
         before: dict[tuple[str, int], int] = {}
         for partition, undecided in (await self._find_undecided(topic, ends)).items():
-            kept = undecided.bounds().start
-            if undecided.first_foreign is not None:
-                kept = min(kept, undecided.first_foreign)
-            if kept > undecided.span.start:
-                before[topic, partition] = kept
+            if undecided.first_kept_offset > undecided.span.start:
+                before[topic, partition] = undecided.first_kept_offset
         if before:
             await self._client.admin.delete_records(before)
 
@@ -478,43 +512,6 @@ def _write(transaction: Producer, batch: Sequence[DeadLetter], work: _Work) -> N
     for partition, offsets in settled.items():
         headers = [(SETTLED_HEADER, work.how.encode())]
         transaction.send_nowait(batch[0].record.topic, settled_value(offsets), None, headers, partition)
-
-
-class _Survey:
-    """The state of a dead-letter topic, built in log order. A dead letter is undecided until a marker names it."""
-
-    def __init__(self) -> None:
-        self.undecided: dict[int, dict[int, tuple[str, int]]] = {}
-        """By partition and offset: whose letter it is, and when it was made."""
-        self._settled: Counter[str] = Counter()
-
-    def add(self, record: ConsumerRecord) -> None:
-        letters = self.undecided.setdefault(record.partition, {})
-        history = read_history(record.headers)
-        if history is not None:
-            letters[record.offset] = history.group, history.time_ms
-            return
-        for offsets in settled_offsets(record.headers, record.value) or ():
-            for offset in offsets if len(offsets) <= len(letters) else [one for one in letters if one in offsets]:
-                letter = letters.pop(offset, None)
-                if letter is not None:
-                    self._settled[letter[0]] += 1
-
-    def listings(self, topic: str) -> builtins.list[DeadLetterListing]:
-        times: dict[str, builtins.list[int]] = {group: [] for group in self._settled}
-        for letters in self.undecided.values():
-            for group, time_ms in letters.values():
-                times.setdefault(group, []).append(time_ms)
-        return [
-            DeadLetterListing(
-                group=group,
-                topic=topic,
-                undecided_count=len(made),
-                settled_count=self._settled[group],
-                oldest_ms=min(made, default=None),
-            )
-            for group, made in times.items()
-        ]
 
 
 class _Work:

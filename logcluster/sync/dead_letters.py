@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import builtins
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 
 from logcluster.client.dead_letters import (
     DeadLetter,
@@ -22,16 +22,20 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
 
     _target: _DeadLetters
 
-    def groups(self) -> builtins.list[DeadLetterListing]:
+    def groups(self, *, topics: Collection[str] | None = None) -> builtins.list[DeadLetterListing]:
         """Return the dead-letter counts of every group, sorted by group and topic.
 
-        This reads all topics whose names start with `dlq.`, and all dead-letter topics that are configured for queues.
+        The first call reads the dead-letter topics. Later calls on the same client read only what is new.
+
+        Args:
+            topics: The dead-letter topics to read. Defaults to all topics whose names start with `dlq.`, and all
+                dead-letter topics that are configured for queues.
 
         Raises:
             TopicAuthorizationFailed: The caller has access to a queue, but not to its dead-letter topic.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
-        return self._wait(self._target.groups())
+        return self._wait(self._target.groups(topics=topics))
 
     def read(self, group: str, *, where: Where | None = None, topic: str | None = None) -> Iterator[DeadLetter]:
         """Iterate over the undecided dead letters of a group, oldest first within each partition.

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from unittest import mock
+
 import pytest
 from judged_broker import JudgedBroker
 
 from logcluster.client.dead_letters import DeadLetterSelection
+from logcluster.client.letters.survey import Survey
 from logcluster.core.metadata.records import AclRecord, UserRecord
 from logcluster.model.errors import (
     GroupAuthorizationFailed,
@@ -224,3 +227,33 @@ async def test_a_stopped_redrive_returns_an_exact_receipt(world, client):
     assert (len(await read(client, "jobs")), len(await undecided(client))) == (11, 3)
     receipt = await client.dead_letters.purge("g", should_stop=lambda: True)
     assert (receipt.count, receipt.is_stopped, len(await undecided(client))) == (0, True, 3)
+
+
+async def counted(client, **options):
+    listings = await client.dead_letters.groups(**options)
+    return [(one.undecided_count, one.settled_count, one.oldest_ms) for one in listings]
+
+
+@simulated
+async def test_counting_again_reads_only_what_is_new_and_notices_every_change(world, client):
+    await work(world, client, "g")
+    for value in (b"a", b"b", b"c"):
+        await forge(client, "jobs", value=value)
+    assert await counted(client) == [(3, 0, 1)]
+    await client.dead_letters.redrive("g", select=DeadLetterSelection(offsets={0: range(1)}))
+    with mock.patch.object(Survey, "add", autospec=True, side_effect=Survey.add) as add:
+        assert await counted(client) == await counted(client, topics=["dlq.g", "absent"]) == [(2, 1, 1)]
+    assert add.call_count == 1, "only the mark is new"
+    await client.admin.delete_records({("dlq.g", 0): 2})
+    assert await counted(client) == [(1, 0, 1)]
+    await client.admin.delete_topic("dlq.g")
+    await forge(client, "jobs")
+    assert await counted(client) == [(1, 0, 1)]
+    await client.admin.delete_topic("dlq.g")
+    for _ in range(2):
+        await forge(client, "jobs")
+    await client.dead_letters.redrive("g", select=DeadLetterSelection(offsets={0: range(1)}))
+    assert await counted(client) == [(1, 1, 1)]
+    grant(world, (ALL, GROUP, "g"), (AclOperation.DESCRIBE, TOPIC, "*"))
+    with pytest.raises(TopicAuthorizationFailed):
+        await counted(client)

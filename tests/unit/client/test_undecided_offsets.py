@@ -32,19 +32,19 @@ def test_it_agrees_with_a_set(seed):
             last = max(0, first + generator.choice([-5, 0, 100, 5_000]))
             found.add(record(offset, MARK, b"%d-%d" % (first, last)))
             expected -= set(range(first, last + 1))
-    assert {offset for offset in range(20_000) if offset in found} == expected
-    assert found.bounds() == (range(min(expected), max(expected) + 1) if expected else range(0))
+    assert {offset for offset in range(20_000) if offset in found.offsets} == expected
+    assert found.offsets.bounds() == (range(min(expected), max(expected) + 1) if expected else range(0))
 
 
 def test_a_vast_mark_is_quick_and_settles_only_earlier_letters():
     found = UndecidedOffsets(range(10))
     for one in (record(0, LETTER), record(1, MARK, b"0-99999999999999999"), record(2, LETTER)):
         found.add(one)
-    assert found.bounds() == range(2, 3)
+    assert found.offsets.bounds() == range(2, 3)
 
 
 def test_a_letter_with_the_header_of_a_mark_settles_nothing():
     found = UndecidedOffsets(range(1))
     found.add(record(0, LETTER))
     found.add(record(1, MARK + LETTER, b"0"))
-    assert 0 in found
+    assert 0 in found.offsets
