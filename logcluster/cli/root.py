@@ -40,6 +40,7 @@ PARTS: Final = (
     Part(("produce", "consume"), "data.commands", "register"),
     Part(("top",), "top.commands", "register"),
     Part(("doctor",), "doctor.commands", "register"),
+    Part(("console",), "console", "register"),
     Part(("serve",), "serve.commands", "register"),
     Part(("dev",), "dev", "app"),
     Part(("apply",), "apply", "register"),

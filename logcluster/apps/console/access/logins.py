@@ -1,0 +1,215 @@
+"""Decides as whom a request reaches the cluster, and owns the viewers of all who are logged in."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+from typing import TYPE_CHECKING, Final
+
+from logcluster.apps.console.access.sessions import Sessions, Signer, Throttle
+from logcluster.apps.console.access.viewer import Connect, Credentials, Viewer
+from logcluster.apps.console.fields import InvalidInput
+from logcluster.model.errors import AuthenticationFailed, ClusterAuthorizationFailed, LogClusterError, RequestError
+from logcluster.model.printable import printable
+
+if TYPE_CHECKING:
+    from logcluster.apps.console.options import ConsoleOptions
+    from logcluster.overview.history import History
+    from logcluster.runtime.clock import Clock
+    from logcluster.runtime.entropy import Entropy
+
+LOGINS_MAX: Final = 100
+UPKEEP_INTERVAL_MS: Final = 2_000
+RECONNECT_MS: Final = 1_000
+RECHECK_USERS_MS: Final = 10_000
+"""How long it is remembered that the cluster has users, so that strangers cannot make the console connect at will."""
+RECORDER_RETRY_MS: Final = 30_000
+
+log = logging.getLogger("logcluster.console")
+
+
+class LoginRequired(Exception):
+    """The cluster has users, and the request has no valid session."""
+
+
+class Logins:
+    """The sessions and viewers of a console.
+
+    Args:
+        recorder: The credentials with which charts are recorded while nobody is logged in. They serve no request.
+    """
+
+    def __init__(
+        self, connect: Connect, options: ConsoleOptions, clock: Clock, entropy: Entropy, recorder: Credentials
+    ) -> None:
+        self.signer = Signer(entropy.random_id() + entropy.random_id())
+        self._connect = connect
+        self._options = options
+        self._clock = clock
+        self._entropy = entropy
+        self._sessions = Sessions()
+        self._viewers: dict[str, Viewer] = {}
+        self._recorder_credentials = recorder
+        self._recorder: Viewer | None = None
+        self._recorder_retry_ms = 0
+        self._anonymous: Viewer | None = None
+        self._anonymous_lock = asyncio.Lock()
+        self._refusal: Exception | None = None
+        self._refusal_until_ms = 0
+        # Brokers see all logins come from one address. These limits keep one browser from exhausting its allowance.
+        self._by_address = Throttle(burst=30, interval_ms=2_000)
+        self._by_name = Throttle(burst=10, interval_ms=10_000)
+
+    def new_session_id(self) -> str:
+        return (self._entropy.random_id() + self._entropy.random_id()).hex()
+
+    async def viewer_of(self, session_id: str) -> Viewer:
+        """The viewer of a session, or the anonymous one if the cluster has no users.
+
+        Raises:
+            LoginRequired: The cluster has users, and the session is not valid.
+            InvalidInput: The cluster has no users, and the options forbid showing it.
+            LogClusterError: The cluster is unreachable.
+        """
+        login = self._sessions.use(session_id, self._clock.monotonic_ms())
+        if login is not None and (viewer := self._viewers.get(login)) is not None:
+            if await viewer.verify():
+                return viewer
+            await self._revoke(login, viewer)
+        viewer = await self._anonymous_viewer()
+        if not self._options.allows_anonymous:
+            raise InvalidInput(
+                "this cluster has no users, so anyone who can reach the console would have full access to it",
+                hint="create a user with `logcluster user create NAME`, or start the console with `--allow-anonymous`",
+                status=403,
+            )
+        return viewer
+
+    def history_of(self, viewer: Viewer) -> History:
+        """The recorded history for those who may read the nodes' metrics anyway; otherwise the viewer's own."""
+        is_recorded = self._recorder is not None and viewer.caller.rights_apply and viewer.may_describe_cluster
+        return (self._recorder if self._recorder is not None and is_recorded else viewer).monitor.history
+
+    async def log_in(self, credentials: Credentials, address: str) -> str:
+        """Check the credentials against the cluster, and return the ID of a new session.
+
+        Raises:
+            InvalidInput: The credentials are wrong, or there were too many failed attempts.
+            LogClusterError: The cluster is unreachable.
+        """
+        login = self.signer.sign("login", json.dumps(sorted(credentials.items())))
+        fresh = await self._authenticate(credentials, address)
+        if (known := self._viewers.get(login)) is not None and not await known.verify():
+            await self._revoke(login, known)
+        is_new = login not in self._viewers
+        if is_new and len(self._viewers) >= LOGINS_MAX:
+            await fresh.close()
+            raise InvalidInput(f"{LOGINS_MAX} users are logged in, which is the limit", status=503)
+        session_id = self.new_session_id()
+        self._sessions.start(session_id, login, self._clock.monotonic_ms())
+        if is_new:
+            self._viewers[login] = fresh
+            fresh.start_monitor()
+        else:
+            await fresh.close()
+        log.info("%s logged in from %s", printable(fresh.caller.principal), printable(address))
+        return session_id
+
+    def log_out(self, session_id: str) -> None:
+        self._sessions.end(session_id)
+
+    async def _authenticate(self, credentials: Credentials, address: str) -> Viewer:
+        user, now_ms = credentials.get("user"), self._clock.monotonic_ms()
+        limits = ((self._by_address, address), (self._by_name, self.signer.sign(address, user or "")))
+        if wait_ms := max(throttle.wait_ms(key, now_ms) for throttle, key in limits):
+            raise InvalidInput("too many failed logins", hint=f"try again in {-(-wait_ms // 1000)} s", status=429)
+        for throttle, key in limits:
+            throttle.charge(key, now_ms)
+        try:
+            viewer = await Viewer.open(self._connect, credentials, self._clock)
+        except RequestError as error:
+            log.warning("a login from %s failed", printable(address))
+            reason = "the token was not accepted" if user is None else "the user name or password is wrong"
+            raise InvalidInput(reason, status=403) from error
+        for throttle, key in limits:
+            throttle.refund(key)
+        # A cluster without users accepts any password, and must not yield a session that outlives that state.
+        if not viewer.caller.rights_apply:
+            await viewer.close()
+            self._refusal = None
+            raise InvalidInput("this cluster has no users, so there is no login", status=409)
+        return viewer
+
+    async def _revoke(self, login: str, viewer: Viewer) -> None:
+        if self._viewers.get(login) is viewer:
+            self._sessions.end_login(login)
+            await self._viewers.pop(login).close()
+
+    async def _anonymous_viewer(self) -> Viewer:
+        """The viewer of a cluster without users. It is closed once there is one: its certificate may have rights."""
+        async with self._anonymous_lock:
+            if self._anonymous is not None and not await self._anonymous.verify():
+                revoked, self._anonymous = self._anonymous, None
+                await revoked.close()
+            if self._anonymous is None and (
+                self._refusal is None or self._clock.monotonic_ms() >= self._refusal_until_ms
+            ):
+                await self._connect_anonymously()
+            if self._anonymous is None:
+                raise (self._refusal or LoginRequired()).with_traceback(None)
+            return self._anonymous
+
+    async def _connect_anonymously(self) -> None:
+        try:
+            viewer = await Viewer.open(self._connect, {}, self._clock)
+        except (AuthenticationFailed, ClusterAuthorizationFailed):
+            self._refuse(LoginRequired(), RECHECK_USERS_MS)
+        except LogClusterError as error:
+            self._refuse(error, RECONNECT_MS)
+        else:
+            if viewer.caller.rights_apply:
+                self._refuse(LoginRequired(), RECHECK_USERS_MS)
+                await viewer.close()
+            else:
+                self._anonymous, self._refusal = viewer, None
+                viewer.start_monitor()
+
+    def _refuse(self, error: Exception, for_ms: int) -> None:
+        self._refusal, self._refusal_until_ms = error, self._clock.monotonic_ms() + for_ms
+
+    async def run(self) -> None:
+        """Keep the charts recording, and disconnect users whose last session and job have ended."""
+        while True:
+            if not isinstance(self._refusal, LoginRequired):
+                with contextlib.suppress(LoginRequired, LogClusterError):
+                    await self._anonymous_viewer()
+            if self._recorder_credentials and isinstance(self._refusal, LoginRequired):
+                await self._keep_recorder()
+            for login, viewer in list(self._viewers.items()):
+                if not viewer.jobs.task_count and login not in self._sessions.expire(self._clock.monotonic_ms()):
+                    await self._revoke(login, viewer)
+            await self._clock.sleep_ms(UPKEEP_INTERVAL_MS)
+
+    async def _keep_recorder(self) -> None:
+        if self._clock.monotonic_ms() < self._recorder_retry_ms:
+            return
+        self._recorder_retry_ms = self._clock.monotonic_ms() + RECORDER_RETRY_MS
+        if self._recorder is not None:
+            if await self._recorder.verify():
+                return
+            revoked, self._recorder = self._recorder, None
+            await revoked.close()
+        try:
+            self._recorder = await Viewer.open(self._connect, self._recorder_credentials, self._clock)
+        except LogClusterError as error:
+            log.warning("charts are recorded only while a user is logged in: %s", printable(error.message))
+        else:
+            self._recorder.start_monitor()
+
+    async def close(self) -> None:
+        """Disconnect everybody."""
+        for viewer in (*self._viewers.values(), self._anonymous, self._recorder):
+            if viewer is not None:
+                await viewer.close()

@@ -1,0 +1,18 @@
+"""The console's pages, one module for each area."""
+
+from __future__ import annotations
+
+from importlib import import_module
+from typing import Final
+
+from logcluster.apps.console.routing import PageRoute
+
+_AREAS: Final[tuple[str, ...]] = (
+    # The cluster
+    # Topics
+    # Records
+    # Groups
+    # Queues
+    # Access control
+)
+ROUTES: Final[list[PageRoute]] = [route for area in _AREAS for route in import_module(f"{__name__}.{area}").routes]

@@ -1,0 +1,68 @@
+"""The Jinja environment. All output is escaped, and an undefined name is an error."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, Final
+
+import jinja2
+
+from logcluster import __version__
+from logcluster.apps.console.charts import chart_of
+from logcluster.apps.console.failures import is_denial
+from logcluster.apps.console.formats import FILTERS, visible
+
+if TYPE_CHECKING:
+    from logcluster.apps.console.visit import Visit
+
+PACKAGE: Final = "logcluster.apps.console"
+_visit: Final[ContextVar[Visit]] = ContextVar("visit")
+
+
+class _CurrentVisit:
+    """Gives macros the visit that is being rendered. Importing them `with context` would run them for every page."""
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        return getattr(_visit.get(), name)
+
+
+class Templates:
+    """Renders the files in `templates`. Each has the globals `ui` (the macros of `ui.html`), `visit`, `url`, `here`."""
+
+    def __init__(self) -> None:
+        self._environment = environment = jinja2.Environment(
+            loader=jinja2.PackageLoader(PACKAGE),
+            autoescape=True,
+            finalize=visible,
+            undefined=jinja2.StrictUndefined,
+            trim_blocks=True,
+            lstrip_blocks=True,
+            auto_reload=False,
+        )
+        environment.filters.update(FILTERS)
+        environment.tests["denial"] = is_denial
+        environment.globals.update(
+            visit=_CurrentVisit(),
+            url=lambda *segments, **query: _visit.get().url(*segments, **query),
+            here=lambda **changes: _visit.get().here(**changes),
+            chart_of=chart_of,
+            version=__version__,
+        )
+        environment.globals["ui"] = environment.get_template("ui.html").module
+
+    def names(self) -> list[str]:
+        return self._environment.list_templates(extensions=["html"])
+
+    def compile(self, name: str) -> None:
+        """Compile a template ahead of its first use."""
+        self._environment.get_template(name)
+
+    def render(self, visit: Visit, name: str, values: Mapping[str, object]) -> str:
+        token = _visit.set(visit)
+        try:
+            return self._environment.get_template(name).render(values)
+        finally:
+            _visit.reset(token)
