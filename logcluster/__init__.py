@@ -48,6 +48,10 @@ if TYPE_CHECKING:
         OffsetChange as OffsetChange,
         Shift as Shift,
     )
+    from logcluster.client.admin.group_progress import (
+        GroupProgress as GroupProgress,
+        PartitionProgress as PartitionProgress,
+    )
     from logcluster.client.admin.groups import GroupAdmin as GroupAdmin
     from logcluster.client.admin.lag import PartitionLag as PartitionLag
     from logcluster.client.admin.moves import MoveFacts as MoveFacts
@@ -179,6 +183,7 @@ _NAMES = {
     "GroupEvent": "logcluster.client.admin.group_descriptions",
     "GroupFacts": "logcluster.client.admin.group_descriptions",
     "GroupListing": "logcluster.client.admin.group_descriptions",
+    "GroupProgress": "logcluster.client.admin.group_progress",
     "LastRecords": "logcluster.client.admin.group_descriptions",
     "LetterHistory": "logcluster.record.dead_letters",
     "MemberFacts": "logcluster.client.admin.group_descriptions",
@@ -189,6 +194,7 @@ _NAMES = {
     "PartitionFacts": "logcluster.client.metadata_cache",
     "PartitionLag": "logcluster.client.admin.lag",
     "PartitionMove": "logcluster.model.moves",
+    "PartitionProgress": "logcluster.client.admin.group_progress",
     "PatternType": "logcluster.model.rights",
     "Permission": "logcluster.model.rights",
     "PreparedFacts": "logcluster.client.transactions.prepared",

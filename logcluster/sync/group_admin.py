@@ -13,6 +13,7 @@ from logcluster.client.admin.group_descriptions import (
     OffsetChange,
     ResetPoint,
 )
+from logcluster.client.admin.group_progress import GroupProgress
 from logcluster.client.admin.group_reset import ResetTopics
 from logcluster.client.admin.groups import GroupAdmin as _GroupAdmin
 from logcluster.client.admin.lag import PartitionLag
@@ -170,6 +171,42 @@ class BlockingGroupAdmin(Blocking, of=_GroupAdmin):
         """
         return self._wait(self._target.reset(group, to=to, topics=topics, dry_run=dry_run))
 
+    def plan_reset(
+        self, group: str, *, to: ResetPoint | str, topics: ResetTopics | None = None
+    ) -> builtins.list[OffsetChange]:
+        """Return the changes of a reset without applying them. Unlike a dry run, this allows members.
+
+        Args:
+            group: The group name.
+            to: The target, as for `reset`.
+            topics: The partitions, as for `reset`.
+
+        Raises:
+            LogClusterError: As for `reset`, except `NonEmptyGroup`.
+        """
+        return self._wait(self._target.plan_reset(group, to=to, topics=topics))
+
+    def apply_reset(self, group: str, changes: Sequence[OffsetChange]) -> None:
+        """Set exactly the offsets that `plan_reset` returned, unless the plan is out of date.
+
+        The check and the commit are separate requests, so they do not exclude a reset at the same moment.
+
+        Args:
+            group: The group name.
+            changes: The planned changes.
+
+        Raises:
+            NonEmptyGroup: The group has members. Nothing was changed.
+            InvalidRequest: A committed offset has changed, a topic was recreated, or a new offset is no longer in its
+                log. Nothing was changed.
+            UnknownTopicOrPartition: A topic or partition does not exist. Nothing was changed.
+            LeaderNotAvailable: A partition has no leader. Nothing was changed.
+
+        Ctrl-C:
+            The offsets may or may not have been set.
+        """
+        self._wait(self._target.apply_reset(group, changes))
+
     def lag(self, group: str) -> builtins.list[PartitionLag]:
         """Return the lag of every partition that is assigned or has a committed offset, sorted by topic and partition.
 
@@ -183,3 +220,18 @@ class BlockingGroupAdmin(Blocking, of=_GroupAdmin):
             TopicAuthorizationFailed: The caller is not authorized to describe any topic of the group.
         """
         return self._wait(self._target.lag(group))
+
+    def progress(self, group: str) -> GroupProgress:
+        """Return a group's description with its lag, last commit and next record in each partition.
+
+        Unlike `lag`, this does not wait for a leader that is unavailable, and fetches the next record of at most 64
+        partitions: those with the oldest commits.
+
+        Args:
+            group: The group name.
+
+        Raises:
+            GroupIdNotFound: The group does not exist.
+            TopicAuthorizationFailed: The caller is not authorized to describe any topic of the group.
+        """
+        return self._wait(self._target.progress(group))

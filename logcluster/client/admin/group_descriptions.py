@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Literal
 
@@ -180,6 +180,12 @@ class OffsetChange:
     """The committed offset after the reset."""
     is_clamped: bool = False
     """Whether the requested offset was outside the log, so that `after` is the nearest valid offset."""
+    log_start_offset: int | None = field(default=None, compare=False)
+    """The first offset of the log when the change was planned."""
+    end_offset: int | None = field(default=None, compare=False)
+    """The end offset of the log when the change was planned."""
+    topic_id: bytes = field(default=b"", compare=False, repr=False)
+    """The id of the topic for which the change was planned."""
 
 
 Item = (

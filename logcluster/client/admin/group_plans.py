@@ -64,8 +64,8 @@ async def plan_reset(
     offsets: Sequence[CommittedOffset],
     point: ResetPoint,
     wanted: Mapping[str, Sequence[int] | None] | None,
-) -> tuple[list[OffsetChange], dict[str, bytes]]:
-    """What a reset changes, in order of topic and partition, and the ids of the topics that it was planned for.
+) -> list[OffsetChange]:
+    """What a reset changes, in order of topic and partition.
 
     Args:
         offsets: what is committed.
@@ -91,8 +91,9 @@ async def plan_reset(
                 partition=name.partition,
             )
         before = committed[name].offset if name in committed else None
-        changes.append(reset_change(name, point, before, times.get(name), ranges[name]))
-    return changes, {name: facts.topic_id for name, facts in known.items()}
+        change = reset_change(name, point, before, times.get(name), ranges[name])
+        changes.append(replace(change, topic_id=known[name.topic].topic_id))
+    return changes
 
 
 def offsets_by_partition(

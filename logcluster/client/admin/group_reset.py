@@ -126,5 +126,36 @@ def reset_change(
         asked = log.start if point == "earliest" else log.end
     after = int(min(max(asked, log.start), log.end))
     return OffsetChange(
-        topic=name.topic, partition=name.partition, before=before, after=after, is_clamped=after != asked
+        topic=name.topic,
+        partition=name.partition,
+        before=before,
+        after=after,
+        is_clamped=after != asked,
+        log_start_offset=log.start,
+        end_offset=log.end,
+    )
+
+
+def check_still_valid(planned: OffsetChange, current: OffsetChange) -> None:
+    """Compare a planned change with a new plan for the same partition.
+
+    Raises:
+        InvalidRequest: the topic, the committed offset or the log has changed in a way that invalidates the plan.
+    """
+    name = TopicPartition(planned.topic, planned.partition)
+    start, end = current.log_start_offset or 0, current.end_offset or 0
+    if planned.topic_id not in {b"", current.topic_id}:
+        problem = f"topic {planned.topic!r} was deleted and created again"
+    elif planned.before != current.before:
+        was, now = ("none" if offset is None else offset for offset in (planned.before, current.before))
+        problem = f"the committed offset of {name} has changed from {was} to {now}"
+    elif not start <= planned.after <= end:
+        problem = f"offset {planned.after} is outside {name}, whose offsets are now {start} to {end}"
+    else:
+        return
+    raise InvalidRequest(
+        f"the reset is out of date: {problem}; nothing was changed",
+        hint="preview the reset again",
+        topic=planned.topic,
+        partition=planned.partition,
     )

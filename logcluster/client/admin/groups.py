@@ -26,7 +26,8 @@ from logcluster.client.admin.group_descriptions import (
     group_listing,
 )
 from logcluster.client.admin.group_plans import group_lags, plan_reset
-from logcluster.client.admin.group_reset import ResetTopics, normalize_reset_point, wanted_topics
+from logcluster.client.admin.group_progress import GroupProgress, group_progress
+from logcluster.client.admin.group_reset import ResetTopics, check_still_valid, normalize_reset_point, wanted_topics
 from logcluster.client.admin.lag import PartitionLag
 from logcluster.client.admin.listings import ask_every_coordinator
 from logcluster.client.context import Context
@@ -268,31 +269,78 @@ class GroupAdmin:
             The offsets may or may not have been set.
         """
         point, wanted = normalize_reset_point(to), wanted_topics(topics)
-        offsets = await self._offsets_without_members(group, must_exist=wanted is None)
-        changes, topic_ids = await plan_reset(self._context, offsets, point, wanted)
+        offsets = await self._offsets_to_reset(group, must_exist=wanted is None)
+        changes = await plan_reset(self._context, offsets, point, wanted)
         if not dry_run:
-            await self._commit(
-                group,
-                [
-                    groups_pb2.OffsetCommit(
-                        topic=change.topic,
-                        topic_id=topic_ids[change.topic],
-                        partition=change.partition,
-                        offset=change.after,
-                    )
-                    for change in changes
-                ],
-            )
+            await self._commit_changes(group, changes)
         return changes
 
-    async def _offsets_without_members(self, group: str, *, must_exist: bool) -> Sequence[CommittedOffset]:
+    async def plan_reset(
+        self, group: str, *, to: ResetPoint | str, topics: ResetTopics | None = None
+    ) -> builtins.list[OffsetChange]:
+        """Return the changes of a reset without applying them. Unlike a dry run, this allows members.
+
+        Args:
+            group: The group name.
+            to: The target, as for `reset`.
+            topics: The partitions, as for `reset`.
+
+        Raises:
+            LogClusterError: As for `reset`, except `NonEmptyGroup`.
+        """
+        point, wanted = normalize_reset_point(to), wanted_topics(topics)
+        offsets = await self._offsets_to_reset(group, must_exist=wanted is None, must_be_empty=False)
+        return await plan_reset(self._context, offsets, point, wanted)
+
+    async def apply_reset(self, group: str, changes: Sequence[OffsetChange]) -> None:
+        """Set exactly the offsets that `plan_reset` returned, unless the plan is out of date.
+
+        The check and the commit are separate requests, so they do not exclude a reset at the same moment.
+
+        Args:
+            group: The group name.
+            changes: The planned changes.
+
+        Raises:
+            NonEmptyGroup: The group has members. Nothing was changed.
+            InvalidRequest: A committed offset has changed, a topic was recreated, or a new offset is no longer in its
+                log. Nothing was changed.
+            UnknownTopicOrPartition: A topic or partition does not exist. Nothing was changed.
+            LeaderNotAvailable: A partition has no leader. Nothing was changed.
+
+        Cancellation:
+            The offsets may or may not have been set.
+        """
+        wanted: dict[str, builtins.list[int]] = {}
+        for change in changes:
+            wanted.setdefault(change.topic, []).append(change.partition)
+        offsets = await self._offsets_to_reset(group, must_exist=False)
+        current = {
+            (now.topic, now.partition): now for now in await plan_reset(self._context, offsets, "latest", wanted)
+        }
+        for change in changes:
+            check_still_valid(change, current[change.topic, change.partition])
+        await self._commit_changes(group, changes)
+
+    async def _commit_changes(self, group: str, changes: Iterable[OffsetChange]) -> None:
+        commits = [
+            groups_pb2.OffsetCommit(
+                topic=item.topic, topic_id=item.topic_id, partition=item.partition, offset=item.after
+            )
+            for item in changes
+        ]
+        await self._commit(group, commits)
+
+    async def _offsets_to_reset(
+        self, group: str, *, must_exist: bool, must_be_empty: bool = True
+    ) -> Sequence[CommittedOffset]:
         try:
             (facts,) = await self.describe(group)
         except (GroupIdNotFound, TopicAuthorizationFailed):  # it has no offsets of topics that the caller could name
             if must_exist:
                 raise
             return ()
-        if facts.members:
+        if facts.members and must_be_empty:
             raise NonEmptyGroup(
                 f"group {group!r} has {len(facts.members)} members and must be empty for a reset; nothing was changed",
                 group=group,
@@ -320,6 +368,22 @@ class GroupAdmin:
         """
         (facts,) = await self.describe(group)
         return await group_lags(self._context, facts)
+
+    async def progress(self, group: str) -> GroupProgress:
+        """Return a group's description with its lag, last commit and next record in each partition.
+
+        Unlike `lag`, this does not wait for a leader that is unavailable, and fetches the next record of at most 64
+        partitions: those with the oldest commits.
+
+        Args:
+            group: The group name.
+
+        Raises:
+            GroupIdNotFound: The group does not exist.
+            TopicAuthorizationFailed: The caller is not authorized to describe any topic of the group.
+        """
+        (facts,) = await self.describe(group)
+        return await group_progress(self._context, facts)
 
     async def _ask(
         self,

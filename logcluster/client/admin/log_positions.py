@@ -26,6 +26,17 @@ _FETCH_PARTITIONS_MAX = 32
 """In one fetch: a broker gives at least a whole batch of each, which may be a MiB."""
 _FETCH_ROUNDS_MAX = 4
 """How often to go on behind batches that hold no record for readers."""
+_SKIP_BYTES = 128 * 1024
+"""How much of a partition each of those further fetches reads."""
+
+
+class NextRecord(NamedTuple):
+    """The first record at or after an offset."""
+
+    offset: int
+    time_ms: int | None
+    is_inside_batch: bool
+    """Whether its batch starts before the offset that was asked for."""
 
 
 class LogRange(NamedTuple):
@@ -97,45 +108,75 @@ def _leader_id(context: Context, name: TopicPartition) -> int | None:
 
 
 async def record_times_ms(context: Context, offsets: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
-    """Timestamps of the first records at or after these offsets; the offsets must lie within the logs.
+    """Timestamps of the first records at or after these offsets; the offsets must lie within the logs."""
+    found = await next_records(context, offsets, ends={}, stable={})
+    return {name: record.time_ms for name, record in found.items() if record.time_ms is not None}
+
+
+async def next_records(
+    context: Context,
+    offsets: Mapping[TopicPartition, int],
+    *,
+    ends: Mapping[TopicPartition, int],
+    stable: Mapping[TopicPartition, int],
+) -> dict[TopicPartition, NextRecord]:
+    """The first records at or after these offsets; the offsets must lie within the logs.
 
     There is no call for this, so one batch of each partition is fetched. What a broker does not give is left out,
     and so are partitions with nothing but control records for a long way.
+
+    Args:
+        ends: a partition without a record below this offset gets a `NextRecord` at that offset, without a time.
+        stable: aborted records below this offset are skipped.
     """
-    found: dict[TopicPartition, int] = {}
+    found: dict[TopicPartition, NextRecord] = {}
     positions = dict(offsets)
-    for _ in range(_FETCH_ROUNDS_MAX):
-        by_leader: dict[int, list[TopicPartition]] = {}
-        for name in positions:
+    for round_number in range(_FETCH_ROUNDS_MAX):
+        by_request: dict[tuple[int, bool], list[TopicPartition]] = {}
+        for name, position in positions.items():
             leader_id = _leader_id(context, name)
             if leader_id is not None:
-                by_leader.setdefault(leader_id, []).append(name)
+                by_request.setdefault((leader_id, position < stable.get(name, 0)), []).append(name)
         before = dict(positions)
-        for broker_id, names in by_leader.items():
+        for (broker_id, is_stable), names in by_request.items():
             for index in range(0, len(names), _FETCH_PARTITIONS_MAX):
-                await _fetch(context, broker_id, names[index : index + _FETCH_PARTITIONS_MAX], positions, found)
+                some = {name: positions[name] for name in names[index : index + _FETCH_PARTITIONS_MAX]}
+                # A batch comes whole even with a limit of one byte.
+                request = _request(context, some, is_stable, max_bytes=_SKIP_BYTES if round_number else 1)
+                await _fetch(context, broker_id, request, positions, found)
+        for name in [name for name, position in positions.items() if name in ends and position >= ends[name]]:
+            found[name] = NextRecord(ends[name], None, is_inside_batch=False)
+            del positions[name]
         if positions == before or not positions:
             break
     return found
 
 
-async def _fetch(
-    context: Context,
-    broker_id: int,
-    names: Iterable[TopicPartition],
-    positions: dict[TopicPartition, int],
-    found: dict[TopicPartition, int],
-) -> None:
-    """Move what one broker gives from `positions` to `found`, or its position forward."""
+def _request(
+    context: Context, positions: Mapping[TopicPartition, int], is_stable: bool, *, max_bytes: int
+) -> data_pb2.FetchRequest:
     request = data_pb2.FetchRequest(min_bytes=1, format=data_pb2.FETCH_FORMAT_BATCHES)
-    for name in names:
+    if is_stable:
+        request.isolation = data_pb2.ISOLATION_READ_COMMITTED
+    for name, position in positions.items():
         request.partitions.add(
             topic=name.topic,
             partition=name.partition,
-            fetch_offset=positions[name],
-            max_bytes=1,  # a batch comes whole all the same
+            fetch_offset=position,
+            max_bytes=max_bytes,
             topic_id=context.cache.topic_id(name.topic) or None,
         )
+    return request
+
+
+async def _fetch(
+    context: Context,
+    broker_id: int,
+    request: data_pb2.FetchRequest,
+    positions: dict[TopicPartition, int],
+    found: dict[TopicPartition, NextRecord],
+) -> None:
+    """Move what one broker gives from `positions` to `found`, or its position forward."""
     timeout_ms = min(context.options.request_timeout_ms, _FETCH_MS_MAX)
     try:
         stub = context.connections.stubs(broker_id).data
@@ -144,9 +185,9 @@ async def _fetch(
             name = TopicPartition(answer.topic, answer.partition)
             if name not in positions or (answer.HasField("error") and answer.error.code):
                 continue
-            time_ms, next_offset = _first_time_ms(answer.batches, positions[name])
-            if time_ms is not None:
-                found[name] = time_ms
+            record, next_offset = _first_record(answer, positions[name])
+            if record is not None:
+                found[name] = record
                 del positions[name]
             else:
                 positions[name] = max(positions[name], next_offset, answer.next_offset)
@@ -156,14 +197,17 @@ async def _fetch(
             context.metadata.request_refresh()
 
 
-def _first_time_ms(batches: bytes, offset: int) -> tuple[int | None, int]:
-    """The time of the first record at or after an offset, and the offset behind the batches."""
-    next_offset = offset
+def _first_record(answer: data_pb2.PartitionFetch, offset: int) -> tuple[NextRecord | None, int]:
+    """The first record at or after an offset that was not aborted, and the offset behind the batches."""
+    batches, next_offset = answer.batches, offset
+    aborted = {(item.producer_id, item.first_offset) for item in answer.aborted_transactions}
     for position, header in iterate_headers(batches):
         next_offset = header.next_offset
-        if header.is_control or header.next_offset <= offset:
-            continue
-        for record in decode_records(batches[position : position + header.size_bytes]):
-            if record.offset >= offset:
-                return record.timestamp, next_offset
+        begun = {item for item in aborted if item[0] == header.producer_id and item[1] <= header.base_offset}
+        if header.is_control:
+            aborted -= begun
+        elif header.next_offset > offset and not (begun and header.is_transactional):
+            for record in decode_records(batches[position : position + header.size_bytes]):
+                if record.offset >= offset:
+                    return NextRecord(record.offset, record.timestamp, offset > header.base_offset), next_offset
     return None, next_offset
