@@ -18,6 +18,8 @@ from logcluster.cli.admin.group_text import (
     GROUP_COLUMNS,
     MEMBER_COLUMNS,
     OFFSET_COLUMNS,
+    cause_lines,
+    causes_json,
     change_json,
     change_row,
     count_text,
@@ -33,6 +35,7 @@ from logcluster.cli.admin.group_text import (
 )
 from logcluster.cli.admin.group_watch import (
     follow_events,
+    lag_causes,
     lag_report,
     print_event,
     print_report,
@@ -106,12 +109,13 @@ async def describe(settings: Settings, group: GroupArgument) -> None:
 
     PENDING lists partitions that are assigned to a member but not yet released by their previous owner. LAST-HEARTBEAT
     is the time since the member's last heartbeat. PROCESSING shows how long the application has gone without requesting
-    records, which reveals a stuck handler.
+    records, which reveals a stuck handler. If the group lags, the last lines say why and name the record to look at.
     """
     clock = SystemClock()
     async with client_within(settings) as client, naming_other_kind(client, group):
         (facts,) = await client.admin.groups.describe(group)
         lags = await client.admin.groups.lag(group)
+        causes = await lag_causes(client, group)
     total = total_lag(lags)
     if settings.is_json:
         offsets = {(offset.topic, offset.partition): offset for offset in facts.offsets}
@@ -126,7 +130,7 @@ async def describe(settings: Settings, group: GroupArgument) -> None:
                     "commit_time_ms": offset.commit_time_ms if offset is not None else None,
                 }
             )
-        print_json({**group_json(facts), **total_json(total), "offsets": rows})
+        print_json({**group_json(facts), **total_json(total), "offsets": rows, **causes_json(causes)})
         return
     echo(group_line(facts), "")
     if facts.members:
@@ -139,6 +143,8 @@ async def describe(settings: Settings, group: GroupArgument) -> None:
         echo("", total_line(total))
     else:
         echo("no committed offsets")
+    for line in cause_lines(causes):
+        echo(line)
 
 
 @command(groups, "lag", example="logcluster group lag billing\nlogcluster group lag billing --watch --interval 5s")
@@ -158,7 +164,8 @@ async def lag_command(
     """Show a group's lag, its trend and the time to catch up.
 
     Rates are computed from two samples. LAG-TIME is the age of the first unread record. CATCH-UP is `never` if records
-    arrive at least as fast as they are consumed, or if nothing was committed between the samples (stalled).
+    arrive at least as fast as they are consumed, or if nothing was committed between the samples (stalled). Without
+    --watch, the last lines say why the group lags.
     """
     interval_ms = interval(interval_text, is_watch=watch)
     clock = SystemClock()
@@ -167,11 +174,13 @@ async def lag_command(
             await watch_lag(settings, client, group, clock, interval_ms=interval_ms)
         return
     async with client_within(settings, pause_ms=interval_ms) as client, naming_other_kind(client, group):
-        report = await lag_report(client, group, clock, interval_ms=interval_ms)
+        report, causes = await lag_report(client, group, clock, interval_ms=interval_ms)
     if settings.is_json:
-        print_json(report_json(group, report))
-    else:
-        print_report(group, report)
+        print_json(report_json(group, report) | causes_json(causes))
+        return
+    print_report(group, report)
+    for line in cause_lines(causes):
+        echo(line)
 
 
 @command(

@@ -5,13 +5,17 @@ JSON rows contain numbers, with units in the field names. Table rows contain for
 
 from __future__ import annotations
 
-import re
 from base64 import b64encode
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from datetime import datetime
 from typing import TYPE_CHECKING, Final
 
 from logcluster.client.admin.lag import LagReport, LagTotal, LagTrend, PartitionLag
+from logcluster.overview.group_names import (
+    count_text as count_text,  # noqa: PLC0414 - other commands import it here
+    member_name,
+    partitions_text,
+)
 from logcluster.overview.text import span_text
 
 if TYPE_CHECKING:
@@ -22,6 +26,7 @@ if TYPE_CHECKING:
         MemberFacts,
         OffsetChange,
     )
+    from logcluster.overview.lag_findings import Cause
 
 GROUP_COLUMNS: Final = ["group", "state", "members", "group_epoch", "coordinator_id", "kind"]
 MEMBER_COLUMNS: Final = ["member", "host", "state", "epoch", "partitions", "pending", "last_heartbeat", "processing"]
@@ -29,13 +34,6 @@ OFFSET_COLUMNS: Final = ["topic", "partition", "committed", "end_offset", "lag",
 LAG_COLUMNS: Final = ["topic", "partition", "committed", "end_offset", "lag", "lag_time", "in/s", "out/s", "trend",
                       "catch_up"]  # fmt: skip
 CHANGE_COLUMNS: Final = ["topic", "partition", "before", "after", "moved", "note"]
-_MEMBER_ID_LETTERS: Final = 8
-_NAMED_MEMBER_ID: Final = re.compile(r"(.+)-([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})")
-
-
-def count_text(count: int, word: str) -> str:
-    """A number of things: `1 member`, `2,000 records`."""
-    return f"{count:,} {word}{'' if count == 1 else 's'}"
 
 
 def time_text(time_ms: int) -> str:
@@ -46,24 +44,6 @@ def time_text(time_ms: int) -> str:
 def seconds_text(seconds: float | None) -> str:
     """As `span_text`; nothing at all is `0 s`."""
     return "-" if seconds is None else "0 s" if seconds == 0 else span_text(seconds * 1000)
-
-
-def partitions_text(partitions: Iterable[tuple[str, int]]) -> str:
-    """Partitions by topic, runs drawn together: `orders:0-3,5 payments:1`; `-` when there are none."""
-    by_topic: dict[str, list[int]] = {}
-    for topic, partition in sorted(partitions):
-        by_topic.setdefault(topic, []).append(partition)
-    return " ".join(f"{topic}:{_runs(numbers)}" for topic, numbers in by_topic.items()) or "-"
-
-
-def _runs(numbers: Sequence[int]) -> str:
-    runs: list[list[int]] = []
-    for number in numbers:
-        if runs and number == runs[-1][1] + 1:
-            runs[-1][1] = number
-        else:
-            runs.append([number, number])
-    return ",".join(str(first) if first == last else f"{first}-{last}" for first, last in runs)
 
 
 def listing_row(listing: GroupListing) -> dict[str, object]:
@@ -140,17 +120,6 @@ def group_line(facts: GroupFacts) -> str:
 
 def _hidden_text(count: int) -> str:
     return f"excluding {count_text(count, 'topic')} that you may not describe"
-
-
-def member_name(member_id: str, instance_id: str | None = None, client_id: str = "") -> str:
-    """Return a member's short name: its instance or client id, and the first characters of its member id.
-
-    In classic groups, the member id starts with the client id, so the unique part after it is used.
-    """
-    named = _NAMED_MEMBER_ID.fullmatch(member_id)
-    label = instance_id or client_id or (named[1] if named else "")
-    short = (named[2] if named else member_id)[:_MEMBER_ID_LETTERS]
-    return f"{label}/{short}" if label else short
 
 
 def member_row(member: MemberFacts, *, now_ms: int) -> dict[str, object]:
@@ -259,6 +228,39 @@ def total_line(total: LagTotal, report: LagReport | None = None) -> str:
     if total.unknown_count:
         parts.append(f"{count_text(total.unknown_count, 'partition')} unknown")
     return "; ".join(parts)
+
+
+def causes_json(causes: Iterable[Cause] | None) -> dict[str, object]:
+    """The field with the diagnosis, which is null if it failed."""
+    return {"causes": None if causes is None else [_cause_json(cause) for cause in causes]}
+
+
+def _cause_json(cause: Cause) -> dict[str, object]:
+    return {
+        "kind": cause.kind,
+        "level": cause.level,
+        "title": cause.title,
+        "evidence": list(cause.evidence),
+        "caveats": list(cause.caveats),
+        "next_step": cause.step or None,
+        "records": [
+            {"topic": item.topic, "partition": item.partition, "offset": item.offset} for item in cause.records
+        ],
+    }
+
+
+def cause_lines(causes: Iterable[Cause] | None) -> list[str]:
+    """The findings that need attention, each after an empty line, with the command that prints its record."""
+    lines = []
+    for cause in causes or ():
+        if cause.level == "ok":
+            continue
+        lines += ["", f"{cause.level}: {cause.title}", *(f"  {line}" for line in (*cause.evidence, *cause.caveats))]
+        for topic, partition, offset in filter(None, (*cause.records[:1], cause.previous)):
+            lines.append(f"  record: `logcluster consume {topic} --partition {partition} --from {offset} -n 1`")
+        if cause.step:
+            lines.append(f"  next: {cause.step}")
+    return lines
 
 
 def event_json(event: GroupEvent) -> dict[str, object]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from logcluster.cli.admin.group_text import (
@@ -21,19 +22,22 @@ from logcluster.cli.admin.group_text import (
     lag_json,
     lag_row,
     member_row,
-    partitions_text,
     time_text,
     total_json,
     total_line,
 )
 from logcluster.cli.command import Settings
-from logcluster.cli.output import print_table
+from logcluster.cli.output import note, print_table
 from logcluster.cli.terminal import clear_screen, echo, echo_json
 from logcluster.client.admin.lag import LagReport, LagSample, compare
+from logcluster.model.errors import LogClusterError
+from logcluster.overview.group_names import partitions_text
+from logcluster.overview.lag_causes import diagnose
 
 if TYPE_CHECKING:
     from logcluster.client.admin.group_descriptions import GroupEvent, GroupFacts
     from logcluster.client.client import Client
+    from logcluster.overview.lag_findings import Cause
     from logcluster.runtime.clock import Clock
 
 EVENTS_SHOWN: Final = 12
@@ -71,13 +75,28 @@ async def lag_sample(client: Client, group: str, clock: Clock) -> LagSample:
     return LagSample(at_ms=clock.monotonic_ms(), lags=tuple(lags))
 
 
-async def lag_report(client: Client, group: str, clock: Clock, *, interval_ms: int) -> LagReport:
-    """Compare two samples taken `interval_ms` apart. With 0, take one sample and report no trend."""
+async def lag_report(
+    client: Client, group: str, clock: Clock, *, interval_ms: int
+) -> tuple[LagReport, list[Cause] | None]:
+    """Compare two samples taken `interval_ms` apart, and explain the lag. With 0, there is one sample and no trend."""
     first = await lag_sample(client, group, clock)
     if interval_ms == 0:
-        return compare(first, first)
+        return compare(first, first), await lag_causes(client, group)
+    dated = replace(first, at_ms=clock.now_ms())
     await clock.sleep_ms(interval_ms)
-    return compare(first, await lag_sample(client, group, clock))
+    report = compare(first, await lag_sample(client, group, clock))
+    return report, await lag_causes(client, group, [dated])
+
+
+async def lag_causes(client: Client, group: str, earlier: Sequence[LagSample] = ()) -> list[Cause] | None:
+    """Explain a group's lag. If that fails, say so and return None, because the figures are useful without it."""
+    try:
+        progress = await client.admin.groups.progress(group)
+        events = await client.admin.groups.events(group)
+    except LogClusterError as error:
+        note(f"warning: cannot tell why the group lags: {error.message}")
+        return None
+    return diagnose(progress, events, earlier, window_ms_min=0)
 
 
 def report_json(group: str, report: LagReport) -> dict[str, object]:

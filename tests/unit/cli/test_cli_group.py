@@ -19,7 +19,7 @@ from typer.testing import CliRunner, Result
 from logcluster.cli import connection
 from logcluster.cli.admin import group as group_commands
 from logcluster.cli.admin.group_reset import reset_point, reset_topics
-from logcluster.cli.admin.group_text import event_line, member_name, partitions_text
+from logcluster.cli.admin.group_text import event_line
 from logcluster.cli.admin.group_watch import Screen
 from logcluster.cli.app import app
 from logcluster.cli.command import Settings
@@ -33,10 +33,12 @@ from logcluster.client.admin.group_descriptions import (
     OffsetChange,
     Shift,
 )
+from logcluster.client.admin.group_progress import GroupProgress, PartitionProgress
 from logcluster.client.admin.lag import PartitionLag
 from logcluster.client.records import Timestamp
 from logcluster.model import errors
 from logcluster.model.ids import TopicPartition
+from logcluster.overview.group_names import member_name, partitions_text
 from logcluster.overview.text import span_text
 from logcluster.runtime.clock import SystemClock
 
@@ -165,6 +167,7 @@ def groups(monkeypatch: pytest.MonkeyPatch) -> FakeGroups:
     fake = FakeGroups()
     for module in (group_commands, connection):
         monkeypatch.setattr(module, "open_client", lambda settings: FakeClient(fake))
+    fake.answers |= {"progress": [GroupProgress(facts=FACTS, partitions=(), time_ms=NOW_MS)] * 2, "events": [[], []]}
     monkeypatch.setattr(group_commands, "SystemClock", FakeClock)
     return fake
 
@@ -234,6 +237,29 @@ def test_description_as_json_has_all_members_and_offsets(groups: FakeGroups) -> 
     assert document["offsets"][0]["metadata"] == "note"
     assert document["offsets"][1]["commit_time_ms"] is None
     assert document["lag_records"] == 60
+
+
+@pytest.mark.parametrize("command", ["describe", "lag"])
+def test_the_cause_of_a_lag_is_printed_with_a_command_for_its_record(groups: FakeGroups, command: str) -> None:
+    stuck = PartitionProgress(lag=lag(), commit_time_ms=NOW_MS - 200_000, next_offset=40, next_time_ms=NOW_MS - 201_000)
+    progress = GroupProgress(facts=replace(FACTS, state="stable"), partitions=(stuck,), time_ms=NOW_MS)
+    groups.answers |= {"describe": [[FACTS]] * 2, "lag": [[lag()]] * 4, "progress": [progress] * 2, "events": [[], []]}
+
+    shown = run(command, "billing").stdout
+    (cause,) = json.loads(run(command, "billing", "-o", "json").stdout)["causes"]
+
+    assert "problem: Stuck at offset 40 of orders-0" in shown
+    assert "`logcluster consume orders --partition 0 --from 40 -n 1`" in shown
+    assert (cause["kind"], cause["records"]) == ("stuck", [{"topic": "orders", "partition": 0, "offset": 40}])
+
+
+def test_description_is_printed_although_the_diagnosis_fails(groups: FakeGroups) -> None:
+    groups.answers |= {"describe": [[FACTS]], "lag": [[lag()]], "progress": [errors.Overloaded("too busy")]}
+
+    shown = run("describe", "billing", "-o", "json")
+
+    assert (shown.exit_code, json.loads(shown.stdout)["causes"]) == (0, None)
+    assert "cannot tell why the group lags: too busy" in shown.stderr
 
 
 def test_member_that_lost_its_connection_is_marked(groups: FakeGroups) -> None:
@@ -311,7 +337,7 @@ def test_lag_with_interval_0_takes_one_look(groups: FakeGroups) -> None:
     shown = run("lag", "billing", "--interval", "0")
 
     assert shown.exit_code == 0
-    assert len(groups.calls) == 1
+    assert [name for name, _, _ in groups.calls].count("lag") == 1
     assert "unknown" in shown.stdout
 
 

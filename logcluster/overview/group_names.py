@@ -1,0 +1,44 @@
+"""Short names of members, sets of partitions and counts, which the command line and the console share."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+_MEMBER_ID_LETTERS: Final = 8
+_NAMED_MEMBER_ID: Final = re.compile(r"(.+)-([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})")
+
+
+def count_text(count: int, word: str) -> str:
+    """A number of things: `1 member`, `2,000 records`."""
+    return f"{count:,} {word}{'' if count == 1 else 's'}"
+
+
+def partitions_text(partitions: Iterable[tuple[str, int]]) -> str:
+    """Partitions by topic, runs drawn together: `orders:0-3,5 payments:1`; `-` when there are none."""
+    by_topic: dict[str, list[int]] = {}
+    for topic, partition in sorted(partitions):
+        by_topic.setdefault(topic, []).append(partition)
+    return " ".join(f"{topic}:{_runs(numbers)}" for topic, numbers in by_topic.items()) or "-"
+
+
+def _runs(numbers: Sequence[int]) -> str:
+    runs: list[list[int]] = []
+    for number in numbers:
+        if runs and number == runs[-1][1] + 1:
+            runs[-1][1] = number
+        else:
+            runs.append([number, number])
+    return ",".join(str(first) if first == last else f"{first}-{last}" for first, last in runs)
+
+
+def member_name(member_id: str, instance_id: str | None = None, client_id: str = "") -> str:
+    """Return a member's short name: its instance or client id, and the first characters of its member id.
+
+    In classic groups, the member id starts with the client id, so the unique part after it is used.
+    """
+    named = _NAMED_MEMBER_ID.fullmatch(member_id)
+    label = instance_id or client_id or (named[1] if named else "")
+    short = (named[2] if named else member_id)[:_MEMBER_ID_LETTERS]
+    return f"{label}/{short}" if label else short
