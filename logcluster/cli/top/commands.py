@@ -41,14 +41,17 @@ async def top_command(
         bool, typer.Option("--once", help="Take two snapshots one second apart, print the result and exit.")
     ] = False,
     rows_max: Annotated[
-        int, typer.Option("-n", "--max", min=1, help="Maximum number of topics and of groups to show.")
+        int, typer.Option("-n", "--max", min=1, help="Maximum number of rows in each table except that of the brokers.")
     ] = 10,
 ) -> None:
-    """Show a live view of brokers, topics and groups.
+    """Show a live view of brokers, topics, groups, queues and dead letters.
 
-    The first line shows whether the cluster is healthy and lists any problems. Rates are computed between two
-    snapshots. LOOP-LAG is the mean delay of a broker's event loop, and LOOP-MAX an upper bound for the longest delay.
-    Unknown values are shown as `-`. If the output is not a terminal, each snapshot is printed as a block of text.
+    The first lines show whether the cluster is healthy, and list problems and warnings. Rates are computed between two
+    snapshots. `*` marks the active controller. LOOP-LAG is the mean delay of a broker's event loop, and LOOP-MAX an
+    upper bound for the longest delay. Unknown values are shown as `-`.
+
+    The tables fit the terminal, or else COLUMNS or 80 characters: less important columns are omitted, and long names
+    are shortened. JSON has all fields. If the output is not a terminal, each snapshot is printed as a block of text.
 
     Each broker's `/metrics` is fetched in parallel from its advertised host and HTTP port, with a limit of two seconds.
     A broker that returns neither metrics nor its status over gRPC is `unreachable`. With `metrics.enabled = false`,
@@ -98,10 +101,14 @@ async def watch(settings: Settings, sampler: Sampler, clock: Clock, *, interval_
     from logcluster.cli.admin.group_watch import open_screen, print_json_line
     from logcluster.cli.top.text import failed_json, print_verdict, print_view, view_json
     from logcluster.model.errors import LogClusterError
+    from logcluster.overview.baseline import Baseline
+    from logcluster.overview.health import not_responding
+    from logcluster.overview.steps import at_once
     from logcluster.overview.view import compare_snapshots
 
     screen = open_screen(settings)
-    before = await sampler.sample()
+    baseline = Baseline()
+    at_once(baseline.advance(await sampler.sample()))
     pause_ms = min(interval_ms, FIRST_INTERVAL_MS)
     while True:
         await clock.sleep_ms(pause_ms)
@@ -109,10 +116,10 @@ async def watch(settings: Settings, sampler: Sampler, clock: Clock, *, interval_
         try:
             after = await sampler.sample()
         except LogClusterError as error:
-            now_ms, reason = clock.now_ms(), f"the cluster is not responding: {error.message}"
+            now_ms, reason = clock.now_ms(), not_responding(error.message).found
             document, write = failed_json(now_ms, reason), functools.partial(print_verdict, now_ms, [reason])
         else:
-            view, before = compare_snapshots(before, after), after
+            view = compare_snapshots(at_once(baseline.advance(after)), after)
             document = view_json(view, rows_max=rows_max) if settings.is_json else {"time_ms": view.time_ms}
             write = functools.partial(print_view, view, rows_max=rows_max)
         if settings.is_json:

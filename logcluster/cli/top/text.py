@@ -1,24 +1,40 @@
-"""Finds the problems in a view of `logcluster top`, and prints the view as tables or JSON."""
+"""Prints a view of `logcluster top` as tables or JSON."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from logcluster.cli.admin.group_text import clear_text, count_text, seconds_text, time_text, total_json
 from logcluster.cli.output import print_table
 from logcluster.cli.terminal import echo
-from logcluster.overview.health import problems_of
-from logcluster.overview.text import bytes_text
+from logcluster.cli.top.fitting import Row, fit_table, terminal_width, wrapped
+from logcluster.overview.health import problems_of, warnings_of
+from logcluster.overview.text import bytes_text, span_text
 
 if TYPE_CHECKING:
-    from logcluster.overview.view import BrokerRow, GroupRow, TopicRow, View
+    from logcluster.client.dead_letters import DeadLetterListing
+    from logcluster.overview.view import BrokerRow, GroupRow, QueueRow, TopicRow, View
 
-BROKER_COLUMNS: Final = ["id", "state", "controller", "leaders", "replicas", "in", "out", "produce/s", "fetch/s",
-                         "loop_lag", "loop_max", "cpu", "memory", "disk_free"]  # fmt: skip
-TOPIC_COLUMNS: Final = ["topic", "partitions", "records/s", "bytes"]
-GROUP_COLUMNS: Final = ["group", "state", "members", "lag", "lag_time", "in/s", "out/s", "trend", "catch_up"]
+
+class Layout(NamedTuple):
+    """The columns of a table, and those that a narrow terminal omits, the least important first."""
+
+    columns: str
+    optional: str
+
+
+BROKERS: Final = Layout(
+    "id state leaders replicas in out produce/s fetch/s loop_lag loop_max cpu memory disk_free",
+    "fetch/s produce/s loop_lag replicas loop_max memory leaders out disk_free",
+)
+TOPICS: Final = Layout("topic partitions records/s bytes size", "partitions size")
+GROUPS: Final = Layout(
+    "group state members lag lag_time in/s out/s trend catch_up", "catch_up in/s state out/s lag_time members"
+)
+QUEUES: Final = Layout("queue state workers depth in_flight delayed oldest", "delayed in_flight oldest workers")
+DEAD_LETTERS: Final = Layout("group dead_letters oldest", "oldest")
 
 
 def view_json(view: View, *, rows_max: int) -> dict[str, object]:
@@ -29,6 +45,7 @@ def view_json(view: View, *, rows_max: int) -> dict[str, object]:
         "seconds": view.seconds,
         "healthy": not problems,
         "problems": problems,
+        "warnings": warnings_of(view),
         "cluster_id": view.cluster_id,
         "controller_id": view.controller_id,
         "brokers": [asdict(broker) for broker in view.brokers],
@@ -36,6 +53,10 @@ def view_json(view: View, *, rows_max: int) -> dict[str, object]:
         "topics": [asdict(topic) for topic in view.topics[:rows_max]],
         "groups": [_group_json(group) for group in view.groups[:rows_max]],
         "groups_error": view.groups_error,
+        "queues": [asdict(queue) for queue in view.queues[:rows_max]],
+        "queues_error": view.queues_error,
+        "dead_letters": None if view.dead_letters is None else [asdict(one) for one in view.dead_letters[:rows_max]],
+        "dead_letters_error": view.dead_letters_error,
     }
 
 
@@ -45,44 +66,59 @@ def failed_json(time_ms: int, reason: str) -> dict[str, object]:
 
 
 def print_view(view: View, *, rows_max: int) -> None:
-    """One snapshot: what is wrong, then brokers, partitions, topics and groups."""
+    """Print the verdict, then brokers, partitions, topics, groups, queues and dead letters."""
     print_verdict(view.time_ms, problems_of(view))
-    echo()
-    print_table(BROKER_COLUMNS, [broker_row(broker) for broker in view.brokers])
+    for warning in warnings_of(view):
+        _say(f"warning: {warning}", fg="yellow")
+    _print_block(BROKERS, [broker_row(broker) for broker in view.brokers], len(view.brokers), "broker")
     for broker in view.brokers:
         if broker.reachable and broker.error is not None:
-            echo(f"broker {broker.broker_id}: {broker.error}")
+            _say(f"broker {broker.broker_id}: {broker.error}")
     partitions = view.partitions
     under_min = "-" if partitions.under_min_in_sync is None else partitions.under_min_in_sync
-    echo(
-        "",
+    echo()
+    _say(
         f"{count_text(partitions.count, 'partition')}: {partitions.offline} offline, {under_min} under "
         f"min.insync.replicas, {partitions.under_replicated} under-replicated"
         + (f", {partitions.moving} moving" if partitions.moving else ""),
     )
-    _print_block(TOPIC_COLUMNS, [topic_row(topic) for topic in view.topics], rows_max, "topic")
-    _print_block(GROUP_COLUMNS, [group_row(group) for group in view.groups], rows_max, "group")
+    _print_block(TOPICS, [topic_row(topic) for topic in view.topics[:rows_max]], len(view.topics), "topic")
+    _print_block(GROUPS, [group_row(group) for group in view.groups[:rows_max]], len(view.groups), "group")
     if view.groups_error is not None:
-        echo(f"groups are not up to date: {view.groups_error}")
+        _say(f"groups are not up to date: {view.groups_error}")
+    if view.queues:
+        _print_block(QUEUES, [queue_row(queue) for queue in view.queues[:rows_max]], len(view.queues), "queue")
+    if view.queues_error is not None:
+        _say(f"queues are not up to date: {view.queues_error}")
+    if view.dead_letters:
+        rows = [dead_letters_row(listing, view.time_ms) for listing in view.dead_letters[:rows_max]]
+        _print_block(DEAD_LETTERS, rows, len(view.dead_letters), "group")
+    if view.dead_letters_error is not None:
+        state = "unknown" if view.dead_letters is None else "not up to date"
+        _say(f"dead letters are {state}: {view.dead_letters_error}")
 
 
 def print_verdict(time_ms: int, problems: Sequence[str]) -> None:
-    """The first line: whether all is well."""
-    echo(f"{time_text(time_ms)[:19]}  ", nl=False)
-    if problems:
-        echo("; ".join(problems), fg="red", bold=True)
-    else:
-        echo("healthy", fg="green", bold=True)
+    """Print the time, and `healthy` or one problem in each line."""
+    stamp = f"{time_text(time_ms)[:19]}  "
+    lines = [line for problem in problems for line in wrapped(problem, terminal_width() - len(stamp))]
+    for number, line in enumerate(lines or ["healthy"]):
+        echo(" " * len(stamp) if number else stamp, nl=False)
+        echo(line, fg="red" if problems else "green", bold=True)
 
 
-def _print_block(columns: Sequence[str], rows: Sequence[dict[str, object]], rows_max: int, word: str) -> None:
+def _say(text: str, *, fg: str | None = None) -> None:
+    echo(*wrapped(text, terminal_width()), fg=fg)
+
+
+def _print_block(layout: Layout, rows: Sequence[Row], total: int, word: str) -> None:
     echo()
     if not rows:
         echo(f"no {word}s")
         return
-    print_table(columns, rows[:rows_max])
-    if len(rows) > rows_max:
-        echo(f"and {count_text(len(rows) - rows_max, f'more {word}')}")
+    print_table(*fit_table(layout.columns.split(), rows, optional=layout.optional.split(), width=terminal_width()))
+    if total > len(rows):
+        echo(f"and {count_text(total - len(rows), f'more {word}')}")
 
 
 def broker_row(broker: BrokerRow) -> dict[str, object]:
@@ -91,9 +127,8 @@ def broker_row(broker: BrokerRow) -> dict[str, object]:
     states += [] if broker.reachable else ["unreachable"]
     states += ["restarted"] if broker.restarted else []
     return {
-        "id": broker.broker_id,
+        "id": f"{broker.broker_id}{'*' if broker.is_controller else ''}",
         "state": ", ".join(states),
-        "controller": "*" if broker.is_controller else "",
         "leaders": broker.leaders,
         "replicas": broker.replicas,
         "in": bytes_text(broker.in_bytes_per_second, per_second=True),
@@ -115,6 +150,7 @@ def topic_row(topic: TopicRow) -> dict[str, object]:
         "partitions": topic.partitions,
         "records/s": topic.records_per_second,
         "bytes": bytes_text(topic.bytes_per_second, per_second=True),
+        "size": bytes_text(topic.size_bytes),
     }
 
 
@@ -131,6 +167,25 @@ def group_row(group: GroupRow) -> dict[str, object]:
         "trend": group.trend.direction,
         "catch_up": clear_text(group.trend),
     }
+
+
+def queue_row(queue: QueueRow) -> Row:
+    """The queues of one group as a row of the table."""
+    return {
+        "queue": queue.group,
+        "state": queue.state,
+        "workers": queue.workers,
+        "depth": queue.depth,
+        "in_flight": queue.in_flight,
+        "delayed": queue.delayed,
+        "oldest": seconds_text(queue.oldest_seconds),
+    }
+
+
+def dead_letters_row(listing: DeadLetterListing, now_ms: int) -> Row:
+    """The dead letters of one group as a row of the table."""
+    age_ms = None if listing.oldest_ms is None else max(0, now_ms - listing.oldest_ms)
+    return {"group": listing.group, "dead_letters": listing.undecided_count, "oldest": span_text(age_ms)}
 
 
 def _group_json(group: GroupRow) -> dict[str, object]:

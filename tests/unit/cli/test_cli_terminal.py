@@ -30,7 +30,8 @@ PRINTERS = {
 
 
 @pytest.mark.parametrize("printer", PRINTERS)
-def test_controls_are_written_out(printer, capsys):
+def test_controls_are_written_out(printer, capsys, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "200")  # top wraps its lines
     PRINTERS[printer]()
 
     assert SHOWN in "".join(capsys.readouterr())

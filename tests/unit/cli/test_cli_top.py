@@ -21,6 +21,8 @@ from logcluster.cli.top.commands import watch
 from logcluster.cli.top.login import pages_for
 from logcluster.cli.top.text import print_view, view_json
 from logcluster.client.admin.lag import PartitionLag
+from logcluster.client.admin.queue_descriptions import QueueFacts, QueuePartitionFacts
+from logcluster.client.dead_letters import DeadLetterListing
 from logcluster.client.metadata_cache import BrokerFacts, PartitionFacts, TopicFacts
 from logcluster.model.errors import BrokerNotAvailable
 from logcluster.model.ids import TopicPartition
@@ -29,7 +31,7 @@ from logcluster.overview.health import problems_of
 from logcluster.overview.node_pages import NodePages
 from logcluster.overview.sampling import positions
 from logcluster.overview.scraped_metrics import Metrics, parse_metrics
-from logcluster.overview.snapshot import BrokerSnapshot, EndOffset, GroupSnapshot, Snapshot
+from logcluster.overview.snapshot import BrokerSnapshot, EndOffset, GroupSnapshot, QueueSnapshot, Snapshot
 from logcluster.overview.steps import at_once
 from logcluster.overview.text import bytes_text
 from logcluster.overview.view import View, compare_snapshots
@@ -398,3 +400,59 @@ def test_a_full_disk_is_named_whatever_share_is_left() -> None:
     assert view.brokers[0].log_directory_full
     assert view.brokers[1].log_directory_full is None, "a broker of an earlier version does not say"
     assert problems_of(view) == ["broker 1: its disk is full"]
+
+
+def crowded_view() -> View:
+    """Long names, large numbers, a fenced broker, a blocked queue and dead letters."""
+    name = "payments." * 12 + "eu"
+    blocked = QueuePartitionFacts(
+        topic=name, partition=0, start_offset=0, end_offset=10**9, depth=10**9, in_flight_count=500, delayed_count=7,
+        archiving_count=0, blocked_offset=4, oldest_timestamp_ms=1_600_000_000_000, leader_id=1,
+    )  # fmt: skip
+    queue = QueueSnapshot(group=name, topics=(name,), facts=QueueFacts(group=name, partitions=(blocked,), sessions=()))
+    letters = DeadLetterListing(group=name, topic="dlq", undecided_count=12_345, settled_count=0, oldest_ms=1)
+    topics, gone = (topic(in_sync=(1,)), topic(name)), broker(2, 0, state="shutting-down")
+    return compare_snapshots(
+        look(0, broker(1, 0, exposition()), gone, topics=topics, groups=(group(name, 0, lag(0, 10**9)),)),
+        look(
+            1000, broker(1, 1000, exposition(produced=10**6, end=10**7, loop=20)), gone, topics=topics,
+            groups=(group(name, 1000, lag(10**6, 10**9)),), queues=(queue,), dead_letters=(letters,),
+        ),
+    )  # fmt: skip
+
+
+def test_every_line_fits_80_columns_and_a_wide_terminal_has_all_columns(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    print_view(crowded_view(), rows_max=10)
+    shown = capsys.readouterr().out
+    assert max(map(len, shown.splitlines())) <= 80
+    for text in ("1*", "QUEUE", "blocked", "DEAD-LETTERS", "12345", "TREND", "ments.eu  "):
+        assert text in shown
+
+    monkeypatch.setenv("COLUMNS", "250")
+    print_view(crowded_view(), rows_max=10)
+    shown = capsys.readouterr().out
+    assert all(text in shown for text in ("FETCH/S", "LOOP-LAG", "CATCH-UP", "DELAYED"))
+    assert "..." not in shown
+
+
+def test_queues_and_dead_letters_are_in_the_json_as_warnings() -> None:
+    document: dict[str, Any] = view_json(crowded_view(), rows_max=10)
+
+    (queue,) = document["queues"]
+    assert (queue["state"], queue["depth"], queue["dead_letters"]) == ("blocked", 10**9, 12_345)
+    assert document["dead_letters"][0]["undecided_count"] == 12_345
+    assert any("blocked by a failed record" in text for text in document["warnings"])
+    assert not any("blocked" in text or "dead letters" in text for text in document["problems"])
+
+
+def test_dead_letters_that_cannot_be_counted_are_not_shown_as_none(capsys: pytest.CaptureFixture[str]) -> None:
+    hidden = look(0, dead_letters_error="no permission")
+    view = compare_snapshots(hidden, hidden)
+
+    print_view(view, rows_max=10)
+
+    assert "dead letters are unknown: no permission" in capsys.readouterr().out
+    assert view_json(view, rows_max=10)["dead_letters"] is None
