@@ -9,8 +9,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from logcluster.overview.cluster_checks import Check, count, names, passed, warned
+from logcluster.overview.refresh import CONCURRENT_REQUESTS
 from logcluster.overview.settings_checks import ask_settings, node_settings
 from logcluster.overview.text import span_text, stall_name
+from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
     from logcluster.client.admin.queue_descriptions import QueueFacts
@@ -19,8 +21,6 @@ if TYPE_CHECKING:
     from logcluster.client.transactions.prepared import PreparedFacts
 
 UNDECIDED_MS_MAX: Final = 60 * 60 * 1000
-GROUPS_MAX: Final = 100
-"""The maximum number of groups whose queues are checked, because each needs its own request."""
 
 
 class Question(NamedTuple):
@@ -58,8 +58,14 @@ def undecided(found: Sequence[PreparedFacts], now_ms: int) -> list[Check]:
 
 
 async def _queues(client: Client) -> list[QueueFacts]:
-    groups = dict.fromkeys(queue.group for queue in await client.admin.queues.list())
-    return [await client.admin.queues.describe(group) for group in list(groups)[:GROUPS_MAX]]
+    groups = list(dict.fromkeys(queue.group for queue in await client.admin.queues.list()))
+    found: list[QueueFacts] = []
+    async with TaskScope("queues", on_fault=lambda _name, _error: None) as scope:
+        for start in range(0, len(groups), CONCURRENT_REQUESTS):
+            some = groups[start : start + CONCURRENT_REQUESTS]
+            tasks = [scope.spawn(client.admin.queues.describe(group), name="describe") for group in some]
+            found += [await task for task in tasks]
+    return found
 
 
 def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:

@@ -47,7 +47,8 @@ def assess(
     facts = [broker.facts for _, broker in sorted(now.brokers.items())]
     checks = _quorum(before, now) + cluster_checks.broker_states(facts)
     for broker in brokers:
-        checks += [*_reachability(broker), *broker_resources(broker)]
+        is_full = now.brokers[broker.broker_id].facts.is_disk_full
+        checks += [*_reachability(broker), *broker_resources(broker, is_known_full=is_full)]
     offline, short, behind = cluster_checks.partitions(now.topics.values(), now.min_in_sync)
     if short.status is Status.OK and partitions.under_min_in_sync:
         # The leaders have counted them before the settings of their topics were read.
@@ -85,8 +86,12 @@ def _reachability(broker: BrokerRow) -> list[Check]:
     return [failed("broker-reachable", f"broker {broker.broker_id}", "not responding", step)]
 
 
-def broker_resources(broker: BrokerRow) -> list[Check]:
-    """Report the faults that a broker's metrics show: of its disk, its logs and its event loop."""
+def broker_resources(broker: BrokerRow, *, is_known_full: bool) -> list[Check]:
+    """Report the faults that a broker's metrics show: of its disk, its logs and its event loop.
+
+    Args:
+        is_known_full: Whether the metadata says that the disk is full, which `broker-state` reports.
+    """
     subject, checks = f"broker {broker.broker_id}", []
     if broker.log_directory_failed:
         step = "check the kernel log (dmesg), repair or replace the disk, and restart the broker"
@@ -97,7 +102,9 @@ def broker_resources(broker: BrokerRow) -> list[Check]:
         checks.append(failed("broker-logs", subject, found, step))
     free, size = broker.disk_free_bytes, broker.disk_size_bytes
     step = "delete topics, reduce retention.ms, or enlarge the disk"
-    if broker.log_directory_full:
+    if is_known_full and broker.state == "active":
+        pass
+    elif broker.log_directory_full:
         checks.append(failed("broker-disk", subject, "its disk is full", step))
     elif free is not None and size and free / size < DISK_FREE_SHARE_MIN:
         checks.append(warned("broker-disk", subject, f"only {bytes_text(free)} free on its disk", step))

@@ -24,6 +24,7 @@ from logcluster.cli.output import print_json, print_table
 from logcluster.cli.passwords import login_options
 from logcluster.cli.server_extra import require_server_extra
 from logcluster.cli.terminal import echo
+from logcluster.cli.top.login import pages_for
 from logcluster.overview.cluster_checks import FIX_OTHERS_FIRST, Check, Status, count, failed, names, warned
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import ThreadedDisk
@@ -43,7 +44,9 @@ def register(app: typer.Typer) -> None:
 
 def open_network(timeout_ms: int, settings: Settings) -> Network:
     """The real one; tests put another in its place."""
-    return RealNetwork(timeout_ms=timeout_ms, tls=settings.tls, login=login_options(settings))
+    return RealNetwork(
+        timeout_ms=timeout_ms, tls=settings.tls, login=login_options(settings), pages=pages_for(settings)
+    )
 
 
 async def doctor(

@@ -123,6 +123,7 @@ class Examination:
         results.append(cluster_ids(self._cluster_ids))
         results += await self._quorum(asked, brokers)
         results += broker_states(brokers)
+        results += await self._all([self._resources_of(one) for one in brokers if one.http_port and one.is_active])
         visible = await self._partitions(asked, newest.topics)
         visible.append(machines(brokers, newest.topics))
         if any(partition.move for topic in newest.topics for partition in topic.partitions):
@@ -232,6 +233,19 @@ class Examination:
             return failed(name, subject, f"{endpoint} belongs to a different node, {node_id}", step)
         self._cluster_ids[subject] = cluster_id
         return passed(name, subject, f"{endpoint} responds")
+
+    async def _resources_of(self, broker: BrokerFacts) -> list[Check]:
+        """Report only faults. The HTTP port may be closed to this machine or this user on purpose."""
+        from logcluster.overview.health import broker_resources
+        from logcluster.overview.scraped_metrics import parse_metrics
+        from logcluster.overview.snapshot import BrokerSnapshot
+        from logcluster.overview.view import broker_row
+
+        text, _ = await self._try(self._network.metrics(broker))
+        if text is None:
+            return []
+        row = broker_row(None, BrokerSnapshot(facts=broker, at_ms=0, metrics=parse_metrics(text)))
+        return broker_resources(row, is_known_full=broker.is_disk_full)
 
     async def _quorum(self, asked: Sequence[Endpoint], brokers: Sequence[BrokerFacts]) -> list[Check]:
         first, problem = await self._first(asked, self._network.quorum)

@@ -11,13 +11,14 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
 
 from logcluster.model.errors import BrokerNotAvailable, Disconnected, LogClusterError, TlsHandshakeFailed
+from logcluster.overview.node_pages import NodePages
 
 if TYPE_CHECKING:
     from logcluster.client.admin.descriptions import QuorumFacts
     from logcluster.client.admin.transactions import TransactionFacts
     from logcluster.client.client import Client
     from logcluster.client.connections import Stubs
-    from logcluster.client.metadata_cache import Answer
+    from logcluster.client.metadata_cache import Answer, BrokerFacts
     from logcluster.model.ids import Endpoint
     from logcluster.model.tls import Tls
 
@@ -57,6 +58,10 @@ class Network(Protocol):
         """Fetch the incomplete transactions that a broker coordinates, over gRPC."""
         ...
 
+    async def metrics(self, broker: BrokerFacts) -> str:
+        """Fetch a broker's `/metrics` page."""
+        ...
+
     async def ask(self, endpoint: Endpoint, question: Callable[[Client], Awaitable[Result]]) -> Result:
         """Run `question` with a gRPC client that bootstraps from this broker."""
         ...
@@ -73,17 +78,26 @@ class RealNetwork:
         timeout_ms: The deadline of one call. The caller limits all other waiting.
         tls: The TLS settings, or None for plaintext.
         login: The credentials, as keyword arguments of `logcluster.connect`.
+        pages: The HTTP client that fetches the metrics.
 
     Raises:
         InvalidConfig: A TLS file cannot be used.
     """
 
-    def __init__(self, *, timeout_ms: int, tls: Tls | None = None, login: Mapping[str, Any] | None = None) -> None:
+    def __init__(
+        self,
+        *,
+        timeout_ms: int,
+        tls: Tls | None = None,
+        login: Mapping[str, Any] | None = None,
+        pages: NodePages | None = None,
+    ) -> None:
         from logcluster.client.carriers import real_sources
         from logcluster.rpc.credentials import credentials_of
         from logcluster.runtime.clock import SystemClock
 
         self._tls = tls
+        self._pages = pages or NodePages()
         self._login = login or {}
         self._timeout_ms = timeout_ms
         identity = credentials_of(**self._login)
@@ -97,6 +111,9 @@ class RealNetwork:
         _, writer = await asyncio.open_connection(endpoint.host, endpoint.port)
         writer.close()
         await writer.wait_closed()
+
+    async def metrics(self, broker: BrokerFacts) -> str:
+        return await self._pages.fetch(broker.host, broker.http_port, "/metrics")
 
     async def metadata(self, endpoint: Endpoint) -> Answer:
         from logcluster.client.metadata import answer_from_wire

@@ -176,6 +176,7 @@ class FakeNetwork:
         )
         self.quorums: list[QuorumFacts | LeaderNotAvailable] = [quorum_of(*map(voter, IDS))]
         self.least = 2
+        self.pages: dict[int, str] = {}
         self.transactions: dict[str, list[TransactionFacts] | LogClusterError] = {}
         self.work = Work()
         self.asked_for: list[str] = []
@@ -212,6 +213,11 @@ class FakeNetwork:
         if carrier in self.dead_calls:
             raise NotReady("speaks something else")
         return self.nodes[endpoint.host]
+
+    async def metrics(self, broker: BrokerFacts) -> str:
+        if broker.broker_id not in self.pages:
+            raise ConnectionRefusedError
+        return self.pages[broker.broker_id]
 
     async def quorum(self, endpoint: Endpoint) -> QuorumFacts:
         found = self.quorums.pop(0) if len(self.quorums) > 1 else self.quorums[0]
@@ -736,3 +742,19 @@ def test_checks_that_could_not_run_share_one_row(network):
 def test_a_response_that_is_not_grpc_is_described_plainly():
     error = BrokerNotAvailable("Failed parsing HTTP/2 (Expected SETTINGS frame as the first frame, got frame type 80)")
     assert reason_of(error, 1_000) == "the response is not gRPC; this may be an HTTP port (BrokerNotAvailable)"
+
+
+def test_faults_that_only_the_metrics_show_are_reported_as_by_top(network: FakeNetwork) -> None:
+    network.answer = replace(network.answer, brokers=tuple(broker(number, http_port=7072) for number in IDS))
+    network.pages[0] = "logcluster_log_replicas_failed 2"
+    network.pages[1] = "logcluster_log_directory_free_bytes 5e9\nlogcluster_log_directory_disk_bytes 1e11"
+
+    found = checks(exit_code=1)
+
+    assert (bad(found), bad(found, "warning")) == ({("broker-logs", "broker 0")}, {("broker-disk", "broker 1")})
+
+
+def test_every_one_of_many_queues_is_checked(network: FakeNetwork) -> None:
+    network.work.queues = {f"g{number}": queue_of(f"g{number}", int(number == 149)) for number in range(150)}
+
+    assert "g149" in checks("--timeout", "30s")["queues-without-workers", ""]["found"]
