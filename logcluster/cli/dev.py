@@ -20,6 +20,7 @@ import typer
 
 from logcluster.cli.command import BOOTSTRAP_DEFAULT, ExitCode, Settings, command, new_group
 from logcluster.cli.completion import complete_local_brokers
+from logcluster.cli.dev_applications import application_lines, application_urls, await_applications, spawn_applications
 from logcluster.cli.output import done, note, print_json, print_rows, progress
 from logcluster.cli.terminal import echo
 
@@ -92,15 +93,18 @@ async def up(
             "--set", metavar="SECTION.KEY=VALUE", help="Override a node setting on all brokers. Can be repeated."
         ),
     ] = None,
+    no_console: Annotated[bool, typer.Option("--no-console", help="Do not start the web console.")] = False,
 ) -> None:
     """Start a local cluster and wait until it is ready.
 
     Broker i listens for gRPC on port + 10*i. Its lane port is 1 higher, its HTTP port 2 higher, and its port for Kafka
-    clients 3 higher. The first three nodes are controllers and brokers; further nodes are brokers only.
+    clients 3 higher. The first three nodes are controllers and brokers; further nodes are brokers only. The web
+    console listens on port + 8. If it cannot start, the command prints a warning and still succeeds.
 
-    The directory contains `dev.json`, `cluster.secret` and, for each node, `node.toml`, `node.log` and `data/`. Data
-    from an earlier run is reused; `dev down --purge` deletes it. Brokers from `dev add` start too, and decommissioned
-    ones do not. If a node only waits to be added or replaced as a voter, the command succeeds and shows what to run.
+    The directory contains `dev.json`, `cluster.secret`, `console.log` and, for each node, `node.toml`, `node.log` and
+    `data/`. Data from an earlier run is reused; `dev down --purge` deletes it. Brokers from `dev add` start too, and
+    decommissioned ones do not. If a node only waits to be added or replaced as a voter, the command succeeds and shows
+    what to run.
 
     With the default port and the default directory (or `LOGCLUSTER_DEV_DIR`), other commands find any running broker
     automatically. Otherwise, set `LOGCLUSTER_BOOTSTRAP` as the output shows. Applications connect to the addresses on
@@ -117,15 +121,18 @@ async def up(
         cluster = open_or_create(directory, nodes=nodes, port=port, machines=machines, racks=rack_names)
         try:
             started_ns = perf_counter_ns()
-            changes = await _start_all(settings, cluster, overrides or [], stop_requested)
+            names = [] if no_console else ["console"]
+            changes = await _start_all(settings, cluster, overrides or [], stop_requested, names, detach=detach)
             ready_ms = (perf_counter_ns() - started_ns) // 1_000_000
         except BaseException:
-            # Whatever ended the start, brokers that did start must not stay behind.
+            # Whatever ended the start, processes that did start must not stay behind.
+            await cluster.stop_applications()
             await cluster.processes.stop(timeout_ms=3_000)
             raise
     await _report_up(settings, cluster, ready_ms, changes, detach=detach)
     if not detach:
         await _stay(directory, stop_requested)
+        await cluster.stop_applications()
 
 
 def _rack(name: str, option: str) -> str:
@@ -232,16 +239,24 @@ def _stop_on_signals() -> asyncio.Event:
 
 
 async def _start_all(
-    settings: Settings, cluster: DevCluster, overrides: list[str], stop_requested: asyncio.Event
+    settings: Settings,
+    cluster: DevCluster,
+    overrides: list[str],
+    stop_requested: asyncio.Event,
+    applications: list[str],
+    *,
+    detach: bool,
 ) -> dict[int, str]:
-    """Start the nodes. Returns the change of the voters that each node still waits for, if any."""
+    """Start the nodes and applications. Returns the change of the voters that each node still waits for, if any."""
     from logcluster.devcluster.cluster import READY_TIMEOUT_MS
 
+    await cluster.stop_applications()  # those of a run whose brokers were all killed
     processes, cluster.overrides = cluster.processes, overrides
     processes.write_configs(cluster_id=cluster.cluster_id)
     node_ids = [plan.node_id for plan in processes.members]
     with progress("starting brokers", total=len(node_ids), unit="broker") as bar:
         processes.spawn_noted(node_ids, note=cluster.save, overrides=overrides)
+        spawn_applications(cluster, applications, ends_with_caller=not detach)
         ready: list[int] = []
 
         def on_ready(node_id: int) -> None:
@@ -256,6 +271,7 @@ async def _start_all(
         probes = await processes.wait_ready(
             timeout_ms=timeout_ms, on_ready=on_ready, is_stopping=is_stopping, needs_votes=False
         )
+    await await_applications(cluster, timeout_ms=timeout_ms, is_stopping=is_stopping)
     return {node_id: change for node_id in sorted(probes) if (change := probes[node_id].awaited_voter_change)}
 
 
@@ -277,6 +293,7 @@ async def _report_up(
         print_json(
             {
                 **_addresses(cluster),
+                **application_urls(cluster),
                 "cluster_id": cluster.cluster_id,
                 "directory": str(cluster.directory),
                 "ready_ms": ready_ms,
@@ -290,6 +307,8 @@ async def _report_up(
         echo(f"  {_broker_line(row)}")
     echo(f"  bootstrap {cluster.bootstrap_servers}")
     echo(f"  Kafka clients: {cluster.kafka_bootstrap_servers}")
+    for line in application_lines(cluster):
+        echo(f"  {line}")
     echo(f"  data in {cluster.directory}")
     prefix = _hint_prefix(cluster)
     echo(f"  next: {prefix}logcluster topic create orders -p 6 -r {min(3, len(rows))}")
@@ -354,15 +373,18 @@ async def _status_rows(cluster: DevCluster) -> list[dict[str, object]]:
 
 @command(app, "status", example="logcluster dev status -o json")
 async def status(settings: Settings, data: DataOption = None) -> None:
-    """Show the brokers of the local cluster.
+    """Show the brokers and the console of the local cluster.
 
     Exits with code 5 if any broker is not ready. Decommissioned brokers are left out.
     """
     from logcluster.devcluster.state import DevCluster
 
     cluster = DevCluster.load(_directory(data))
-    rows = await _status_rows(cluster)
+    # The JSON form is a list of brokers, so each of them carries the applications' addresses.
+    rows = [{**row, **application_urls(cluster)} for row in await _status_rows(cluster)]
     print_rows(settings, rows, ["broker_id", "process", "ready", "pid", "grpc", "lane_port", "http_port", "log"])
+    for line in [] if settings.is_json else application_lines(cluster):
+        echo(line)
     if not all(row["ready"] for row in rows):
         raise typer.Exit(ExitCode.UNAVAILABLE)
 
@@ -485,7 +507,7 @@ async def down(
     data: DataOption = None,
     purge: Annotated[bool, typer.Option("--purge", help="Also delete the cluster's data.")] = False,
 ) -> None:
-    """Stop the local cluster.
+    """Stop the local cluster and its console.
 
     Brokers receive SIGTERM, and SIGKILL if they are still running after --timeout (default: 15s). The data is kept
     unless --purge is given.
@@ -496,6 +518,7 @@ async def down(
     timeout_ms = settings.timeout_ms if settings.has_timeout else STOP_TIMEOUT_MS
     with _loaded(data) as cluster:
         count = sum(cluster.processes.state(node_id) is not ProcessState.STOPPED for node_id in cluster.processes.plans)
+        await cluster.stop_applications()
         killed, members = await cluster.processes.stop(timeout_ms=timeout_ms), cluster.processes.members
         if purge:
             _delete(cluster)
@@ -524,6 +547,8 @@ def _delete(cluster: DevCluster) -> None:
     from logcluster.devcluster.state import STATE_FILE
 
     cluster.processes.remove_files()
+    for application in cluster.applications.values():
+        application.plan.log_path.unlink(missing_ok=True)
     (cluster.directory / STATE_FILE).unlink(missing_ok=True)
 
 

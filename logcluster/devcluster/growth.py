@@ -31,11 +31,13 @@ def open_or_create(
 ) -> DevCluster:
     """Return the stopped cluster of a directory, or a new one. Options that are None stay as they were.
 
-    Brokers that `add_brokers` added always remain, so the command that created a cluster also starts it again.
+    Brokers that `add_brokers` added always remain, so the command that created a cluster also starts it again. Its
+    applications may have outlived the brokers.
 
     Raises:
         InvalidRequest: It runs, it was created with other ports or a different number of nodes, or a port is taken.
     """
+    applications = {}
     try:
         old = DevCluster.load(directory)
     except NotFound:
@@ -43,6 +45,7 @@ def open_or_create(
         plans = plan_nodes(directory, dev_ports(port, nodes or NODES_DEFAULT), host=HOST)
     else:
         cluster_id, plans = old.cluster_id, _plans_for_restart(old, nodes, port)
+        applications = {name: one.identity for name, one in old.applications.items() if one.identity}
         if machines is None and len(plans) > len(old.plans):
             machines = old.machines
     if machines:
@@ -51,7 +54,7 @@ def open_or_create(
         plans = [replace(plan, rack=racks[plan.node_id % len(racks)]) for plan in plans]
     processes = NodeProcesses(plans)
     check_ports(processes.members)
-    return DevCluster(directory, cluster_id=cluster_id, processes=processes)
+    return DevCluster(directory, cluster_id=cluster_id, processes=processes, applications=applications)
 
 
 def _plans_for_restart(old: DevCluster, nodes: int | None, port: int) -> list[NodePlan]:

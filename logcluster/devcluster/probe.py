@@ -54,11 +54,12 @@ async def readiness_at(
     timeout_ms: int = PROBE_TIMEOUT_MS,
     connection: socket.socket | None = None,
     is_tls: bool = False,
+    path: str = "/readyz",
 ) -> Readiness:
     """Like `readiness`, for the node at this HTTP address. Unless `is_tls`, plaintext is tried first."""
     try:
         async with asyncio.timeout(timeout_ms / 1000):
-            status, body = await _get(host, port, "/readyz", connection, is_tls=is_tls)
+            status, body = await _get(host, port, path, connection, is_tls=is_tls)
     except (OSError, TimeoutError, ValueError, asyncio.IncompleteReadError):
         return Readiness(False)
     try:

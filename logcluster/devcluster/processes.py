@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import Final
 
 import logcluster
-from logcluster.config.overrides import OVERRIDES_VARIABLE
 from logcluster.devcluster.layout import NodePlan
 
 LOG_TAIL_BYTES: Final = 64 * 1024
@@ -91,6 +90,8 @@ def own_environment(inherited: Mapping[str, str]) -> dict[str, str]:
 
 def inherited_environment() -> dict[str, str]:
     """Return the environment for nodes, without the command line's TLS variables and another node's overrides."""
+    from logcluster.config.overrides import OVERRIDES_VARIABLE  # needs the server's packages
+
     return {
         name: value for name, value in os.environ.items() if not name.startswith((TLS_VARIABLES, OVERRIDES_VARIABLE))
     }
@@ -137,11 +138,13 @@ def find_node(plan: NodePlan) -> ProcessIdentity | None:
     return None
 
 
-def release(child: subprocess.Popen[bytes]) -> None:
-    """Let a held process become its node."""
+def release(child: subprocess.Popen[bytes], *, keeps_input: bool = False) -> None:
+    """Let a held process execute its command. Unless `keeps_input`, its input is then closed."""
     assert child.stdin is not None
-    with suppress(BrokenPipeError), child.stdin:  # if it was killed meanwhile, its state shows that
-        child.stdin.write(b"go\n")
+    with suppress(BrokenPipeError):  # if it was killed meanwhile, its state shows that
+        os.write(child.stdin.fileno(), b"go\n")
+    if not keeps_input:
+        child.stdin.close()
 
 
 def give_up(child: subprocess.Popen[bytes]) -> None:

@@ -1,4 +1,4 @@
-"""The state file of a dev cluster, which lists its nodes and their processes.
+"""The state file of a dev cluster, which lists its nodes, its applications and their processes.
 
 `dev.json` is replaced atomically. If it is damaged anyway, it is rebuilt from the nodes' own files. A lock file
 prevents two `logcluster dev` commands from changing one cluster at the same time.
@@ -10,12 +10,13 @@ import fcntl
 import json
 import os
 import tomllib
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Final
 
+from logcluster.devcluster.applications import find_application, plan_applications
 from logcluster.devcluster.cluster import NodeProcesses
 from logcluster.devcluster.layout import (
     CONTROLLERS_MAX,
@@ -50,13 +51,24 @@ class DevCluster:
     """A dev cluster as stored in its directory. `processes` controls it, and `save` persists changes."""
 
     def __init__(
-        self, directory: Path, *, cluster_id: str, processes: NodeProcesses, overrides: Sequence[str] = ()
+        self,
+        directory: Path,
+        *,
+        cluster_id: str,
+        processes: NodeProcesses,
+        overrides: Sequence[str] = (),
+        applications: Mapping[str, ProcessIdentity] | None = None,
     ) -> None:
         self.directory = directory
         self.cluster_id = cluster_id
         self.processes = processes
         self.overrides = list(overrides)
         """The `--set` options of the last `dev up`, which added nodes need too."""
+        self.applications = plan_applications(directory, self.plans[0].host, self.first_port, applications or {})
+
+    async def stop_applications(self) -> None:
+        for application in self.applications.values():
+            await application.stop()
 
     @property
     def plans(self) -> list[NodePlan]:
@@ -120,7 +132,7 @@ class DevCluster:
             raise InvalidRequest(
                 f"cannot read {path}: {error.strerror}", hint="specify another directory with --data"
             ) from error
-        except (ValueError, KeyError, TypeError) as error:
+        except (ValueError, LookupError, TypeError) as error:
             found = cls._found_again(directory)
             if found is None:
                 raise InvalidRequest(
@@ -151,8 +163,13 @@ class DevCluster:
             for node in document["nodes"]
         ]
         processes = NodeProcesses(plans, identities=identities)
-        overrides = document.get("overrides", ())
-        return cls(directory, cluster_id=document["cluster_id"], processes=processes, overrides=overrides)
+        return cls(
+            directory,
+            cluster_id=document["cluster_id"],
+            processes=processes,
+            overrides=document.get("overrides", ()),
+            applications={name: ProcessIdentity(**one) for name, one in dict(document.get("applications", {})).items()},
+        )
 
     @classmethod
     def _found_again(cls, directory: Path) -> DevCluster | None:
@@ -169,7 +186,10 @@ class DevCluster:
             plans = plan_nodes(directory, ports, host=host, machines=_machines_of(directory, node_ids))
             plans = [_as_configured(plan) for plan in plans if plan.node_id in node_ids or plan.is_controller]
             running = {plan.node_id: identity for plan in plans if (identity := find_node(plan)) is not None}
-            return cls(directory, cluster_id=cluster_id, processes=NodeProcesses(plans, identities=running))
+            cluster = cls(directory, cluster_id=cluster_id, processes=NodeProcesses(plans, identities=running))
+            for application in cluster.applications.values():
+                application.identity = find_application(application.plan)
+            return cluster
         return None
 
     def save(self) -> None:
@@ -195,6 +215,7 @@ class DevCluster:
             "machines": self.machines,
             "overrides": self.overrides,
             "nodes": nodes,
+            "applications": {name: asdict(one.identity) for name, one in self.applications.items() if one.identity},
         }
         self.directory.mkdir(parents=True, exist_ok=True)
         write_whole(self.directory / STATE_FILE, json.dumps(document, indent=2) + "\n")

@@ -196,7 +196,17 @@ def local_cluster(directory: Path, *, started: bool) -> Iterator[LocalCluster]:
     cluster = LocalCluster(directory, free_base_port())
     try:
         if started:
-            up = run_cli("dev", "up", "--detach", "--port", str(cluster.port), "--data", str(directory), timeout_s=200)
+            up = run_cli(
+                "dev",
+                "up",
+                "--detach",
+                "--no-console",
+                "--port",
+                str(cluster.port),
+                "--data",
+                str(directory),
+                timeout_s=200,
+            )
             assert up.returncode == 0, up.stderr
         yield cluster
     finally:

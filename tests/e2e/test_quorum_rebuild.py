@@ -33,7 +33,7 @@ def test_records_offsets_and_users_survive_a_rebuild_and_a_failover(tmp_path: Pa
             for number in values:
                 producer.send("orders", b"%d" % number)
 
-    cli("dev", "up", "--detach", "--data", directory, "--port", port)
+    cli("dev", "up", "--detach", "--no-console", "--data", directory, "--port", port)
     try:
         with logcluster.sync.connect(bootstrap) as client:
             client.admin.create_user("admin", "a long enough password")
@@ -47,7 +47,20 @@ def test_records_offsets_and_users_survive_a_rebuild_and_a_failover(tmp_path: Pa
             shutil.rmtree(directory / f"node-{node}" / "data")
 
         cli("cluster", "quorum", "rebuild", directory / "node-0" / "data", "--lost", 1, "--lost", 2, "--force")
-        up = cli("dev", "up", "--detach", "--data", directory, "--port", port, "--timeout", "100s", "-o", "json")
+        up = cli(
+            "dev",
+            "up",
+            "--detach",
+            "--no-console",
+            "--data",
+            directory,
+            "--port",
+            port,
+            "--timeout",
+            "100s",
+            "-o",
+            "json",
+        )
         assert json.loads(up)["awaited_voter_changes"] == {"1": "add", "2": "add"}
         for node in (1, 2):
             cli("cluster", "quorum", "add", node, "--wait", *login)
