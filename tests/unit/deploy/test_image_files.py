@@ -41,8 +41,8 @@ def test_dependencies_are_locked_by_hash_and_cover_the_server() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     wanted = [*project["dependencies"], *project["optional-dependencies"]["server"]]
     wanted += project["optional-dependencies"]["uvloop"]
-    wanted.remove("logcluster[backup]")
-    wanted += project["optional-dependencies"]["backup"]
+    wanted.remove("logcluster[backup,console]")
+    wanted += project["optional-dependencies"]["backup"] + project["optional-dependencies"]["console"]
     names = {re.match(r"[a-z0-9-]+", text.lower()).group() for text in wanted}  # type: ignore[union-attr]
     assert names <= pinned.keys(), "run scripts/lock"
     developed = dict(re.findall(r"^([a-z0-9-]+)==(\S+)", (ROOT / "requirements" / "dev.txt").read_text(), re.MULTILINE))
@@ -84,7 +84,7 @@ def test_the_configuration_of_the_image_lacks_only_what_differs() -> None:
 
 
 def test_compose_starts_three_nodes_that_agree() -> None:
-    services = {name: service for name, service in COMPOSE["services"].items() if name != "secret"}
+    services = {name: service for name, service in COMPOSE["services"].items() if name.startswith("logcluster-")}
     configs = []
     for name, service in services.items():
         assert service["hostname"] == name
@@ -106,6 +106,15 @@ def test_compose_starts_three_nodes_that_agree() -> None:
     voters = configs[0].voter_endpoints()
     assert {endpoint.host for endpoint in voters.values()} == set(services)
     assert len({config.quorum.voters for config in configs}) == 1
+
+
+def test_the_console_of_compose_is_on_loopback_and_knows_every_broker_but_not_their_secret() -> None:
+    console = COMPOSE["services"]["console"]
+
+    assert console["ports"] == ["127.0.0.1:7078:7078"], "anonymous access is allowed, so only on loopback"
+    assert console["environment"]["LOGCLUSTER_BOOTSTRAP"].split(",") == [f"logcluster-{n}:7070" for n in range(3)]
+    assert "volumes" not in console
+    assert (console["read_only"], console["cap_drop"]) == (True, ["ALL"])
 
 
 def test_the_chaos_image_copies_what_is_let_through_and_its_versions_are_fixed() -> None:
@@ -142,6 +151,11 @@ def test_a_wheel_built_from_the_copied_files_has_the_license_and_generates_every
     shutil.unpack_archive(wheel, prefix, "zip")
     (license_file,) = prefix.glob("*.dist-info/licenses/LICENSE")
     assert license_file.read_bytes() == (ROOT / "LICENSE").read_bytes()
+
+    consoles = [root / "logcluster" / "apps" / "console" for root in (ROOT, prefix)]
+    for part in ("templates", "static"):
+        source, built = ({path.relative_to(root) for path in (root / part).rglob("*.*")} for root in consoles)
+        assert built == source != set()
 
     (data,) = prefix.glob("*.data/data")
     charts = [root / "helm" for root in (ROOT / "deploy", data / "share" / "logcluster")]
