@@ -32,7 +32,7 @@ class ConsoleOptions:
     """Whether a cluster without users is shown, which gives every visitor full access to it."""
 
     def __post_init__(self) -> None:
-        if self.public_url and not _PUBLIC_URL.fullmatch(self.public_url):
+        if self.public_url and not _is_public_url(self.public_url):
             raise InvalidConfig(
                 f"{self.public_url!r} is not a valid public URL",
                 hint="use a form such as https://console.example.com or https://example.com/logcluster",
@@ -58,3 +58,10 @@ class ConsoleOptions:
         """Whether a request with this Host header came through a proxy that users reach with HTTPS."""
         public = urlsplit(self.public_url)
         return public.scheme == "https" and host_header.lower() in (public.netloc.lower(), public.hostname)
+
+
+def _is_public_url(text: str) -> bool:
+    try:
+        return _PUBLIC_URL.fullmatch(text) is not None and urlsplit(text).port != 0
+    except ValueError:
+        return False

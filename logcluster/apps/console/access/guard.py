@@ -14,6 +14,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from logcluster.apps.console.options import ConsoleOptions
 
 HEALTH_PATH: Final = "/healthz"
+PATH_LENGTH_MAX: Final = 4_000
 SECURITY_HEADERS: Final = {
     "Content-Security-Policy": (
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
@@ -86,6 +87,8 @@ class Guard:
                 "Start it with --public-url URL or --allow-host NAME to accept the name.\n",
                 status_code=421,
             )
+        if len(path) > PATH_LENGTH_MAX:
+            return PlainTextResponse("The address is too long.\n", status_code=414)
         if scope["method"] not in ("GET", "HEAD") and is_cross_origin(headers, self._options):
             return PlainTextResponse("The console does not accept forms from other sites.\n", status_code=403)
         return self._app

@@ -89,8 +89,9 @@ class Logins:
 
     def history_of(self, viewer: Viewer) -> History:
         """The recorded history for those who may read the nodes' metrics anyway; otherwise the viewer's own."""
-        is_recorded = self._recorder is not None and viewer.caller.rights_apply and viewer.may_describe_cluster
-        return (self._recorder if self._recorder is not None and is_recorded else viewer).monitor.history
+        if self._recorder is not None and viewer.caller.rights_apply and viewer.may_describe_cluster:
+            return self._recorder.monitor.history
+        return viewer.monitor.history
 
     async def log_in(self, credentials: Credentials, address: str) -> str:
         """Check the credentials against the cluster, and return the ID of a new session.
@@ -188,7 +189,11 @@ class Logins:
             if self._recorder_credentials and isinstance(self._refusal, LoginRequired):
                 await self._keep_recorder()
             for login, viewer in list(self._viewers.items()):
-                if not viewer.jobs.task_count and login not in self._sessions.expire(self._clock.monotonic_ms()):
+                if viewer.jobs.task_count:
+                    is_kept = await viewer.verify()
+                else:
+                    is_kept = login in self._sessions.expire(self._clock.monotonic_ms())
+                if not is_kept:
                     await self._revoke(login, viewer)
             await self._clock.sleep_ms(UPKEEP_INTERVAL_MS)
 
