@@ -9,9 +9,9 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from logcluster.cli.admin.group_text import count_text, time_text
-from logcluster.cli.data.formats import record_json
 from logcluster.model.printable import printable
 from logcluster.overview.text import span_text
+from logcluster.record.json_lines import record_json
 
 if TYPE_CHECKING:
     from logcluster.client.admin.descriptions import ConfigValue

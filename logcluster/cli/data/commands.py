@@ -10,7 +10,7 @@ from typing import Annotated, Any
 import typer
 
 from logcluster.cli.command import Settings, command
-from logcluster.cli.data.formats import compile_format, json_line, value_per_line
+from logcluster.cli.data.formats import compile_format, value_per_line
 from logcluster.cli.data.input_records import JSON_LINE_BYTES_MAX, JsonReader, LineReader, ReadRecord
 from logcluster.cli.data.lines import LINE_BYTES_MAX
 from logcluster.cli.file_text import CarriageReturns, Say
@@ -18,6 +18,7 @@ from logcluster.cli.output import note
 from logcluster.cli.positions import PositionKind, position, say_local_day, time_ms
 from logcluster.cli.values import duration_ms, header_pairs, separator_bytes
 from logcluster.model.errors import InvalidRequest
+from logcluster.record.json_lines import json_line
 from logcluster.runtime.clock import SystemClock
 
 

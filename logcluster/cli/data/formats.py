@@ -1,4 +1,4 @@
-"""Formats consumed records for standard output, by a template as in kcat and rpk, or as JSON lines.
+"""Formats consumed records for standard output, by a template as in kcat and rpk.
 
 A template is compiled once into a list of pieces, which are joined for each record. The help of `consume --format`
 lists the placeholders.
@@ -8,34 +8,15 @@ from __future__ import annotations
 
 import base64
 import re
-from collections.abc import Callable, Sequence
-from typing import Final, Protocol
+from collections.abc import Callable
+from typing import Final
 
 import typer
 
 from logcluster.cli.values import unescape
-from logcluster.model.printable import printable_json
+from logcluster.record.json_lines import RecordView
 
-Formatter = Callable[["RecordView"], bytes]
-
-
-class RecordView(Protocol):
-    """The fields of a record that formatting uses."""
-
-    @property
-    def topic(self) -> str: ...
-    @property
-    def partition(self) -> int: ...
-    @property
-    def offset(self) -> int: ...
-    @property
-    def timestamp_ms(self) -> int: ...
-    @property
-    def key(self) -> bytes | None: ...
-    @property
-    def value(self) -> bytes | None: ...
-    @property
-    def headers(self) -> Sequence[tuple[str, bytes | None]]: ...
+Formatter = Callable[[RecordView], bytes]
 
 
 _VERBS: Final[dict[str, Formatter]] = {
@@ -102,39 +83,3 @@ def _encoded(verb: Formatter, encode: Callable[[bytes], bytes]) -> Formatter:
 def value_per_line(record: RecordView) -> bytes:
     """The default: the value and a line feed."""
     return (record.value or b"") + b"\n"
-
-
-def json_line(record: RecordView) -> bytes:
-    """One JSON object and a line feed."""
-    return printable_json(record_json(record)).encode() + b"\n"
-
-
-def record_json(record: RecordView) -> dict[str, object]:
-    """The fields of that object; bytes that are not UTF-8 travel in `key_base64` or `value_base64`."""
-    document: dict[str, object] = {
-        "topic": record.topic,
-        "partition": record.partition,
-        "offset": record.offset,
-        "timestamp_ms": record.timestamp_ms,
-    }
-    put_bytes(document, "key", record.key)
-    put_bytes(document, "value", record.value)
-    headers = []
-    for name, value in record.headers:
-        header: dict[str, object] = {"key": name}
-        put_bytes(header, "value", value)
-        headers.append(header)
-    document["headers"] = headers
-    return document
-
-
-def put_bytes(document: dict[str, object], name: str, data: bytes | None) -> None:
-    """Store text under `name`, and bytes that are not UTF-8 under `name_base64`."""
-    if data is None:
-        document[name] = None
-        return
-    try:
-        document[name] = data.decode()
-    except UnicodeDecodeError:
-        document[name] = None
-        document[f"{name}_base64"] = base64.b64encode(data).decode()

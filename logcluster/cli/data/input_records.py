@@ -1,6 +1,6 @@
 """Parses an input line into a record: a value with an optional key, or an object as `consume -o json` prints it.
 
-Invariant: parsing the output of `formats.json_line` reproduces the key, value, headers and timestamp exactly, and
+Invariant: parsing the output of `json_lines.json_line` reproduces the key, value, headers and timestamp exactly, and
 distinguishes absent values from empty ones.
 """
 

@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from logcluster.cli.command import CommandFailed, ExitCode
-from logcluster.cli.data.formats import put_bytes
 from logcluster.cli.debug.lines import Line, described, plain
 from logcluster.core.coordinators.machine import RecordCodec
 from logcluster.model.errors import LogClusterError
 from logcluster.record.batch import DecodedRecord, TimestampType, decode_records
 from logcluster.record.control import read_marker
+from logcluster.record.json_lines import put_bytes
 from logcluster.storage.checkpoints import PartitionMetadata
 from logcluster.storage.indexes import SparseIndex
 from logcluster.storage.inspection.files import ReadOnlyFiles, read_file

@@ -9,7 +9,8 @@ from typing import NamedTuple
 import pytest
 import typer
 
-from logcluster.cli.data.formats import compile_format, json_line, value_per_line
+from logcluster.cli.data.formats import compile_format, value_per_line
+from logcluster.record.json_lines import json_line
 
 
 class Sample(NamedTuple):
