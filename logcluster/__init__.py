@@ -93,6 +93,12 @@ if TYPE_CHECKING:
         DeadLetters as DeadLetters,
         DeadLetterSelection as DeadLetterSelection,
     )
+    from logcluster.client.fetching.stored_batches import (
+        FetchedBatches as FetchedBatches,
+        OffsetRange as OffsetRange,
+        StoredBatch as StoredBatch,
+    )
+    from logcluster.client.fetching.topic_reader import TopicReader as TopicReader
     from logcluster.client.futures import RecordFuture as RecordFuture, SentRecords as SentRecords
     from logcluster.client.group.consumer import GroupConsumer as GroupConsumer
     from logcluster.client.group.failures import FailedRecord as FailedRecord
@@ -178,6 +184,7 @@ _NAMES = {
     "Endpoint": "logcluster.model.ids",
     "ExternalAddress": "logcluster.model.external",
     "FailedRecord": "logcluster.client.group.failures",
+    "FetchedBatches": "logcluster.client.fetching.stored_batches",
     "GroupAdmin": "logcluster.client.admin.groups",
     "GroupConsumer": "logcluster.client.group.consumer",
     "GroupEvent": "logcluster.client.admin.group_descriptions",
@@ -191,6 +198,7 @@ _NAMES = {
     "MoveOrigin": "logcluster.model.moves",
     "NodeFeatureLevel": "logcluster.client.admin.descriptions",
     "OffsetChange": "logcluster.client.admin.group_descriptions",
+    "OffsetRange": "logcluster.client.fetching.stored_batches",
     "PartitionFacts": "logcluster.client.metadata_cache",
     "PartitionLag": "logcluster.client.admin.lag",
     "PartitionMove": "logcluster.model.moves",
@@ -225,10 +233,12 @@ _NAMES = {
     "SettingFacts": "logcluster.client.admin.node_settings",
     "SettingValue": "logcluster.client.admin.node_settings",
     "Shift": "logcluster.client.admin.group_descriptions",
+    "StoredBatch": "logcluster.client.fetching.stored_batches",
     "Timestamp": "logcluster.client.records",
     "Tls": "logcluster.model.tls",
     "TopicFacts": "logcluster.client.metadata_cache",
     "TopicPartition": "logcluster.model.ids",
+    "TopicReader": "logcluster.client.fetching.topic_reader",
     "Transaction": "logcluster.client.transactions.transaction",
     "TransactionAdmin": "logcluster.client.admin.transactions",
     "TransactionFacts": "logcluster.client.admin.transactions",

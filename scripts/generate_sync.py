@@ -76,6 +76,7 @@ TARGETS = (
         base="logcluster.sync.delivering.BlockingRecord",
         beside="Queue",
     ),
+    Target("logcluster.client.fetching.topic_reader", "TopicReader", base="logcluster.sync.blocking.Blocking"),
     Target("logcluster.client.dead_letters", "DeadLetters", base="logcluster.sync.blocking.Blocking"),
     Target("logcluster.client.admin.cluster", "Admin", base="logcluster.sync.blocking.Blocking"),
     Target("logcluster.client.admin.groups", "GroupAdmin", base="logcluster.sync.blocking.Blocking"),

@@ -24,6 +24,7 @@ from logcluster.client.dead_letters import DeadLetters
 from logcluster.client.fetching.options import FetchOptions
 from logcluster.client.fetching.selection import ReadRange, Selection
 from logcluster.client.fetching.subscription import Subscription
+from logcluster.client.fetching.topic_reader import TopicReader
 from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.group.dead_letters import PRODUCER_OPTIONS, DeadLetterProducer
 from logcluster.client.group.options import ConsumerGroupOptions, group_options as read_group_options
@@ -617,6 +618,14 @@ class Client:
             rack=rack,
             grace_ms=1_000,
         )
+
+    def reader(self, topic: str) -> TopicReader:
+        """Create a reader for random access to a topic. To process a topic's records in order, use `consumer`.
+
+        Args:
+            topic: The topic name.
+        """
+        return TopicReader(topic, context=self._open())
 
     def resume(self, token: str) -> PreparedTransaction:
         """Return the prepared transaction with this token, so that it can be committed or aborted.

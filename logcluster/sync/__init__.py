@@ -31,6 +31,7 @@ from logcluster.sync.producer import BlockingProducer, BlockingTransaction
 from logcluster.sync.queue import BlockingDelivery, BlockingQueue
 from logcluster.sync.queue_admin import BlockingQueueAdmin
 from logcluster.sync.schedule_admin import BlockingScheduleAdmin
+from logcluster.sync.topic_reader import BlockingTopicReader
 from logcluster.sync.transaction_admin import BlockingTransactionAdmin
 
 __all__ = [
@@ -49,6 +50,7 @@ __all__ = [
     "BlockingQueue",
     "BlockingQueueAdmin",
     "BlockingScheduleAdmin",
+    "BlockingTopicReader",
     "BlockingTransaction",
     "BlockingTransactionAdmin",
     "LoopThread",

@@ -24,6 +24,7 @@ from logcluster.sync.group_consumer import BlockingGroupConsumer
 from logcluster.sync.prepared_transaction import BlockingPreparedTransaction
 from logcluster.sync.producer import BlockingProducer
 from logcluster.sync.queue import BlockingQueue
+from logcluster.sync.topic_reader import BlockingTopicReader
 
 
 @explains_options("logcluster.connect")
@@ -299,6 +300,14 @@ class BlockingClient(BlockingContext, of=_Client):
                 )
             )
         )
+
+    def reader(self, topic: str) -> BlockingTopicReader:
+        """Create a reader for random access to a topic. To process a topic's records in order, use `consumer`.
+
+        Args:
+            topic: The topic name.
+        """
+        return BlockingTopicReader(self._call(lambda: self._target.reader(topic)))
 
     def resume(self, token: str) -> BlockingPreparedTransaction:
         """Return the prepared transaction with this token, so that it can be committed or aborted.
