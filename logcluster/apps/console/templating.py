@@ -12,6 +12,7 @@ from logcluster import __version__
 from logcluster.apps.console.charts import chart_of
 from logcluster.apps.console.failures import is_denial
 from logcluster.apps.console.formats import FILTERS, visible
+from logcluster.apps.console.records.markup import RECORD_FILTERS
 
 if TYPE_CHECKING:
     from logcluster.apps.console.visit import Visit
@@ -43,6 +44,7 @@ class Templates:
             auto_reload=False,
         )
         environment.filters.update(FILTERS)
+        environment.filters.update(RECORD_FILTERS)
         environment.tests["denial"] = is_denial
         environment.globals.update(
             visit=_CurrentVisit(),

@@ -11,6 +11,7 @@ _AREAS: Final[tuple[str, ...]] = (
     # The cluster
     # Topics
     # Records
+    "messages",
     # Groups
     # Queues
     # Access control

@@ -1,0 +1,116 @@
+"""Selects the records of a batch by key or by text.
+
+Pure. The text is never a pattern, so the cost is linear in the size of the batch. Most batches contain no match, and
+are rejected by one substring search of their bytes before any record is decoded.
+"""
+
+from __future__ import annotations
+
+import json
+from bisect import bisect_left
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Literal
+
+from logcluster.client.fetching.stored_batches import StoredBatch
+from logcluster.client.record_columns import NO_COLUMNS, RecordColumns
+from logcluster.client.records import Headers
+
+Field = Literal["all", "key", "value", "headers"]
+
+
+class Needle:
+    """A text to find in bytes. Text outside ASCII is also found in the escaped form that many JSON encoders write."""
+
+    def __init__(self, text: str, *, matches_case: bool = False) -> None:
+        self.text = text
+        self.matches_case = matches_case
+        # Unicode case folding is much slower than `bytes.lower`, so it is used only if the text needs it.
+        self._folded = "" if matches_case or text.isascii() else text.casefold()
+        spellings = [text] if matches_case else [text, text.lower(), text.upper(), text.title()]
+        forms = [text.encode()] if text.isascii() else [json.dumps(one)[1:-1].encode() for one in spellings]
+        if matches_case:
+            forms.append(text.encode())
+        self._forms = tuple(dict.fromkeys(forms if matches_case else map(bytes.lower, forms)))
+
+    def find(self, data: bytes) -> int:
+        """The position of a match, or -1. Where case folding changes lengths, the position is approximate."""
+        lowered = data if self.matches_case else data.lower()
+        for form in self._forms:
+            if (position := lowered.find(form)) >= 0:
+                return position
+        if self._folded:
+            text = data.decode(errors="replace").casefold()
+            if (position := text.find(self._folded)) >= 0:
+                return min(len(text[:position].encode()), len(data) - 1)
+        return -1
+
+    def is_in(self, data: bytes | None) -> bool:
+        """Whether the bytes contain the text."""
+        return data is not None and self.find(data) >= 0
+
+    def among(self, column: Sequence[bytes | None], indexes: Iterable[int]) -> list[int]:
+        """Those of the indexes at which the column contains the text."""
+        if not self.text.isascii():
+            return [index for index in indexes if self.is_in(column[index])]
+        form = self._forms[0]
+        if self.matches_case:
+            return [index for index in indexes if (data := column[index]) and data.find(form) >= 0]
+        return [index for index in indexes if (data := column[index]) and data.lower().find(form) >= 0]
+
+    def header(self, headers: Headers) -> tuple[str, bytes | None] | None:
+        """The first header whose name or value contains the text."""
+        return next((one for one in headers if self.is_in(one[1]) or self.is_in(one[0].encode())), None)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RecordFilter:
+    """The conditions that a record must meet."""
+
+    key: bytes | None = None
+    """The exact key; None accepts any."""
+    needle: Needle | None = None
+    field: Field = "all"
+    """Where the needle must be."""
+    with_aborted: bool = False
+
+    @property
+    def is_search(self) -> bool:
+        """Whether matching records may be far apart."""
+        return self.key is not None or self.needle is not None
+
+    def hides(self, batch: StoredBatch) -> bool:
+        """Whether no record of the batch is shown, whatever it contains."""
+        return batch.state == "marker" or (batch.state == "aborted" and not self.with_aborted)
+
+    def select(self, batch: StoredBatch, begin: int, end: int) -> tuple[RecordColumns, Sequence[int]]:
+        """The columns of a batch, and the indexes of its matching records with offsets from `begin` to before `end`.
+
+        Raises:
+            CorruptMessage: the batch is damaged.
+        """
+        if self.hides(batch) or not self._may_match(batch):
+            return NO_COLUMNS, ()
+        columns = batch.columns()
+        indexes: Sequence[int] = range(bisect_left(columns.offsets, begin), bisect_left(columns.offsets, end))
+        if self.key is not None:
+            keys, key = columns.keys, self.key
+            indexes = [index for index in indexes if keys[index] == key]
+        if self.needle is not None:
+            indexes = sorted(set(self._containing(self.needle, columns, indexes)))
+        return columns, indexes
+
+    def _may_match(self, batch: StoredBatch) -> bool:
+        if not self.is_search:
+            return True
+        payload = batch.payload()
+        return (self.key is None or self.key in payload) and (self.needle is None or self.needle.is_in(payload))
+
+    def _containing(self, needle: Needle, columns: RecordColumns, indexes: Sequence[int]) -> Iterable[int]:
+        if self.field in {"all", "key"}:
+            yield from needle.among(columns.keys, indexes)
+        if self.field in {"all", "value"}:
+            yield from needle.among(columns.values, indexes)
+        if self.field in {"all", "headers"} and columns.has_headers:
+            headers = columns.headers
+            yield from (index for index in indexes if needle.header(headers[index]) is not None)

@@ -1,0 +1,62 @@
+"""The template filters behind `templates/messages/record.html`. They escape everything that comes from a record."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from html import escape
+from typing import Any, Final, NamedTuple
+
+from markupsafe import Markup
+
+from logcluster.apps.console.records.displays import Display, as_hex, as_json, as_text, is_binary, one_line
+from logcluster.apps.console.records.filters import Needle
+from logcluster.apps.console.records.rows import Excerpt, excerpt
+
+_HEADER_SIZE_BYTES_MAX: Final = 2_048
+
+
+class View(NamedTuple):
+    """One way to show a key or value."""
+
+    label: str
+    html: Markup
+    is_complete: bool
+
+
+def short_line(data: bytes | Excerpt, needle: Needle | None = None) -> Markup:
+    """The beginning of the bytes, or an excerpt, on one line and with the matches of the needle marked."""
+    part = data if isinstance(data, Excerpt) else excerpt(data)
+    assert part is not None
+    is_end = part.position + len(part.data) >= part.size_bytes
+    text = one_line(part.data, is_start=not part.position, is_end=is_end)
+    if needle is None:
+        return Markup.escape(text)
+    parts = re.split(f"({re.escape(needle.text)})", text, flags=0 if needle.matches_case else re.IGNORECASE)
+    return Markup().join(Markup("<mark>{}</mark>").format(one) if at % 2 else one for at, one in enumerate(parts))
+
+
+def header_line(data: bytes) -> str:
+    """The value of a header on one line, which is long enough for an error message or a token."""
+    return one_line(data[:_HEADER_SIZE_BYTES_MAX], is_end=len(data) <= _HEADER_SIZE_BYTES_MAX)
+
+
+def byte_views(data: bytes) -> list[View]:
+    """The ways to show the bytes, the most suitable first."""
+    displays = [("JSON", as_json(data)), ("Text", as_text(data)), ("Hex", as_hex(data))]
+    if is_binary(data):
+        displays.reverse()
+    return [View(label, _html(display), display.is_complete) for label, display in displays if display is not None]
+
+
+def _html(display: Display) -> Markup:
+    pieces = (
+        f'<span class="token-{kind}">{escape(text, quote=False)}</span>' if kind else escape(text, quote=False)
+        for kind, text in display.pieces
+    )
+    return Markup("".join(pieces))
+
+
+RECORD_FILTERS: Final[dict[str, Callable[..., Any]]] = {
+    one.__name__: one for one in (short_line, header_line, byte_views)
+}

@@ -1,0 +1,65 @@
+"""The part of a record that a list shows. Its size is bounded, however large the record is."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from logcluster.apps.console.records.filters import Needle, RecordFilter
+from logcluster.client.fetching.stored_batches import BatchState
+from logcluster.client.records import ConsumerRecord
+from logcluster.record.expiry import expiry_of
+
+EXCERPT_SIZE_BYTES: Final = 240
+_LEAD_SIZE_BYTES: Final = 24
+"""How much an excerpt shows before a match."""
+
+
+class Excerpt(NamedTuple):
+    """Some bytes of a key or value."""
+
+    data: bytes
+    position: int
+    """Of `data` in the whole."""
+    size_bytes: int
+    """Of the whole."""
+
+
+class Row(NamedTuple):
+    """A record in a list."""
+
+    partition: int
+    offset: int
+    timestamp_ms: int
+    key: Excerpt | None
+    value: Excerpt | None
+    header_count: int
+    matching_header: Excerpt | None
+    """`name: value` of a header that contains the searched text."""
+    state: BatchState
+    expires_at_ms: int | None
+
+
+def excerpt(data: bytes | None, needle: Needle | None = None) -> Excerpt | None:
+    """The beginning of the bytes, or the part around a match that the beginning would not show."""
+    if data is None:
+        return None
+    found = -1 if needle is None else needle.find(data)
+    position = found - _LEAD_SIZE_BYTES if found > 2 * _LEAD_SIZE_BYTES else 0
+    return Excerpt(data[position : position + EXCERPT_SIZE_BYTES], position, len(data))
+
+
+def row_of(record: ConsumerRecord, state: BatchState, wanted: RecordFilter) -> Row:
+    """The row of a record that passed the filter."""
+    needle, field = wanted.needle, wanted.field
+    header = needle.header(record.headers) if needle is not None and field in {"all", "headers"} else None
+    return Row(
+        record.partition,
+        record.offset,
+        record.timestamp_ms,
+        excerpt(record.key, needle if field in {"all", "key"} else None),
+        excerpt(record.value, needle if field in {"all", "value"} else None),
+        len(record.headers),
+        None if header is None else excerpt(header[0].encode() + b": " + (header[1] or b""), needle),
+        state,
+        expiry_of(record.headers),
+    )
