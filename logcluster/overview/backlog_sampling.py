@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from copy import copy
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from logcluster.model.errors import TransactionalIdNotFound
-from logcluster.model.names import DEAD_LETTER_TOPICS
 from logcluster.overview.cluster_checks import OVERDUE_MS_MAX
+from logcluster.overview.dead_letter_counting import RECHECK_MS, DeadLetterCounter, DeadLetterCounts, Version
 from logcluster.overview.refresh import Fact, Rotation, is_denial
 from logcluster.overview.snapshot import EndOffset, GroupSnapshot, QueueSnapshot
 from logcluster.overview.steps import Steps, each
@@ -18,7 +20,6 @@ if TYPE_CHECKING:
     from logcluster.client.admin.queue_descriptions import QueueFacts
     from logcluster.client.admin.transactions import TransactionFacts
     from logcluster.client.client import Client
-    from logcluster.client.dead_letters import DeadLetterListing
     from logcluster.client.metadata_cache import TopicFacts
     from logcluster.client.transactions.prepared import PreparedFacts
     from logcluster.model.ids import TopicPartition
@@ -31,10 +32,8 @@ QUEUE_TIMEOUT_MS: Final = 4_000
 TRANSACTIONS_EVERY_MS: Final = 30_000
 TRANSACTIONS_DESCRIBED_MAX: Final = 20
 COUNT_TIMEOUT_MS: Final = 300_000
-COUNT_EVERY_MS: Final = 300_000
-"""How often dead letters are counted while no known dead-letter topic changes."""
 COUNT_PAUSE_MS_MIN: Final = 4_000
-COUNT_PAUSE_FACTOR: Final = 50
+COUNT_PAUSE_FACTOR: Final = 100
 """Counting reads the dead-letter topics, so it may take only one part in this many of the time."""
 CHEAP_COUNT_MS_MAX: Final = 1_000
 
@@ -49,9 +48,10 @@ class BacklogSampler:
 
     def __init__(self, client: Client, clock: Clock, scope: TaskScope, *, timeout_ms: int, per_round: int) -> None:
         self._client = client
+        self._counter = DeadLetterCounter(client, clock)
         self.group_list: Fact[list[GroupListing]] = Fact(scope, clock, timeout_ms=timeout_ms)
         self.queue_list: Fact[dict[str, list[str]]] = Fact(scope, clock, timeout_ms=timeout_ms)
-        self.dead_letters: Fact[list[DeadLetterListing]] = Fact(scope, clock, timeout_ms=COUNT_TIMEOUT_MS)
+        self.dead_letters: Fact[DeadLetterCounts] = Fact(scope, clock, timeout_ms=COUNT_TIMEOUT_MS)
         self.transactions: Fact[list[TransactionFacts]] = Fact(scope, clock, timeout_ms=timeout_ms)
         self.prepared: Fact[list[PreparedFacts]] = Fact(scope, clock, timeout_ms=timeout_ms)
         self._lag_round: Fact[None] = Fact(scope, clock, timeout_ms=ROUND_TIMEOUT_MS)
@@ -82,41 +82,37 @@ class BacklogSampler:
         return [*lists, self.dead_letters, self.transactions, self.prepared]
 
     def expire(self) -> None:
-        """Make all requests due, except an expensive count of dead letters."""
+        """Make all requests due."""
+        self._counter.expire()
         for fact in self.facts():
-            if fact is not self.dead_letters or self.is_count_cheap:
-                fact.expire()
+            fact.expire()
 
     def forget_denials(self) -> None:
         """Repeat the requests that were denied, because the caller's rights have changed."""
+        self._counter.expire()
+        self.dead_letters.expire()
         self._lags.forget_denials()
         self._queues.forget_denials()
         for fact in self.facts():
             if is_denial(fact.error):
                 fact.forget()
 
-    def refresh(self, topics: Mapping[str, TopicFacts], end_offsets: Mapping[TopicPartition, EndOffset]) -> None:
-        """Start the requests that are due. The arguments show whether a dead-letter topic has changed."""
+    def refresh(
+        self, topics: Mapping[str, TopicFacts], end_offsets: Mapping[TopicPartition, EndOffset], *, sees_all: bool
+    ) -> None:
+        """Start the requests that are due. The topics and offsets show whether a dead-letter topic has changed."""
         self.group_list.refresh(self._client.admin.groups.list)
         self.queue_list.refresh(self._list_queues)
         self._lag_round.refresh(self._ask_lags)
         self._queue_round.refresh(self._ask_queues)
         self.transactions.refresh(self._open_transactions, every_ms=TRANSACTIONS_EVERY_MS)
         self.prepared.refresh(self._client.admin.transactions.prepared, every_ms=TRANSACTIONS_EVERY_MS)
-        known = {listing.topic for listing in self.dead_letters.value or ()}
-        ends: Mapping[Any, EndOffset] = end_offsets
-        version = [
-            (topic.topic_id, ends.get((name, partition.partition), (None,))[0])
-            for name, topic in topics.items()
-            if name.startswith(DEAD_LETTER_TOPICS) or name in known
-            for partition in topic.partitions
-        ]
-        pause_ms = max(COUNT_PAUSE_MS_MIN, COUNT_PAUSE_FACTOR * self.dead_letters.cost_ms)
+        versions = self._counter.versions(topics, end_offsets)
         self.dead_letters.refresh(
-            self._client.dead_letters.groups,
-            every_ms=max(COUNT_EVERY_MS, pause_ms),
-            version=(version, len(topics)),
-            changed_ms=pause_ms,
+            partial(self._count, versions, sees_all=sees_all),
+            every_ms=RECHECK_MS,
+            version=versions,
+            changed_ms=max(COUNT_PAUSE_MS_MIN, COUNT_PAUSE_FACTOR * self.dead_letters.cost_ms),
         )
 
     def groups(self) -> Steps[tuple[GroupSnapshot, ...]]:
@@ -152,6 +148,12 @@ class BacklogSampler:
         for listing in await self._client.admin.queues.list():
             topics.setdefault(listing.group, []).append(listing.topic)
         return topics
+
+    async def _count(self, versions: Mapping[str, Version], *, sees_all: bool) -> DeadLetterCounts:
+        await self.queue_list.settled()
+        if self.queue_list.value is None and self.queue_list.error is not None:
+            raise copy(self.queue_list.error)  # any queue may have a dead-letter topic with a name of its own
+        return await self._counter.count(versions, list(self.queue_list.value or ()), sees_all=sees_all)
 
     async def _ask_lags(self) -> None:
         await self.group_list.settled()

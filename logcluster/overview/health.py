@@ -123,7 +123,9 @@ def _backlog(now: Snapshot) -> list[Check]:
         checks += backlog_checks.undecided(now.prepared, now.time_ms)
     if now.queues or now.queues_error is None:
         checks += backlog_checks.queues([one.facts for one in now.queues if one.facts is not None], now.time_ms)
-    if now.dead_letters is not None:
+    if now.dead_letters is not None and (
+        now.dead_letters_error is None or any(one.undecided_count for one in now.dead_letters)
+    ):
         checks += backlog_checks.dead_letters(now.dead_letters, now.time_ms)
     if now.settings is not None:
         checks += node_settings((now.settings, frozenset(now.brokers)), now.time_ms)
@@ -157,15 +159,16 @@ def is_problem(check: Check) -> bool:
 
 def problems_of(view: View) -> list[str]:
     """Describe in a few words each check that makes the cluster unhealthy."""
-    return list(dict.fromkeys(_summary(check, view) for check in view.checks if is_problem(check)))
+    return list(dict.fromkeys(summary(check, view) for check in view.checks if is_problem(check)))
 
 
 def warnings_of(view: View) -> list[str]:
     """Describe the warnings that leave the cluster healthy."""
-    return [_summary(check, view) for check in view.checks if check.status is Status.WARNING and not is_problem(check)]
+    return [summary(check, view) for check in view.checks if check.status is Status.WARNING and not is_problem(check)]
 
 
-def _summary(check: Check, view: View) -> str:
+def summary(check: Check, view: View) -> str:
+    """Describe a failure or a warning in a few words."""
     counts = view.partitions
     if check.name in {"broker-state", "broker-reachable"}:
         broker = next(one for one in view.brokers if check.subject == f"broker {one.broker_id}")

@@ -11,12 +11,12 @@ from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
-from logcluster.model.errors import UnsupportedVersion
+from logcluster.model.errors import LogClusterError, TopicAuthorizationFailed, UnsupportedVersion
 from logcluster.model.ids import TopicPartition
 from logcluster.model.rights import CLUSTER_NAME, AclOperation, ResourceType
 from logcluster.overview.backlog_sampling import BacklogSampler
 from logcluster.overview.broker_sampling import STATUS_TIMEOUT_MS_MAX, BrokerSampler
-from logcluster.overview.cluster_checks import needs_min_in_sync
+from logcluster.overview.cluster_checks import names, needs_min_in_sync
 from logcluster.overview.node_pages import NodePages
 from logcluster.overview.refresh import Fact, Rotation
 from logcluster.overview.scraped_metrics import END_OFFSET
@@ -81,6 +81,7 @@ class Sampler:
         self._topics: Mapping[str, TopicFacts] = {}
         self._out_of_sync: list[str] = []
         self._has_moves = False
+        self._balance_bytes_max = 0
         self._rights = Rights()
         self._end_offsets: Mapping[TopicPartition, EndOffset] = {}
         self._brokers: dict[int, BrokerSampler] = {}
@@ -174,8 +175,8 @@ class Sampler:
             return replicas, any(one.move for one in topic.partitions), needs_min_in_sync([topic])
 
         found = yield from each(topics.values(), look)
-        if not self._rights.sees_all and topics.keys() - self._topics.keys():
-            self._backlog.forget_denials()  # a topic that became visible may be the one that was denied
+        if not self._rights.sees_all and topics.keys() != self._topics.keys():
+            self._backlog.forget_denials()  # the caller's rights may have changed
         self._topics = topics
         self.replica_count = sum(one[0] for one in found)
         self._has_moves = any(one[1] for one in found)
@@ -192,7 +193,7 @@ class Sampler:
             self._brokers[facts.broker_id].refresh(
                 facts, rights, replica_count=self.replica_count, metadata_offset=offset
             )
-        self._backlog.refresh(self._topics, self._end_offsets)
+        self._backlog.refresh(self._topics, self._end_offsets, sees_all=rights.sees_all)
         self._minimums_round.refresh(partial(self._minimums.run_round, self._out_of_sync, every_ms=SLOW_EVERY_MS))
         if rights.describes_cluster:
             self._quorum.refresh(admin.describe_quorum)
@@ -222,17 +223,11 @@ class Sampler:
         end_offsets, logs = yield from positions(topics, brokers, logs_by_broker)
         self._end_offsets = end_offsets
         groups, queues = (yield from backlog.groups()), (yield from backlog.queues())
-        optional: dict[str, Fact[Any]] = {
-            "quorum": self._quorum,
-            "moves": self._moves,
-            "balance": self._balance,
-            "settings": self._settings,
-            "groups": backlog.group_list,
-            "queues": backlog.queue_list,
-            "dead_letters": backlog.dead_letters,
-            "transactions": backlog.transactions,
-            "prepared": backlog.prepared,
-        }
+        counts, errors = backlog.dead_letters.value, self._errors()
+        is_all_hidden = counts is not None and bool(counts.hidden_topics) and not counts.listings
+        balance = self._balance.current
+        if balance is not None:
+            self._balance_bytes_max = 0 if balance.is_idle else max(self._balance_bytes_max, balance.bytes_remaining)
         return Snapshot(
             at_ms=at_ms,
             time_ms=time_ms,
@@ -248,16 +243,39 @@ class Sampler:
             groups_error=_why_old(backlog.group_list, "the brokers have not listed their groups yet"),
             queues=queues,
             queues_error=_why_old(backlog.queue_list, "the brokers have not listed their queues yet"),
-            dead_letters=_frozen(backlog.dead_letters.value),
-            dead_letters_error=_why_old(backlog.dead_letters, "they are still being counted"),
+            dead_letters=None if counts is None or is_all_hidden else counts.listings,
+            dead_letters_hidden=frozenset() if counts is None else counts.hidden_groups,
+            dead_letters_error=errors["dead_letters"].message
+            if "dead_letters" in errors
+            else _why_old(backlog.dead_letters, "they are still being counted"),
             quorum=self._quorum.current,
             moves=_frozen(self._moves.current) if self._has_moves else (),
-            balance=self._balance.current,
+            balance=balance,
+            balance_bytes_max=self._balance_bytes_max,
             transactions=_frozen(backlog.transactions.current),
             prepared=_frozen(backlog.prepared.current),
             settings=self._settings.current,
-            errors={name: fact.error for name, fact in optional.items() if fact.error is not None},
+            errors=errors,
         )
+
+    def _errors(self) -> dict[str, LogClusterError]:
+        backlog = self._backlog
+        facts: dict[str, Fact[Any]] = {
+            "quorum": self._quorum,
+            "moves": self._moves,
+            "balance": self._balance,
+            "settings": self._settings,
+            "groups": backlog.group_list,
+            "queues": backlog.queue_list,
+            "dead_letters": backlog.dead_letters,
+            "transactions": backlog.transactions,
+            "prepared": backlog.prepared,
+        }
+        errors = {name: fact.error for name, fact in facts.items() if fact.error is not None}
+        if (counts := backlog.dead_letters.current) is not None and counts.hidden_topics:
+            hidden = names(sorted(counts.hidden_topics))
+            errors["dead_letters"] = TopicAuthorizationFailed(f"you lack the read permission on {hidden}")
+        return errors
 
 
 async def ask_rights(client: Client) -> Rights:

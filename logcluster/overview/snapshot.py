@@ -117,11 +117,15 @@ class Snapshot:
     queues_error: str | None = None
     """Why the list of queues is old or missing."""
     dead_letters: tuple[DeadLetterListing, ...] | None = None
+    dead_letters_hidden: frozenset[str] = frozenset()
+    """The queues that are missing from `dead_letters`, because the caller may not read their dead-letter topics."""
     dead_letters_error: str | None = None
-    """Why the counts of dead letters are old or missing."""
+    """Why the counts of dead letters are old, incomplete or missing."""
     quorum: QuorumFacts | None = None
     moves: tuple[MoveFacts, ...] | None = None
     balance: BalanceStatus | None = None
+    balance_bytes_max: int = 0
+    """The highest `balance.bytes_remaining` since the balancer was last seen idle."""
     transactions: tuple[TransactionFacts, ...] | None = None
     """The oldest of the transactions that have been open long enough to be overdue."""
     prepared: tuple[PreparedFacts, ...] | None = None

@@ -8,7 +8,7 @@ respond, only its metadata is shown.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -54,6 +54,11 @@ class BrokerRow:
     size_bytes: int | None = None
     """The total size of its replicas."""
     error: str | None = None
+
+    @property
+    def is_up(self) -> bool:
+        """Whether the broker is active and responds."""
+        return self.reachable and self.state == "active"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -122,6 +127,15 @@ class QueueRow:
     """Partitions that are missing from the figures, because the caller may not describe their topics."""
     dead_letters: int | None = None
 
+    @property
+    def needs_operator(self) -> bool:
+        return self.state in {"blocked", "stalled"}
+
+    @property
+    def is_partial(self) -> bool:
+        """Whether the figures are unknown, or omit some partitions."""
+        return self.depth is None or bool(self.unknown_partitions or self.hidden_partitions)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Totals:
@@ -131,6 +145,7 @@ class Totals:
     in_bytes_per_second: float | None = None
     out_bytes_per_second: float | None = None
     size_bytes: int | None = None
+    is_size_complete: bool = True
     lag: int | None = None
     depth: int | None = None
     dead_letters: int | None = None
@@ -193,9 +208,8 @@ def compare_in_steps(before: Snapshot, after: Snapshot) -> Steps[View]:
     counts: Counter[str] = Counter()
     for listing in waiting:
         counts[listing.group] += listing.undecided_count
-    known_counts = None if after.dead_letters is None else counts
-    queues = yield from each(after.queues, lambda queue: _queue_row(queue, known_counts, after.time_ms))
-    queues.sort(key=lambda row: (row.state not in {"blocked", "stalled"}, -(row.depth or 0), row.group))
+    queues = yield from each(after.queues, lambda queue: _queue_row(queue, counts[queue.group], after))
+    queues.sort(key=lambda row: (not row.needs_operator, -(row.depth or 0), row.group))
     return View(
         time_ms=after.time_ms,
         seconds=max(0, after.at_ms - before.at_ms) / 1000,
@@ -252,6 +266,7 @@ def _totals(
         in_bytes_per_second=in_bytes,
         out_bytes_per_second=_sum_of_known(broker.out_bytes_per_second for broker in brokers),
         size_bytes=_whole(_sum_of_known(topic.size_bytes for topic in own)) if own else 0,
+        is_size_complete=all(topic.size_bytes is not None for topic in own),
         lag=_whole(lag),
         depth=_whole(_sum_of_known(queue.depth for queue in queues)) if queues or after.queues_error else 0,
         dead_letters=None if after.dead_letters is None else sum(one.undecided_count for one in after.dead_letters),
@@ -421,9 +436,9 @@ def _group_row(before: GroupSnapshot | None, after: GroupSnapshot) -> GroupRow:
     )
 
 
-def _queue_row(queue: QueueSnapshot, dead_letters: Mapping[str, int] | None, now_ms: int) -> QueueRow:
-    facts = queue.facts
-    dead_count = None if dead_letters is None else dead_letters.get(queue.group, 0)
+def _queue_row(queue: QueueSnapshot, dead_letters: int, snapshot: Snapshot) -> QueueRow:
+    facts, now_ms = queue.facts, snapshot.time_ms
+    dead_count = None if snapshot.dead_letters is None or queue.group in snapshot.dead_letters_hidden else dead_letters
     if facts is None or not facts.partitions:
         unknown = 0 if facts is None else len(facts.failures)
         return QueueRow(group=queue.group, topics=queue.topics, unknown_partitions=unknown, dead_letters=dead_count)

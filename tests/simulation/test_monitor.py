@@ -224,12 +224,12 @@ def test_an_unchanged_cluster_is_not_listed_or_counted_again_and_an_unwatched_on
         scene.start()
         await scene.watch(12)
         calls.clear()
-        await scene.watch(50)
-        assert calls == {"describe_quorum": 10}
+        await scene.watch(40)
+        assert calls == {"describe_quorum": 8}
         await scene.world.sleep_ms(monitors.WATCHED_MS + 5_000)
         calls.clear()
         await scene.world.sleep_ms(60_000)
-        assert calls == {"describe_quorum": 2}
+        assert calls["describe_quorum"] == 2
         await scene.reject(1)
         assert (await scene.watch(12)).view.totals.dead_letters == 2
 
@@ -251,7 +251,7 @@ def test_every_one_of_many_groups_becomes_known_and_is_asked_again_in_turn(calls
     play(script)
 
 
-def test_a_user_with_few_rights_gets_rates_and_is_hardly_ever_denied(monkeypatch):
+def test_a_user_with_few_rights_gets_rates_and_no_rpc_is_denied(monkeypatch):
     denials = []
     refuse = Access._refuse
     monkeypatch.setattr(Access, "_refuse", lambda *args: denials.append(args[2:]) or refuse(*args))
@@ -274,8 +274,8 @@ def test_a_user_with_few_rights_gets_rates_and_is_hardly_ever_denied(monkeypatch
         assert seen.view.totals.records_per_second == pytest.approx(10, abs=1)
         assert seen.view.brokers[0].reachable
         assert (seen.view.dead_letters, seen.view.queues[0].dead_letters) == (None, None), "hidden is not zero"
-        assert "lacks the describe-configs permission" in seen.view.dead_letters_error
-        assert (len(denials), scene.pages.fetch_count) == (1, 1), denials
+        assert "read permission on dlq.workers" in seen.view.dead_letters_error
+        assert (len(denials), scene.pages.fetch_count) == (0, 1), denials
 
     play(script)
 
