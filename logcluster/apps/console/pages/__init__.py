@@ -9,6 +9,8 @@ from logcluster.apps.console.routing import PageRoute
 
 _AREAS: Final[tuple[str, ...]] = (
     # The cluster
+    "overview",
+    "brokers",
     # Topics
     # Records
     "messages",
