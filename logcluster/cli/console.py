@@ -9,7 +9,7 @@ import signal
 import socket
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
@@ -38,9 +38,9 @@ def register(app: typer.Typer) -> None:
     command(app, "console", example=example)(console_command)
 
 
-def _option(name: str, help_text: str, metavar: str | None = None, **more: int) -> object:
+def _option(name: str, help_text: str, metavar: str | None = None, **more: Any) -> Any:
     variable = f"LOGCLUSTER_CONSOLE_{name.upper().replace('-', '_')}"
-    return typer.Option(f"--{name}", envvar=variable, metavar=metavar, help=help_text, **more)  # type: ignore[call-overload]
+    return typer.Option(f"--{name}", envvar=variable, metavar=metavar, help=help_text, **more)
 
 
 def console_command(

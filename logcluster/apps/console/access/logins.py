@@ -136,7 +136,7 @@ class Logins:
             raise InvalidInput(reason, status=403) from error
         for throttle, key in limits:
             throttle.refund(key)
-        # A cluster without users accepts any password, and must not yield a session that outlives that state.
+        # A cluster without users may accept any credentials. Such a session must not outlive that state.
         if not viewer.caller.rights_apply:
             await viewer.close()
             self._refusal = None
