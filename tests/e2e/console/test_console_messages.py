@@ -187,7 +187,12 @@ async def test_transactions_and_missing_records_are_explained(console, client):
                 await transaction.send("payments", b"open-value")
                 await plain.send("payments", b"newest-value")
                 text = await read("messages")
-                for words in ["has an open transaction", "are hidden", "open-value Transaction pending", "newest-value"]:
+                for words in [
+                    "has an open transaction",
+                    "are hidden",
+                    "open-value Transaction pending",
+                    "newest-value",
+                ]:
                     assert words in text
                 assert "aborted-value" not in text
         assert "aborted-value Aborted" in await read("messages?aborted=1")

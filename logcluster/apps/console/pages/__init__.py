@@ -16,6 +16,8 @@ _AREAS: Final[tuple[str, ...]] = (
     "messages",
     # Groups
     # Queues
+    "queues",
+    "dead_letters",
     # Access control
 )
 ROUTES: Final[list[PageRoute]] = [route for area in _AREAS for route in import_module(f"{__name__}.{area}").routes]

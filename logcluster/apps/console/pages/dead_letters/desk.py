@@ -1,0 +1,89 @@
+"""What the console keeps about dead letters for each user, and how a page finds those of its group."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+from weakref import WeakKeyDictionary
+
+from logcluster.apps.console.jobs import Job, Jobs
+from logcluster.apps.console.pages.dead_letters.plans import Plan, Settlement
+from logcluster.apps.console.pages.dead_letters.scans import Scan, Scans
+from logcluster.model.errors import TopicAuthorizationFailed
+from logcluster.model.names import check_topic_name
+from logcluster.model.rights import AclOperation, ResourceType
+from logcluster.record.dead_letters import SETTLED_HEADER
+from logcluster.runtime.entropy import SystemEntropy
+
+if TYPE_CHECKING:
+    from logcluster.apps.console.context import Context
+
+PLANS_MAX: Final = 50
+SCAN_WAIT_MS: Final = 150
+TOPIC_SETTING: Final = "queue.dead.letter.topic"
+
+
+class Desk:
+    """One user's scans, previews and jobs. It must not refer to the viewer, which is its weak key."""
+
+    def __init__(self, ctx: Context, claims: set[str]) -> None:
+        self.scans = Scans(ctx.client, ctx.jobs, ctx.clock)
+        self.jobs = Jobs[Settlement](ctx.jobs, ctx.clock, claims)
+        self.plans: OrderedDict[str, Plan] = OrderedDict()
+
+    def keep(self, plan: Plan) -> str:
+        """Remember a preview. Returns its ID, which will also be that of its job."""
+        plan_id = SystemEntropy().random_id().hex()
+        self.plans[plan_id] = plan
+        if len(self.plans) > PLANS_MAX:
+            self.plans.popitem(last=False)
+        return plan_id
+
+    def running(self, group: str) -> list[Job[Settlement]]:
+        """The running jobs on a group's dead letters."""
+        jobs = self.jobs.newest_first()
+        return [job for job in jobs if job.state == "running" and job.subject.plan.choice.group == group]
+
+
+_desks: Final[WeakKeyDictionary[object, Desk]] = WeakKeyDictionary()
+_claims: Final[WeakKeyDictionary[object, set[str]]] = WeakKeyDictionary()
+
+
+def desk_of(ctx: Context) -> Desk:
+    """The desk of the request's user."""
+    if ctx.viewer not in _desks:
+        _desks[ctx.viewer] = Desk(ctx, _claims.setdefault(ctx.request.app, set()))
+    return _desks[ctx.viewer]
+
+
+@dataclass(frozen=True, slots=True)
+class Shelf:
+    """A group's dead-letter topic. `scan` is None if the topic does not exist."""
+
+    topic: str
+    scan: Scan | None
+
+
+async def open_shelf(ctx: Context, group: str, *, wait_ms: int = SCAN_WAIT_MS) -> Shelf:
+    """Find the dead letters of a group, in the topic that the query names or else in that of its settings."""
+    topic = ctx.query.text("topic") or (await ctx.client.admin.describe_group_config(group))[TOPIC_SETTING].value
+    check_topic_name(topic)
+    # The index holds error texts, and may have been built before the permission was revoked.
+    if not await ctx.viewer.may(AclOperation.READ, ResourceType.TOPIC, topic):
+        raise TopicAuthorizationFailed(
+            f"you may not read topic {topic!r}, so any dead letters of this group are hidden from you",
+            hint="ask an administrator for the read permission on that topic",
+        )
+    return Shelf(topic, await desk_of(ctx).scans.current(group, topic, wait_ms=wait_ms))
+
+
+async def missing_rights(ctx: Context, topic: str, *, to_purge: bool) -> list[str]:
+    """The permissions that the user lacks for settling any dead letter of a topic."""
+    needed = [
+        (AclOperation.WRITE, ResourceType.TOPIC, topic, "write on topic"),
+        (AclOperation.WRITE, ResourceType.TRANSACTIONAL_ID, f"{SETTLED_HEADER}:{topic}", "write on transactional ID"),
+    ]
+    if to_purge:
+        needed.append((AclOperation.DELETE, ResourceType.TOPIC, topic, "delete on topic"))
+    return [f"{text} `{name}`" for operation, kind, name, text in needed if not await ctx.may(operation, kind, name)]

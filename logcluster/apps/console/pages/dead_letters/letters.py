@@ -1,0 +1,83 @@
+"""Reads dead letters by their position."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Collection, Iterable, Sequence
+from typing import Final
+
+from logcluster.apps.console.fields import InvalidInput
+from logcluster.apps.console.pages.dead_letters.index import Entry
+from logcluster.apps.console.pages.dead_letters.scans import Scan, open_reader
+from logcluster.client.client import Client
+from logcluster.client.dead_letters import DeadLetter
+from logcluster.model.limits import QUEUE_TEXT_LENGTH_MAX, TOPIC_NAME_LENGTH_MAX
+from logcluster.record.dead_letters import read_history, redrive_count
+
+EXCERPTS_MAX: Final = 200
+_EXCERPT_BYTES: Final = 1_024
+_GAP_MAX: Final = 300
+"""Reading past this many records takes about as long as another request."""
+
+
+def spans_of(offsets: Iterable[int]) -> list[range]:
+    """Cover the offsets with ranges that are each worth one read."""
+    spans: list[range] = []
+    for offset in sorted(offsets):
+        start = spans.pop().start if spans and offset - spans[-1].stop <= _GAP_MAX else offset
+        spans.append(range(start, offset + 1))
+    return spans
+
+
+async def _read(client: Client, scan: Scan, partition: int, offsets: Collection[int]) -> AsyncIterator[DeadLetter]:
+    for span in spans_of(offsets):
+        async with open_reader(client, scan.topic, {partition: span}) as consumer:
+            async for record in consumer:
+                history = read_history(record.headers) if record.offset in offsets else None
+                if history is not None and history.group == scan.index.group:
+                    yield DeadLetter(record=record, history=history, redrive_count=redrive_count(record.headers))
+
+
+async def read_letter(client: Client, scan: Scan | None, partition: int, offset: int) -> DeadLetter:
+    """The whole dead letter, whether or not it is settled.
+
+    Raises:
+        InvalidInput: the group has no dead letter there.
+    """
+    if scan is not None and offset in scan.spans.get(partition, range(0)):
+        for letter in [letter async for letter in _read(client, scan, partition, {offset})]:
+            return letter
+    raise InvalidInput(
+        f"this group has no dead letter at offset {offset} of partition {partition}",
+        hint="it may have been discarded",
+        status=404,
+    )
+
+
+async def read_excerpts(client: Client, scan: Scan, entries: Sequence[Entry]) -> list[DeadLetter]:
+    """The dead letters for a list, with shortened contents. They are kept, so that a refresh reads nothing."""
+    kept = scan.excerpts
+    places = [(entry.partition, entry.offset) for entry in entries]
+    found = {place: kept[place] for place in places if place in kept}
+    missing = [place for place in places if place not in found]
+    for partition in sorted({partition for partition, _ in missing}):
+        offsets = {offset for other, offset in missing if other == partition}
+        async for letter in _read(client, scan, partition, offsets):
+            found[partition, letter.record.offset] = _excerpt(letter)
+    kept.update(found)
+    for place in list(kept)[:-EXCERPTS_MAX]:
+        del kept[place]
+    return [found[place] for place in places if place in found]
+
+
+def _excerpt(letter: DeadLetter) -> DeadLetter:
+    record, history = letter.record, letter.history
+    key, value = (data and data[:_EXCERPT_BYTES] for data in (record.key, record.value))
+    return DeadLetter(
+        record=record._replace(key=key, value=value, headers=[]),
+        history=history._replace(
+            topic=history.topic[:TOPIC_NAME_LENGTH_MAX],
+            reason=history.reason[:QUEUE_TEXT_LENGTH_MAX],
+            error=history.error[:QUEUE_TEXT_LENGTH_MAX],
+        ),
+        redrive_count=letter.redrive_count,
+    )
