@@ -227,6 +227,9 @@ def _crash_loop(case: Case) -> Iterator[Cause]:
         )
 
 
+_POLL_TIMEOUT: Final = "A Kafka client also leaves the group if its application hangs beyond max.poll.interval.ms."
+
+
 def _no_members(case: Case) -> Iterator[Cause]:
     if case.facts.members or case.is_committing_without_members or not case.open:
         return
@@ -243,6 +246,7 @@ def _no_members(case: Case) -> Iterator[Cause]:
             else "No member has joined recently. Consumers that assign their own partitions are not members.",
         ),
         step=f"Start the application. If it stopped with an error, look at its next record, {_at(items[0])}.",
+        caveats=(_POLL_TIMEOUT,) if departures and case.facts.kind == "classic" else (),
         records=tuple(item.place for item in items[:SUSPECTS_MAX]),
     )
 
@@ -381,7 +385,9 @@ def _stuck(case: Case) -> Iterator[Cause]:
         if first.waited_ms >= STUCK_MS and first.is_certain:
             causes.append(_blocked(case, "stuck", "problem", "Stuck", evidence, _FIX_OR_SKIP, items))
         else:
-            step = f"It may only be slow, or commit rarely. After {duration_text(STUCK_MS)}, it is reported as stuck."
+            step = "Wait a moment: the member may only be slow, or commit rarely."
+            if not first.is_certain:
+                step = "Look at the next record. It may have just arrived, or be a transaction marker."
             causes.append(_blocked(case, "waiting", "notice", "No progress", evidence, step, items))
     yield from _first_few(causes)
 

@@ -48,7 +48,7 @@ class Backlog:
         offset: the next record to read.
         moved_ms: when the committed offset last changed, at the latest; None without a commit.
         since_ms: since when that record has been next.
-        is_certain: False if the record may have arrived after `since_ms`.
+        is_certain: False if the record may have arrived after `since_ms`, or may be none.
         waited_ms: how long the present owner has had it.
     """
 
@@ -110,7 +110,8 @@ def backlogs(progress: GroupProgress, events: Sequence[GroupEvent], earlier: Seq
                 owner=members.get(lag.member_id or ""),
                 moved_ms=moved_ms,
                 since_ms=since_ms,
-                is_certain=arrived_ms is not None,
+                # A single offset that could not be fetched may be a transaction marker.
+                is_certain=arrived_ms is not None and (item.next_offset is not None or lag.end_offset - offset > 1),
                 waited_ms=max(0, progress.time_ms - max(since_ms, owned_ms)),
             )
         )
@@ -177,7 +178,8 @@ def by_suspicion(candidates: Sequence[Backlog]) -> list[Backlog]:
     """Sort the partitions of a member that has stopped, starting with the one that it most likely stopped in.
 
     One bad record stops all partitions of a member. Clients deliver whole batches, so an offset inside a batch is the
-    best sign. Next is a partition that was being worked off in the last commit, and then the oldest record.
+    best sign. Next is a partition that was being worked off in the last commit, then one in which anything was
+    processed, and then the oldest record.
     """
     last_ms = max((item.moved_ms or 0 for item in candidates), default=0)
 
@@ -185,7 +187,9 @@ def by_suspicion(candidates: Sequence[Backlog]) -> list[Backlog]:
         record_ms = item.progress.next_time_ms or last_ms
         is_last = item.moved_ms is not None and last_ms - item.moved_ms < _SAME_COMMIT_MS
         was_busy = is_last and record_ms < last_ms - _SAME_COMMIT_MS
-        return not item.progress.is_inside_batch, not was_busy, not item.is_committed, record_ms
+        # Members also commit the start of a partition that they have not begun to read.
+        has_begun = (item.progress.lag.committed or 0) > (item.progress.lag.log_start_offset or 0)
+        return not item.progress.is_inside_batch, not (was_busy and has_begun), not has_begun, record_ms
 
     return sorted(candidates, key=rank)
 
@@ -214,6 +218,7 @@ def measured(
     reset_ms = max((event.time_ms for event in events if event.kind == "reset"), default=0)
     for sample in earlier:
         window_ms = progress.time_ms - sample.at_ms
-        if sample.at_ms >= max(started_ms, reset_ms) and window_ms >= max(1, window_ms_min):
+        has_lag = any(lag.records is not None for lag in sample.lags)
+        if has_lag and sample.at_ms >= max(started_ms, reset_ms) and window_ms >= max(1, window_ms_min):
             return compare(sample, sample_of(progress)), window_ms
     return None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Literal
@@ -33,6 +34,7 @@ STUCK_MS: Final = 45_000
 """More than the 30 s at which Kafka Streams commits by default."""
 BEHIND_MS: Final = 30_000
 _NAMES_LENGTH_MAX: Final = 120
+_MEMBER: Final = re.compile(r"(?<=member )\S*[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,6 +105,8 @@ def names_text(names: Iterable[TopicPartition]) -> str:
     if len(listed) == 1:
         return str(listed[0])
     text = partitions_text(listed)
+    if len({name.topic for name in listed}) == 1:
+        text = f"partitions {text.rpartition(':')[2]} of {listed[0].topic}"
     return text if len(text) <= _NAMES_LENGTH_MAX else count_text(len(listed), "partition")
 
 
@@ -128,5 +132,5 @@ def member_text(member: MemberFacts) -> str:
 def event_reason(event: GroupEvent) -> str:
     """The reason of an event, with the short name of its member."""
     if not event.member_id:
-        return printable(event.reason)
+        return printable(_MEMBER.sub(lambda found: member_name(found[0]), event.reason))
     return printable(event.reason.replace(event.member_id, member_name(event.member_id, event.instance_id)))

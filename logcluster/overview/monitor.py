@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from logcluster.client.client import Client
     from logcluster.overview.cluster_checks import Check
     from logcluster.overview.node_pages import NodePages
-    from logcluster.overview.snapshot import Snapshot
+    from logcluster.overview.snapshot import GroupSnapshot, Snapshot
     from logcluster.overview.view import View
     from logcluster.runtime.clock import Clock
 
@@ -62,6 +62,8 @@ class Observation:
     """The health of the cluster. If `error` is set, this is the one check that reports it."""
     error: LogClusterError | None = None
     """Why the latest sample failed, which makes this observation stale."""
+    earlier_groups: tuple[GroupSnapshot, ...] = ()
+    """The readings with which those of the snapshot were compared."""
 
 
 def interval_ms(*, is_watched: bool, replica_count: int, work_ms: int) -> int:
@@ -169,7 +171,9 @@ class Monitor:
         self._work_ms = clock.monotonic_ms() - started_ms
         self._sample_count += 1
         self._error = None
-        self._observation = Observation(time_ms=snapshot.time_ms, snapshot=snapshot, view=view, checks=view.checks)
+        self._observation = Observation(
+            time_ms=snapshot.time_ms, snapshot=snapshot, view=view, checks=view.checks, earlier_groups=before.groups
+        )
 
     def _fail(self, error: LogClusterError) -> None:
         self._error = error

@@ -82,12 +82,14 @@ async def group_progress(context: Context, facts: GroupFacts) -> GroupProgress:
     failures |= end_failures
     positions = {name: max(starts[name], committed[name].offset if name in committed else 0) for name in ends}
     unread = [name for name in ends if positions[name] < ends[name]]
-    chosen = {name: positions[name] for name in _most_suspect(unread, committed)}
+    # A single unread offset is usually a transaction marker, so those partitions come last.
+    ordered = sorted(_by_commit_time(unread, committed), key=lambda name: ends[name] - positions[name] == 1)
+    chosen = {name: positions[name] for name in ordered[:PROBES_MAX]}
     found = await next_records(context, chosen, ends=ends, stable=stable)
     now_ms = context.clock.now_ms()
     behind = {owners.get(name) for name, item in found.items() if now_ms - (item.time_ms or now_ms) >= _BEHIND_MS}
     read = [name for name in ends if name in owners and owners[name] in behind and starts[name] < positions[name]]
-    last = {name: min(positions[name], ends[name]) - 1 for name in _most_suspect(read, committed)}
+    last = {name: min(positions[name], ends[name]) - 1 for name in _by_commit_time(read, committed)[:PROBES_MAX]}
     previous = await next_records(context, last, ends=ends, stable={})
     previous_ms = {name: item.time_ms for name, item in previous.items() if item.offset == positions[name] - 1}
     partitions = []
@@ -126,12 +128,11 @@ def _progress(
     )
 
 
-def _most_suspect(
+def _by_commit_time(
     names: Collection[TopicPartition], committed: Mapping[TopicPartition, CommittedOffset]
 ) -> list[TopicPartition]:
     """The partitions with the oldest commits, then those without one."""
-    ordered = sorted(names, key=lambda name: (0, committed[name].commit_time_ms) if name in committed else (1, 0))
-    return ordered[:PROBES_MAX]
+    return sorted(names, key=lambda name: (0, committed[name].commit_time_ms) if name in committed else (1, 0))
 
 
 async def _look_up(

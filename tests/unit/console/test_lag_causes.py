@@ -143,6 +143,11 @@ def test_record_of_unknown_age_is_stuck_only_if_a_sample_has_seen_it() -> None:
     assert verdict(unreadable, earlier=sample(50, unreadable)) == "problem stuck"
 
 
+def test_single_offset_that_cannot_be_fetched_is_never_stuck() -> None:
+    unreadable = part(end=11, record_s=None)
+    assert verdict(unreadable, earlier=sample(50, unreadable)) == "notice waiting"
+
+
 def test_transaction_markers_are_not_waiting_records() -> None:
     (cause,) = causes(part(end=11, record_s=None, next_offset=11, owner=None), members=[])
     assert (cause.level, "markers" in cause.evidence[0]) == ("ok", True)
@@ -214,9 +219,9 @@ def test_repeated_commits_of_one_offset_are_no_progress() -> None:
         [part(0, record_s=99), part(1, record_s=100)],
         [part(0, commit_s=500, record_s=900), part(1, record_s=800)],
         [part(0, record_s=900), part(1, is_inside_batch=True)],
-        [part(0, committed=None, record_s=101), part(1)],
+        [part(0, committed=0, record_s=900, commit_time_ms=ago(100)), part(1)],
     ],
-    ids=["oldest-record", "being-worked-off", "inside-a-batch", "committed"],
+    ids=["oldest-record", "being-worked-off", "inside-a-batch", "begun"],
 )
 def test_the_likeliest_of_a_members_partitions_comes_first(parts: list[PartitionProgress]) -> None:
     (cause,) = causes(*parts)
@@ -322,6 +327,11 @@ def test_time_to_catch_up_counts_the_work_on_partitions_that_are_finished() -> N
     now = part(0, 300, 1_500, commit_s=1), part(1, 300, 300)
     (cause,) = causes(*now, earlier=sample(20, part(0, 100, 1_500), part(1, 100, 300)))
     assert cause.title == "Catching up, in about 1m 0s"
+
+
+def test_rates_are_measured_from_the_first_sample_with_a_commit() -> None:
+    earlier = sample(30, part(0, None, 3_500)) + sample(20, part(0, 100, 4_000))
+    assert verdict(part(0, 300, 5_000, commit_s=1), earlier=earlier) == "warning slow"
 
 
 def test_hot_partition() -> None:

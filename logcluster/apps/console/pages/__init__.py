@@ -15,6 +15,7 @@ _AREAS: Final[tuple[str, ...]] = (
     # Records
     "messages",
     # Groups
+    "groups",
     # Queues
     "queues",
     "dead_letters",

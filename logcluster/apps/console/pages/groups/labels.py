@@ -1,0 +1,39 @@
+"""The badges of a group's state and trend, as pairs of text and tone."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from logcluster.overview.lag_findings import STUCK_MS, WAITING_MS
+
+if TYPE_CHECKING:
+    from logcluster.overview.view import GroupRow
+
+
+def state_badge(state: str) -> tuple[str, str]:
+    """The state of a group, without the terms of the protocol. A stable group may well be stuck, so it is not green."""
+    if state in {"assigning", "reconciling"}:
+        return "Rebalancing", "info"
+    return {"stable": ("Stable", ""), "empty": ("Empty", "")}.get(state, (state, ""))
+
+
+def trend_badge(row: GroupRow) -> tuple[str, str]:
+    """Where the lag is going. A young lag is normal between two commits, so its direction is not shown."""
+    total, direction = row.total, row.trend.direction
+    if total.records is None:
+        return "Unknown", ""
+    if not total.records:
+        return ("Partly unknown", "") if total.unknown_count else ("Caught up", "ok")
+    if not total.seconds:  # only transaction markers are left, or the user may not read the records
+        return {"shrinking": "Catching up", "growing": "Growing"}.get(direction, "Behind"), ""
+    if total.seconds * 1000 < WAITING_MS:
+        return "Keeping up", "ok"
+    if not row.members and direction in {"stalled", "unknown"}:
+        return "Not running", "warning"
+    if direction == "stalled":
+        return "Stalled", "danger" if total.seconds * 1000 >= STUCK_MS else ""
+    if direction == "shrinking":
+        return "Catching up", "info"
+    if row.stalled_partitions and total.seconds * 1000 >= STUCK_MS:
+        return "Partly stalled", "warning"
+    return ("Growing", "warning") if direction == "growing" else ("Behind", "")
