@@ -98,7 +98,8 @@ async def test_searching_and_opening_a_record(page, orders):
     await page.goto(f"{orders}/messages?q=TRACE-0033")
     await expect(page.locator("#record-status")).to_have_text("1 match · Search complete")
     await expect(page.locator("mark")).to_have_text("trace-0033")
-    await follow(page, "link", "16")
+    await page.locator("mark").click()
+    await page.wait_for_url("**/1/16")
     await expect(page.locator("#record-value pre:visible")).to_contain_text('"order": 33')
     await page.locator("#record-value").get_by_text("Hex").click()
     await expect(page.locator("#record-value pre:visible")).to_contain_text("00000000  7b 22")
@@ -179,7 +180,7 @@ async def test_transactions_and_missing_records_are_explained(console, client):
         async with client.producer() as plain, client.producer(transactional_id="console-payments") as producer:
             await plain.send_many("payments", [b"deleted-value"])
             await client.admin.delete_records({("payments", 0): 1})
-            with pytest.raises(ZeroDivisionError):  # noqa: PT012 - the block aborts the transaction
+            with pytest.raises(ZeroDivisionError):
                 async with producer.transaction() as transaction:
                     await transaction.send("payments", b"aborted-value")
                     raise ZeroDivisionError

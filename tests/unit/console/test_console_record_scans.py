@@ -21,11 +21,12 @@ from logcluster import (
 )
 from logcluster.apps.console.fields import InvalidInput
 from logcluster.apps.console.pages.messages.gates import Gate
+from logcluster.apps.console.records import walks
 from logcluster.apps.console.records.browsing import TopicView
 from logcluster.apps.console.records.cursors import decode_cursor, encode_cursor
 from logcluster.apps.console.records.exports import csv_line, export
 from logcluster.apps.console.records.filters import Needle, RecordFilter
-from logcluster.apps.console.records.rows import EXCERPT_SIZE_BYTES
+from logcluster.apps.console.records.rows import EXCERPT_SIZE_BYTES, row_of
 from logcluster.record.compression import Compression
 from logcluster.record.json_lines import json_line
 
@@ -122,12 +123,14 @@ async def test_a_gap_of_a_trillion_offsets_takes_few_fetches() -> None:
     assert topic.fetch_count < 80
 
 
-async def test_a_thousand_partitions_take_few_fetches_and_hold_few_rows() -> None:
+async def test_a_thousand_partitions_take_few_fetches_and_hold_few_rows(monkeypatch: pytest.MonkeyPatch) -> None:
+    made = []
+    monkeypatch.setattr(walks, "row_of", lambda *arguments: made.append(1) or row_of(*arguments))
     topic = StoredTopic(*[plain_log(20)] * 1_000)
     result = await first_page(topic)
     assert places(result) == [(partition, 19) for partition in range(999, 949, -1)]
     assert topic.fetch_count < 12
-    assert result.scanned_count < 2_500
+    assert len(made) < 2_500
     assert len((await view_of(topic)).encode(result.cursor)) < 100
 
 
@@ -138,6 +141,20 @@ async def test_a_search_returns_when_its_time_is_over_and_lets_other_tasks_run()
     )
     assert 0 < result.scanned_count == 5_000 - result.left_count < 1_000
     assert clock.sleep_count >= 5
+
+
+@pytest.mark.parametrize("is_backward", [True, False])
+async def test_records_that_were_read_ahead_do_not_count_as_scanned(is_backward: bool) -> None:
+    result = await first_page(StoredTopic(plain_log(50), plain_log(50)), search("v"), is_backward=is_backward, limit=15)
+    assert (result.scanned_count, result.left_count) == (15, 85)
+
+
+@pytest.mark.parametrize(
+    ("text", "data"), [("ПРИВЕТ", "привет"), ("日本 a", "日本 A"), ("日本", "\\u65E5\\u672C"), ("Straße", "STRASSE")]
+)
+def test_text_outside_ascii_is_found_in_any_case(text: str, data: str) -> None:
+    assert Needle(text).is_in(b"\xc3" + data.encode())
+    assert not Needle(text).is_in(data.encode()[:-1])
 
 
 async def test_a_batch_without_the_text_is_not_decoded(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,6 +7,7 @@ are rejected by one substring search of their bytes before any record is decoded
 from __future__ import annotations
 
 import json
+import re
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -25,21 +26,27 @@ class Needle:
     def __init__(self, text: str, *, matches_case: bool = False) -> None:
         self.text = text
         self.matches_case = matches_case
-        # Unicode case folding is much slower than `bytes.lower`, so it is used only if the text needs it.
-        self._folded = "" if matches_case or text.isascii() else text.casefold()
+        plain = text.encode()
+        self._plain = plain if matches_case else plain.lower()
         spellings = [text] if matches_case else [text, text.lower(), text.upper(), text.title()]
-        forms = [text.encode()] if text.isascii() else [json.dumps(one)[1:-1].encode() for one in spellings]
-        if matches_case:
-            forms.append(text.encode())
-        self._forms = tuple(dict.fromkeys(forms if matches_case else map(bytes.lower, forms)))
+        escaped = [] if text.isascii() else [json.dumps(one)[1:-1].encode() for one in spellings]
+        self._escaped = tuple(dict.fromkeys(escaped if matches_case else map(bytes.lower, escaped)))
+        # Unicode case folding is several times slower than `bytes.lower`, so it is the last resort.
+        needs_folding = any(not letter.isascii() and letter.lower() != letter.upper() for letter in text)
+        self._folded = text.casefold() if needs_folding and not matches_case else ""
+        self._anchor = max(re.findall(rb"[a-z0-9 ]*", plain.lower()), key=len)
+        """A part of the text that every match contains, once its ASCII letters are in lower case."""
 
     def find(self, data: bytes) -> int:
         """The position of a match, or -1. Where case folding changes lengths, the position is approximate."""
         lowered = data if self.matches_case else data.lower()
-        for form in self._forms:
+        position = lowered.find(self._plain)
+        if position >= 0 or not self._escaped:
+            return position
+        for form in self._escaped if b"\\" in lowered else ():
             if (position := lowered.find(form)) >= 0:
                 return position
-        if self._folded:
+        if self._folded and self._anchor in lowered:
             text = data.decode(errors="replace").casefold()
             if (position := text.find(self._folded)) >= 0:
                 return min(len(text[:position].encode()), len(data) - 1)
@@ -53,7 +60,7 @@ class Needle:
         """Those of the indexes at which the column contains the text."""
         if not self.text.isascii():
             return [index for index in indexes if self.is_in(column[index])]
-        form = self._forms[0]
+        form = self._plain
         if self.matches_case:
             return [index for index in indexes if (data := column[index]) and data.find(form) >= 0]
         return [index for index in indexes if (data := column[index]) and data.lower().find(form) >= 0]

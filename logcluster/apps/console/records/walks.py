@@ -35,9 +35,11 @@ class Walk:
         self.rows: deque[Row] = deque()
         self.is_visited = False
         """Whether the walk has reached a batch."""
-        self.scanned_count = 0
+        self._passed_count = 0
         self.hidden_count = 0
         """Records of aborted transactions that were passed."""
+        self._counts: list[int] = []
+        """For each of the latest rows, the number of records before it."""
         self._quota = quota
         self._window = quota
         self._is_in_gap = False
@@ -58,6 +60,11 @@ class Walk:
     def left_count(self) -> int:
         """The number of offsets between the cursor and the goal."""
         return max(0, self.cursor - self.goal if self.is_backward else self.goal - self.cursor)
+
+    @property
+    def scanned_count(self) -> int:
+        """The number of records before the cursor. The next walk counts those that this one has read ahead."""
+        return self._counts[-len(self.rows)] if self.rows else self._passed_count
 
     @property
     def rank(self) -> tuple[bool, int, int]:
@@ -127,24 +134,32 @@ class Walk:
         begin, end = (self.goal, self.position) if self.is_backward else (self.position, self.goal)
         columns, indexes = wanted.select(batch, begin, end)
         room = self._quota - len(self.rows)
+        if not self.rows:
+            self._counts.clear()
         for index in (indexes[::-1] if self.is_backward else indexes)[:room]:
-            self.rows.append(row_of(columns.part(index, index + 1).records()[0], batch.state, wanted))
-        before = self.position
+            row = row_of(columns.part(index, index + 1).records()[0], batch.state, wanted)
+            self.rows.append(row)
+            self._counts.append(self._passed_count + self._count_to(row.offset + self.is_backward, batch))
         has_room = len(indexes) < room
-        if not has_room:
-            last = self.rows[-1]
-            self.position, self._reached_ms = last.offset + (not self.is_backward), last.timestamp_ms
-            self._quota *= 2
+        if has_room:
+            position = max(batch.first_offset, begin) if self.is_backward else min(batch.next_offset, end)
         else:
-            self.position = max(batch.first_offset, begin) if self.is_backward else min(batch.next_offset, end)
-            if not wanted.hides(batch):
-                self._reached_ms = batch.timestamp_ms
-        if batch.state != "marker":
-            low, high = sorted((before, self.position))
-            count = min(batch.record_count, max(0, min(high, batch.next_offset) - max(low, batch.first_offset)))
-            self.scanned_count += count
-            self.hidden_count += count if wanted.hides(batch) else 0
+            position = self.rows[-1].offset + (not self.is_backward)
+            self._quota *= 2
+        count = self._count_to(position, batch)
+        self._passed_count += count
+        self.position = position
+        if wanted.hides(batch):
+            self.hidden_count += count
+        else:
+            self._reached_ms = batch.timestamp_ms if has_room else self.rows[-1].timestamp_ms
         return has_room
+
+    def _count_to(self, offset: int, batch: StoredBatch) -> int:
+        """How many records of a batch lie between the position and an offset; an upper bound after compaction."""
+        low, high = (offset, self.position) if self.is_backward else (self.position, offset)
+        count = min(high, batch.next_offset) - max(low, batch.first_offset)
+        return 0 if batch.state == "marker" else max(0, min(count, batch.record_count))
 
 
 def _window_for(batches: Sequence[StoredBatch], fetched: FetchedBatches, offset: int, size_bytes_max: int) -> int:

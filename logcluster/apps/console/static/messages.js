@@ -150,6 +150,11 @@ function tail() {
 const task = { search, tail }[card?.dataset.mode];
 if (task) drive(task());
 
+// The link in each row remains the way for keyboards and new tabs.
+rows?.addEventListener("click", ({ target }) => {
+  if (!target.closest("a") && getSelection().isCollapsed) target.closest("tr").querySelector("a").click();
+});
+
 for (const menu of document.querySelectorAll(".download-menu")) {
   document.addEventListener("click", ({ target }) => target.closest("summary")?.parentElement !== menu && (menu.open = false));
   menu.addEventListener("keydown", ({ key }) => {
