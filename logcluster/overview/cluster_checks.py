@@ -219,7 +219,7 @@ def partitions(topics: Iterable[TopicFacts], min_in_sync: Mapping[str, int]) -> 
         min_in_sync: `min.insync.replicas` of the topics with replicas out of sync; one that is missing counts as 1.
     """
     offline, short, behind, total = [], [], [], 0
-    for topic in topics:
+    for topic in sorted(topics, key=lambda topic: topic.is_internal):
         for partition in topic.partitions:
             total += 1
             in_sync = len(partition.in_sync_replicas)

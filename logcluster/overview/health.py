@@ -27,7 +27,6 @@ UNHEALTHY_WARNINGS: Final = frozenset(
 )
 """The warnings that make `top` report the cluster as unhealthy, as every failure does."""
 _CHECK_OF_FIELD: Final = {
-    "quorum": "quorum-voter",
     "moves": "partition-moves",
     "queues": "queues",
     "dead_letters": "dead-letters",

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from logcluster.client.admin.moves import MoveFacts
     from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
     from logcluster.overview.monitor import Observation
+    from logcluster.overview.view import BrokerRow
 
 MOVES_PER_PAGE: Final = 20
 STATUS_TIMEOUT_MS: Final = 1_000
@@ -54,6 +55,22 @@ def replicas_on(broker_id: int, topic: TopicFacts) -> list[Replica]:
     return found
 
 
+def state_badge(broker: BrokerRow, observation: Observation) -> tuple[str, str]:
+    """Return the text and the tone of the most important fact about a broker."""
+    facts = observation.snapshot.brokers[broker.broker_id].facts
+    badges = (
+        (observation.error is not None, "Unknown", ""),
+        (not broker.reachable, "Not responding", "danger"),
+        (broker.state == "shutting-down", "Shutting down", "warning"),
+        (broker.state != "active", broker.state.capitalize(), "danger"),
+        (broker.log_directory_failed, "Disk failed", "danger"),
+        (facts.is_disk_full or broker.log_directory_full, "Disk full", "danger"),
+        (broker.replicas_failed, "Damaged logs", "danger"),
+        (facts.is_decommissioning, "Decommissioning", "info"),
+    )
+    return next(((text, tone) for applies, text, tone in badges if applies), ("Active", "ok"))
+
+
 def _moves(ctx: Context, moves: Sequence[MoveFacts]) -> Page[MoveFacts]:
     stalled_first = sorted(moves, key=lambda move: not move.stall_reason)
     return page_of(stalled_first, ctx.query, size=MOVES_PER_PAGE, parameter="moves")
@@ -69,6 +86,7 @@ async def brokers(ctx: Context) -> Response:
         observation=observation,
         view=observation.view,
         snapshot=snapshot,
+        state_badge=state_badge,
         series=ctx.history.series,
         moves=_moves(ctx, snapshot.moves or ()),
         balance_check=None if status is None or status.is_idle else balance(status),
@@ -89,10 +107,12 @@ def _about(ctx: Context, observation: Observation, broker_id: int) -> dict[str, 
         raise InvalidInput(
             f"broker {broker_id} is not registered", hint=f"the brokers are {known}", status=HTTPStatus.NOT_FOUND
         )
+    is_controller = row.is_controller and observation.error is None
     return {
         "observation": observation,
         "snapshot": observation.snapshot,
         "broker": row,
+        "badges": [state_badge(row, observation), *[("Controller", "info")] * is_controller],
         "facts": observation.snapshot.brokers[broker_id].facts,
         "series": ctx.history.series,
     }

@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from logcluster.overview.cluster_checks import Check, Status
+from logcluster.apps.console.formats import count, span
+from logcluster.overview.cluster_checks import Check, Status, names
 from logcluster.overview.health import NOT_CHECKED, is_problem, summary
 
 if TYPE_CHECKING:
@@ -14,7 +15,7 @@ if TYPE_CHECKING:
 
 _TITLES: Final = {
     "cluster-reachable": "The cluster is not responding",
-    "quorum-leader": "The cluster has no active controller",
+    "quorum-leader": "The controller is missing or not responding",
     "voters-on-one-machine": "One machine has a majority of the voters",
     "partitions-offline": "Partitions are offline",
     "partitions-under-min-isr": "Partitions have too few in-sync replicas",
@@ -39,6 +40,7 @@ class Link(NamedTuple):
 
     label: str
     segments: tuple[object, ...]
+    sort: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,8 +78,8 @@ def health_of(checks: Sequence[Check], view: View) -> Health:
             findings.setdefault((finding.title, finding.detail), finding)
     shown = list(findings.values())
     if skipped:
-        names = ", ".join(check.name for check in skipped)
-        shown.append(Finding("info", "Some checks could not run", f"{names}: {skipped[0].found[len(NOT_CHECKED) :]}"))
+        detail = f"{', '.join(check.name for check in skipped)}: {skipped[0].found.removeprefix(NOT_CHECKED)}"
+        shown.append(Finding("info", "Some checks could not run", detail))
     if any(check.status is Status.FAILED for check in bad):
         tone, label = "danger", "unhealthy"
     else:
@@ -95,8 +97,18 @@ def _finding(check: Check, view: View) -> Finding:
     if check.name not in _TITLES:
         title = summary(check, view)
         return Finding(tone, title[0].upper() + title[1:], "", step, _link(check, view))
+    if check.name == "dead-letters":
+        return Finding(tone, _TITLES[check.name], _dead_letters_text(view), "", _link(check, view))
     detail = f"{check.subject}: {check.found}" if check.subject else check.found
     return Finding(tone, _TITLES[check.name], detail, step, _link(check, view))
+
+
+def _dead_letters_text(view: View) -> str:
+    listings = view.dead_letters or ()
+    groups = list(dict.fromkeys(listing.group for listing in listings))
+    oldest_ms = min((listing.oldest_ms for listing in listings if listing.oldest_ms is not None), default=None)
+    age = "" if oldest_ms is None else f", the oldest {span(view.time_ms - oldest_ms)} ago"
+    return f"{count(sum(listing.undecided_count for listing in listings), 'record')} failed in {names(groups)}{age}"
 
 
 def _link(check: Check, view: View) -> Link | None:
@@ -127,5 +139,5 @@ def _link(check: Check, view: View) -> Link | None:
         ]
         if len(affected) == 1 and name != "partitions-on-one-machine":
             return Link("View topic", ("topics", *affected))
-        return Link("View topics", ("topics",))
+        return Link("View topics", ("topics",), sort="state")
     return Link("View brokers", ("brokers",))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from logcluster.apps.console.pages.brokers import state_badge
 from logcluster.apps.console.pages.findings import health_of
 from logcluster.apps.console.routing import Routes
 from logcluster.model.rights import AclOperation, ResourceType
@@ -52,6 +53,7 @@ async def overview(ctx: Context) -> Response:
         view=view,
         rights=observation.snapshot.rights,
         health=health_of(observation.checks, view),
+        state_badge=state_badge,
         series=ctx.history.series,
         topic_count=len(topics),
         partition_count=sum(topic.partitions for topic in topics),
