@@ -71,7 +71,8 @@ async def group_progress(context: Context, facts: GroupFacts) -> GroupProgress:
     """
     owners = {name: member.member_id for member in facts.members for name in member.assignment}
     subscribed = {topic for member in facts.members for topic in member.topics}
-    known = await existing_topics(context, {*subscribed, *(item.topic for item in (*facts.offsets, *owners))})
+    used = {offset.topic for offset in facts.offsets} | {name.topic for name in owners}
+    known = await existing_topics(context, subscribed | used)
     committed = offsets_by_partition(facts.offsets, known)
     names = {*committed, *(name for name in owners if name.topic in known)}
     for topic in subscribed & known.keys():
