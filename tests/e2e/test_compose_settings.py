@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
 import random
 import subprocess
 import sys
-from contextlib import AsyncExitStack
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 import pytest
 import yaml
 from support.cluster.nat import HOST, KINDS, Forwarder
 from support.cluster.pod_support import ROOT
+from support.console_visitor import Visitor
 
 import logcluster
 from logcluster.config import load
@@ -30,7 +34,26 @@ def run_secret_service(volume: Path) -> str:
     return (volume / "cluster.secret").read_text()
 
 
-async def test_a_client_on_the_host_writes_anonymously_and_then_as_the_first_user(tmp_path: Path) -> None:
+@asynccontextmanager
+async def console_service(bootstrap: str) -> AsyncIterator[Visitor]:
+    """The host is loopback here, but the service name makes the console treat it as public, like 0.0.0.0."""
+    service = SERVICES["console"]
+    replaced = {"BOOTSTRAP": bootstrap, "CONSOLE_HOST": HOST, "CONSOLE_PORT": "0", "CONSOLE_ALLOW_HOST": "console"}
+    environment = os.environ | service["environment"] | {f"LOGCLUSTER_{name}": one for name, one in replaced.items()}
+    command = [sys.executable, "-m", "logcluster", *service["command"]]
+    process = await asyncio.create_subprocess_exec(*command, env=environment, cwd=ROOT, stdout=subprocess.PIPE)
+    try:
+        assert process.stdout is not None
+        url = (await process.stdout.readline()).decode().split()[-1]
+        check = service["healthcheck"]["test"][-1].replace("http://127.0.0.1:7078", url)
+        await asyncio.to_thread(subprocess.run, [sys.executable, "-c", check], check=True)
+        yield Visitor(url)
+    finally:
+        process.terminate()
+        await process.communicate()
+
+
+async def test_a_client_on_the_host_and_the_console_work_anonymously_and_then_as_the_first_user(tmp_path: Path) -> None:
     assert run_secret_service(tmp_path) == run_secret_service(tmp_path), "a later start keeps the secret"
     blocks = free_ports(9, random.Random())
     nodes = NodeProcesses(plan_nodes(tmp_path, blocks[:3]), dies_with_parent=True)
@@ -54,12 +77,17 @@ async def test_a_client_on_the_host_writes_anonymously_and_then_as_the_first_use
             nodes.spawn(number, overrides=overrides)
         await nodes.wait_ready(timeout_ms=120_000)
 
+        internal = ",".join(f"{HOST}:{block.grpc}" for block in blocks[:3])
+        visitor = await stack.enter_async_context(console_service(internal))
         bootstrap = f"{HOST}:{blocks[6].grpc}"
         async with logcluster.connect(bootstrap) as client:
             await client.admin.create_topic("orders", partitions=3, replication_factor=3)
             async with client.producer() as producer:
-                await producer.send("orders", b"anonymous")
+                await producer.send("orders", b"the-first-order")
+            await asyncio.to_thread(visitor.wait_for, "/topics/orders/messages", "the-first-order")
             await client.admin.create_user("admin", password="a long enough password")
+        await asyncio.to_thread(visitor.log_in, "admin", "a long enough password")
+        await asyncio.to_thread(visitor.wait_for, "/topics/orders/messages", "the-first-order")
         async with logcluster.connect(bootstrap, user="admin", password="a long enough password") as client:
             assert [broker.lane_port for broker in await client.admin.list_brokers()] == [
                 block.lane for block in blocks[6:]

@@ -81,6 +81,11 @@ class Deployment:
         files = {"tls.crt": certificate, "tls.key": key, "ca.crt": self._authority.ca_file}
         self.put_secret("logcluster-tls", {name: path.read_text() for name, path in files.items()})
 
+    def issue_client_certificate(self, name: str) -> None:
+        """Create a Secret of this name with a certificate from the nodes' authority."""
+        certificate, key = self._authority.issue(name, f"{name}.example")
+        self.put_secret(name, {"tls.crt": certificate.read_text(), "tls.key": key.read_text()})
+
     def headless_names(self) -> list[str]:
         """The names that a certificate needs without stable addresses."""
         voters = [f"logcluster-{ordinal}.logcluster-headless" for ordinal in range(3)]
