@@ -12,6 +12,9 @@ _AREAS: Final[tuple[str, ...]] = (
     "overview",
     "brokers",
     # Topics
+    "topics",
+    "schedules",
+    "transactions",
     # Records
     "messages",
     # Groups
@@ -20,5 +23,8 @@ _AREAS: Final[tuple[str, ...]] = (
     "queues",
     "dead_letters",
     # Access control
+    "users",
+    "acls",
+    "quotas",
 )
 ROUTES: Final[list[PageRoute]] = [route for area in _AREAS for route in import_module(f"{__name__}.{area}").routes]

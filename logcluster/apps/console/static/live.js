@@ -1,5 +1,6 @@
 // Keeps a page up to date: fetches it again, and merges each element that has an id and `data-live`.
 // `data-live="1000"` asks for a shorter interval. An error page with `data-retry` reloads once it would succeed.
+// `data-live="manual"` is updated only by `refresh`, for content that is costly to fetch and rarely changes.
 
 import { localize } from "./times.js";
 import { Idiomorph } from "./vendor/idiomorph.js";
@@ -11,6 +12,7 @@ let request;
 
 const regions = () => [...document.querySelectorAll("[id][data-live]")];
 const isWaiting = () => document.querySelector("[data-retry]") !== null;
+const isTimed = () => regions().some((region) => region.id !== "stale" && region.dataset.live !== "manual") || isWaiting();
 
 function report(text) {
   const banner = document.getElementById("connection");
@@ -58,13 +60,12 @@ export async function refresh() {
 
 function schedule() {
   clearTimeout(timer);
-  if (document.hidden) return;
+  if (document.hidden || !isTimed()) return;
   timer = setTimeout(refresh, Math.min(INTERVAL_MS, ...regions().map((region) => +region.dataset.live || INTERVAL_MS)));
 }
 
 export function keepUpToDate() {
-  const hasLiveContent = regions().some((region) => region.id !== "stale") || isWaiting();
-  if (document.body.dataset.method !== "GET" || !hasLiveContent) return;
+  if (document.body.dataset.method !== "GET" || !isTimed()) return;
   document.addEventListener("visibilitychange", () => (document.hidden ? clearTimeout(timer) : refresh()));
   schedule();
 }

@@ -1,0 +1,86 @@
+"""Combines a topic's metadata with what the brokers report about its replicas. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from logcluster.client.admin.descriptions import ReplicaFacts
+from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
+from logcluster.overview.text import partition_state
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionRow:
+    """One partition. `log` is the leader's report, or None if there is no leader or it did not respond."""
+
+    facts: PartitionFacts
+    log: ReplicaFacts | None
+
+    @property
+    def state(self) -> str:
+        """`ok`, `under-replicated` or `offline`."""
+        return partition_state(self.facts)
+
+    @property
+    def record_count(self) -> int | None:
+        """The number of offsets in use. Compaction and transaction markers make the number of records smaller."""
+        return None if self.log is None else max(0, self.log.high_watermark - self.log.log_start_offset)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Contents:
+    """What a topic holds. The sums omit `unknown_count` partitions, and are None if they would omit all."""
+
+    rows: tuple[PartitionRow, ...]
+    record_count: int | None
+    size_bytes: int | None
+    """Counting each record once."""
+    disk_bytes: int | None
+    """Of all replicas that reported."""
+    unknown_count: int
+
+    def count_before(self, offsets: Sequence[int]) -> int | None:
+        """The number of offsets in use before one offset per partition, or None if some partition is unknown."""
+        logs = [row.log for row in self.rows if row.log is not None]
+        if self.unknown_count or len(offsets) != len(logs):
+            return None
+        return sum(max(0, offset - log.log_start_offset) for offset, log in zip(offsets, logs, strict=True))
+
+    def bytes_over(self, limit_bytes: int) -> int | None:
+        """By how much the partitions exceed a size in total, or None if some partition is unknown."""
+        if self.unknown_count:
+            return None
+        return sum(max(0, row.log.size_bytes - limit_bytes) for row in self.rows if row.log is not None)
+
+
+def contents_of(topic: TopicFacts, replicas: Iterable[ReplicaFacts]) -> Contents:
+    """Join the partitions with their leaders' reports, ignoring replicas of an earlier topic of the same name."""
+    own = [replica for replica in replicas if replica.topic_id == topic.topic_id and replica.state == "online"]
+    led = {(replica.partition, replica.broker_id): replica for replica in own if replica.is_leader}
+    rows = tuple(
+        PartitionRow(facts, None if facts.leader_id is None else led.get((facts.partition, facts.leader_id)))
+        for facts in topic.partitions
+    )
+    logs = [row.log for row in rows if row.log is not None]
+    return Contents(
+        rows=rows,
+        record_count=sum(row.record_count or 0 for row in rows) if logs else None,
+        size_bytes=sum(log.size_bytes for log in logs) if logs else None,
+        disk_bytes=sum(replica.size_bytes for replica in own) if logs else None,
+        unknown_count=len(rows) - len(logs),
+    )
+
+
+def topic_state(topic: TopicFacts) -> str:
+    """The worst state of any partition: `offline`, `under-replicated`, `moving` or `ok`."""
+    worst = "ok"
+    for partition in topic.partitions:
+        state = partition_state(partition)
+        if state == "offline":
+            return state
+        if state != "ok":
+            worst = state
+        elif worst == "ok" and partition.move is not None:
+            worst = "moving"
+    return worst
