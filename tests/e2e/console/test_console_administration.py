@@ -103,7 +103,7 @@ async def test_a_topic_is_created_changed_and_deleted(page, client, look, name):
     await look(page, "is not a duration")
     await submit(page, "Save", {"New value": "1 day"})
     await look(page, "Records older than 1 day are deleted", "Up to 3 of 5 records")
-    await client.admin.alter_topic(name, {"flush.mode": "sync"})
+    await client.admin.alter_topic(name, {"flush.mode": "async"})
     await submit(page, "Change the setting")
     await look(page, "changed after your review")
     assert (await overrides(client, name))["retention.ms"] == str(720 * HOUR_MS)
@@ -117,7 +117,7 @@ async def test_a_topic_is_created_changed_and_deleted(page, client, look, name):
     await look(page, "Changed compression.type to lz4")
     assert await overrides(client, name) == {
         "compression.type": "lz4",
-        "flush.mode": "sync",
+        "flush.mode": "async",
         "retention.bytes": str(2**30),
     }
 

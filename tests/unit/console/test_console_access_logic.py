@@ -6,10 +6,13 @@ from dataclasses import replace
 
 import pytest
 
+from logcluster.apps.console.fields import Fields, InvalidInput
 from logcluster.apps.console.pages.acls.rules import exact_rule, manages_access, new_rules, rule_fields
+from logcluster.apps.console.pages.quotas import KINDS, Quota, named_quota, quota_value
 from logcluster.client.admin.rights import CallerFacts
 from logcluster.model.errors import InvalidRequest
-from logcluster.model.rights import Acl, AclOperation, ResourceType
+from logcluster.model.rights import QUOTA_NAMES, Acl, AclOperation, QuotaKey, ResourceType
+from logcluster.model.rights_checks import check_quota
 
 FORM = {
     "principal": " shop ",
@@ -65,3 +68,28 @@ def test_losing_the_right_to_manage_access_is_predicted() -> None:
     assert not manages_access(OPERATOR, [MANAGE, Acl.deny("User:*", AclOperation.DESCRIBE, ResourceType.CLUSTER)])
     assert manages_access(OPERATOR, [MANAGE, Acl.deny("User:*", AclOperation.ALL, ResourceType.CLUSTER, host="::1")])
     assert manages_access(replace(OPERATOR, is_super=True), [])
+
+
+@pytest.mark.parametrize("name", QUOTA_NAMES)
+def test_a_quota_uses_only_the_fields_of_its_kind_and_its_link_names_it_again(name: str) -> None:
+    form = {"quota": name, "user": "*", "client_id": "app", "address": "0:0::1", "topic_prefix": "logs."}
+    key, _ = named_quota(Fields(list(form.items())))
+    check_quota(key, name, 1.0)
+    assert key in (QuotaKey(user="", client_id="app"), QuotaKey(address="::1"), QuotaKey(topic_prefix="logs."))
+    quota = Quota(key, name, 1_234_567.0)
+    assert named_quota(Fields([(field, text or "") for field, text in quota.fields.items()])) == (key, name)
+    assert quota_value(name, quota.number) == quota.value
+    assert quota.limit.endswith(KINDS[name].unit)
+
+
+@pytest.mark.parametrize("user", ["", "User:shop", "role:ops"])
+def test_a_quota_for_nobody_is_refused(user: str) -> None:
+    with pytest.raises(InvalidInput):
+        named_quota(Fields([("user", user), ("topic_prefix", "logs.")]))
+
+
+@pytest.mark.parametrize("name", ["producer_byte_rate", "request_percentage"])
+@pytest.mark.parametrize("text", ["", "0", "-1", "nan", "inf", "fast", pytest.param("9" * 400, id="overflow")])
+def test_a_limit_is_a_positive_number(name: str, text: str) -> None:
+    with pytest.raises(InvalidInput, match="greater than 0"):
+        quota_value(name, text)

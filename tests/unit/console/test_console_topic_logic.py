@@ -6,9 +6,12 @@ from dataclasses import replace
 
 import pytest
 
+from logcluster.apps.console.fields import Fields, InvalidInput
+from logcluster.apps.console.pages.schedules import SCAN_PARTITIONS_MAX, topics_to_scan
+from logcluster.apps.console.pages.topics.creation import new_settings
 from logcluster.apps.console.pages.topics.partitions import contents_of, topic_state
 from logcluster.apps.console.pages.topics.setting_effects import effects_of, review_token
-from logcluster.apps.console.pages.topics.setting_values import choices_of, human_value, parse_setting
+from logcluster.apps.console.pages.topics.setting_values import choices_of, editable_value, human_value, parse_setting
 from logcluster.client.admin.descriptions import ReplicaFacts
 from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
@@ -168,3 +171,29 @@ def test_a_topic_has_the_state_of_its_worst_partition() -> None:
     partitions = [partition(0), moving, partition(2, in_sync=(1,)), partition(3, None)]
     states = [topic_state(topic(*reversed(partitions[:count]))) for count in range(1, 5)]
     assert states == ["ok", "moving", "under-replicated", "offline"]
+
+
+@pytest.mark.parametrize("key", ["retention.ms", "retention.bytes", "segment.ms"])
+@pytest.mark.parametrize("value", [1, 1_000_001, 2**30, 3_000 * DAY + 1, 2**63 - 2, 2**63 - 1])
+def test_saving_an_untouched_field_keeps_the_value(key: str, value: int) -> None:
+    assert parse_setting(key, editable_value(key, str(value))) == str(value)
+
+
+def test_untouched_fields_of_a_new_topic_stay_defaults() -> None:
+    assert new_settings(Fields([("cleanup_policy", "delete"), ("retention", ""), ("settings", "\r\n")])) == {}
+
+
+@pytest.mark.parametrize("settings", ["retention.ms=2h", "flush.mode", "flush.mode=never", "colour=red"])
+def test_a_wrong_line_of_settings_marks_its_field(settings: str) -> None:
+    with pytest.raises(InvalidInput) as refused:
+        new_settings(Fields([("retention", "1h"), ("settings", settings)]))
+    assert refused.value.field == "settings"
+
+
+def test_the_search_for_schedules_reaches_every_topic_within_its_budget() -> None:
+    sizes = {"a": SCAN_PARTITIONS_MAX - 1, "b": 1, "c": 1, "d": SCAN_PARTITIONS_MAX + 1, "e": 1}
+    topics = [TopicFacts(name=name, topic_id=b"", partitions=(partition(0),) * size) for name, size in sizes.items()]
+    topics.append(TopicFacts(name="__timers", topic_id=b"", is_internal=True))
+    pages = [topics_to_scan(topics, text="", after=after) for after in ("", "b", "c", "d")]
+    assert pages == [(["a", "b"], 0, 5), (["c"], 2, 5), (["d"], 3, 5), (["e"], 4, 5)]
+    assert topics_to_scan(topics, text="E", after="") == (["e"], 0, 1)
