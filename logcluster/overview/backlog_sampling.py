@@ -17,7 +17,7 @@ from logcluster.overview.steps import Steps, each
 if TYPE_CHECKING:
     from logcluster.client.admin.group_descriptions import GroupListing
     from logcluster.client.admin.lag import PartitionLag
-    from logcluster.client.admin.queue_descriptions import QueueFacts
+    from logcluster.client.admin.queue_descriptions import QueueFacts, QueueListing
     from logcluster.client.admin.transactions import TransactionFacts
     from logcluster.client.client import Client
     from logcluster.client.metadata_cache import TopicFacts
@@ -43,14 +43,19 @@ class BacklogSampler:
 
     Args:
         timeout_ms: The limit for a list, and for the lag of one group.
-        per_round: How many groups, and how many queues, each refresh brings up to date.
+        costly_every_ms: How often the queues are listed.
     """
 
-    def __init__(self, client: Client, clock: Clock, scope: TaskScope, *, timeout_ms: int, per_round: int) -> None:
+    def __init__(
+        self, client: Client, clock: Clock, scope: TaskScope, *, timeout_ms: int, costly_every_ms: int
+    ) -> None:
         self._client = client
+        self._costly_every_ms = costly_every_ms
+        self._per_round = 0
+        self._sees_all = False
         self._counter = DeadLetterCounter(client, clock)
         self.group_list: Fact[list[GroupListing]] = Fact(scope, clock, timeout_ms=timeout_ms)
-        self.queue_list: Fact[dict[str, list[str]]] = Fact(scope, clock, timeout_ms=timeout_ms)
+        self.queue_list: Fact[dict[str, list[QueueListing]]] = Fact(scope, clock, timeout_ms=timeout_ms)
         self.dead_letters: Fact[DeadLetterCounts] = Fact(scope, clock, timeout_ms=COUNT_TIMEOUT_MS)
         self.transactions: Fact[list[TransactionFacts]] = Fact(scope, clock, timeout_ms=timeout_ms)
         self.prepared: Fact[list[PreparedFacts]] = Fact(scope, clock, timeout_ms=timeout_ms)
@@ -60,14 +65,12 @@ class BacklogSampler:
             client.admin.groups.lag,
             clock,
             timeout_ms=timeout_ms,
-            per_round=per_round,
             is_busy=lambda lags: any(lag.records or lag.member_id for lag in lags),
         )
         self._queues: Rotation[QueueFacts] = Rotation(
-            client.admin.queues.describe,
+            self._describe_queue,
             clock,
             timeout_ms=QUEUE_TIMEOUT_MS,
-            per_round=per_round,
             is_busy=lambda facts: bool(facts.depth or facts.sessions),
         )
 
@@ -98,11 +101,21 @@ class BacklogSampler:
                 fact.forget()
 
     def refresh(
-        self, topics: Mapping[str, TopicFacts], end_offsets: Mapping[TopicPartition, EndOffset], *, sees_all: bool
+        self,
+        topics: Mapping[str, TopicFacts],
+        end_offsets: Mapping[TopicPartition, EndOffset],
+        *,
+        sees_all: bool,
+        per_round: int,
     ) -> None:
-        """Start the requests that are due. The topics and offsets show whether a dead-letter topic has changed."""
+        """Start the requests that are due. The topics and offsets show whether a dead-letter topic has changed.
+
+        Args:
+            per_round: How many groups, and how many queues, to bring up to date.
+        """
+        self._sees_all, self._per_round = sees_all, per_round
         self.group_list.refresh(self._client.admin.groups.list)
-        self.queue_list.refresh(self._list_queues)
+        self.queue_list.refresh(self._list_queues, every_ms=self._costly_every_ms, version=len(topics))
         self._lag_round.refresh(self._ask_lags)
         self._queue_round.refresh(self._ask_queues)
         self.transactions.refresh(self._open_transactions, every_ms=TRANSACTIONS_EVERY_MS)
@@ -134,20 +147,25 @@ class BacklogSampler:
     def queues(self) -> Steps[tuple[QueueSnapshot, ...]]:
         """Return the queues of the latest list."""
 
-        def snapshot(item: tuple[str, list[str]]) -> QueueSnapshot:
-            group, topics = item
+        def snapshot(item: tuple[str, list[QueueListing]]) -> QueueSnapshot:
+            group, topics = item[0], tuple(listing.topic for listing in item[1])
             reading = self._queues.readings.get(group)
             if reading is None:
-                return QueueSnapshot(group=group, topics=tuple(topics))
-            return QueueSnapshot(group=group, topics=tuple(topics), facts=reading.value, error=reading.error)
+                return QueueSnapshot(group=group, topics=topics)
+            return QueueSnapshot(group=group, topics=topics, facts=reading.value, error=reading.error)
 
         return tuple((yield from each((self.queue_list.value or {}).items(), snapshot)))
 
-    async def _list_queues(self) -> dict[str, list[str]]:
-        topics: dict[str, list[str]] = {}
+    async def _list_queues(self) -> dict[str, list[QueueListing]]:
+        by_group: dict[str, list[QueueListing]] = {}
         for listing in await self._client.admin.queues.list():
-            topics.setdefault(listing.group, []).append(listing.topic)
-        return topics
+            by_group.setdefault(listing.group, []).append(listing)
+        return by_group
+
+    async def _describe_queue(self, group: str) -> QueueFacts:
+        # The list of all queues does not say how many partitions are hidden.
+        listings = (self.queue_list.value or {}).get(group, ()) if self._sees_all else ()
+        return await self._client.admin.queues.describe(group, listings=listings)
 
     async def _count(self, versions: Mapping[str, Version], *, sees_all: bool) -> DeadLetterCounts:
         await self.queue_list.settled()
@@ -157,11 +175,11 @@ class BacklogSampler:
 
     async def _ask_lags(self) -> None:
         await self.group_list.settled()
-        await self._lags.run_round([listing.group for listing in self.group_list.value or ()])
+        await self._lags.run_round([listing.group for listing in self.group_list.value or ()], self._per_round)
 
     async def _ask_queues(self) -> None:
         await self.queue_list.settled()
-        await self._queues.run_round(self.queue_list.value or {})
+        await self._queues.run_round(self.queue_list.value or {}, self._per_round)
 
     async def _open_transactions(self) -> list[TransactionFacts]:
         admin = self._client.admin.transactions

@@ -11,7 +11,7 @@ from logcluster.model.errors import ClusterAuthorizationFailed, LogClusterError
 from logcluster.model.ids import TopicPartition
 from logcluster.overview.node_pages import NodePages, PageDenied
 from logcluster.overview.refresh import DENIED_PAUSE_MS, Fact
-from logcluster.overview.scraped_metrics import END_OFFSET, parse_in_steps
+from logcluster.overview.scraped_metrics import parse_in_steps
 from logcluster.overview.snapshot import BrokerSnapshot, LogState, Rights
 from logcluster.overview.steps import each, with_pauses
 
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 
 STATUS_TIMEOUT_MS_MAX: Final = 1_000
 """For a broker that has just failed to return its metrics."""
-SIZES_EVERY_MS: Final = 30_000
 PAUSE_MS_PER_REPLICA: Final = 2
 """Describing a replica costs its broker about 20 µs, so this pause limits that work to 1 % of a core."""
 NEEDS_DESCRIBE: Final = "no metrics: they require the describe permission on the cluster"
@@ -35,9 +34,19 @@ class BrokerSampler:
 
     Args:
         timeout_ms: The limit for the metrics.
+        metrics_every_ms: How often to fetch the metrics of a broker that is well.
     """
 
-    def __init__(self, client: Client, clock: Clock, scope: TaskScope, *, timeout_ms: int, pages: NodePages) -> None:
+    def __init__(
+        self,
+        client: Client,
+        clock: Clock,
+        scope: TaskScope,
+        *,
+        timeout_ms: int,
+        metrics_every_ms: int,
+        pages: NodePages,
+    ) -> None:
         self._client = client
         self._clock = clock
         self._pages = pages
@@ -45,6 +54,8 @@ class BrokerSampler:
         self._denial: tuple[int, str] | None = None
         """When the metrics were denied, and the reason."""
         self._size_bytes = 0
+        self._metrics_every_ms = metrics_every_ms
+        self._scrape_count = 0
         self.state: Fact[BrokerSnapshot] = Fact(scope, clock, timeout_ms=4 * timeout_ms + STATUS_TIMEOUT_MS_MAX)
         self.logs: Fact[dict[TopicPartition, LogState]] = Fact(scope, clock, timeout_ms=2 * timeout_ms)
 
@@ -52,23 +63,20 @@ class BrokerSampler:
         """Request the metrics again, because the caller's rights have changed."""
         self._denial = None
 
-    def refresh(self, facts: BrokerFacts, rights: Rights, *, replica_count: int, metadata_offset: int) -> None:
+    def refresh(self, facts: BrokerFacts, rights: Rights, *, replica_count: int) -> None:
         """Start the requests that are due.
 
         Args:
             replica_count: The number of replicas in the whole cluster.
         """
-        self.state.refresh(partial(self._sample, facts, rights))
-        metrics = None if self.state.value is None else self.state.value.metrics
-        pause_ms = replica_count * PAUSE_MS_PER_REPLICA
-        # The logs are also the source of end offsets where the metrics have none (`metrics.per_partition_max`).
-        has_offsets = metrics is not None and END_OFFSET in metrics.series
-        self.logs.refresh(
-            partial(self._logs, facts.broker_id),
-            every_ms=max(pause_ms, SIZES_EVERY_MS) if has_offsets else pause_ms,
-            version=metadata_offset,
-            changed_ms=pause_ms,
+        # Rates need two scrapes. Between scrapes, the request for the logs shows whether the broker responds.
+        is_well = self._scrape_count >= 2 and self.logs.error is None
+        self.state.refresh(
+            partial(self._sample, facts, rights),
+            every_ms=self._metrics_every_ms if is_well else 0,
+            version=(facts, rights),
         )
+        self.logs.refresh(partial(self._logs, facts.broker_id), every_ms=replica_count * PAUSE_MS_PER_REPLICA)
 
     def snapshot(self, facts: BrokerFacts, rights: Rights) -> BrokerSnapshot:
         """Return what is known now."""
@@ -80,6 +88,12 @@ class BrokerSampler:
         return replace(found, facts=facts, is_reachable=is_reachable, size_bytes=size_bytes)
 
     async def _sample(self, facts: BrokerFacts, rights: Rights) -> BrokerSnapshot:
+        earlier, found = self.state.value, await self._scrape(facts, rights)
+        is_same_process = earlier is not None and earlier.facts.broker_epoch == facts.broker_epoch
+        self._scrape_count = (self._scrape_count if is_same_process else 0) + 1 if found.is_reachable else 0
+        return found
+
+    async def _scrape(self, facts: BrokerFacts, rights: Rights) -> BrokerSnapshot:
         if facts.is_external:
             reason = "no metrics: the HTTP port has no external address"
         elif self._denial is not None and self._clock.monotonic_ms() - self._denial[0] < DENIED_PAUSE_MS:

@@ -14,7 +14,7 @@ from logcluster.overview.baseline import Baseline
 from logcluster.overview.health import not_responding
 from logcluster.overview.history import History
 from logcluster.overview.refresh import is_denial
-from logcluster.overview.sampling import ANSWER_TIMEOUT_MS_MAX, Sampler
+from logcluster.overview.sampling import ANSWER_TIMEOUT_MS_MAX, GROUPS_PER_SAMPLE, Sampler
 from logcluster.overview.steps import with_pauses
 from logcluster.overview.view import compare_in_steps
 
@@ -39,7 +39,11 @@ REPLICAS_PER_MS: Final = 2
 """The cost of a scrape grows with the number of replicas, and the interval with it."""
 WORK_FACTOR: Final = 20
 """Evaluating samples may take one part in this many of the time."""
-GROUPS_PER_SAMPLE: Final = 10
+MS_PER_GROUP: Final = 1_000
+"""The lag of a group costs the brokers about 5 ms, so one group a second costs 0.5 % of a core."""
+GROUPS_AFTER_CHANGE: Final = 30
+COSTLY_EVERY_MS: Final = 14_000
+"""Every third sample. A scrape costs a broker about 15 ms."""
 METADATA_TIMEOUT_MS: Final = 3_000
 QUICK_WAIT_MS: Final = 700
 """How long a sample that somebody is waiting for waits for slow brokers."""
@@ -82,7 +86,7 @@ class Monitor:
     def __init__(self, client: Client, clock: Clock, *, pages: NodePages | None = None) -> None:
         self._clock = clock
         self._sampler = Sampler(
-            client, clock, timeout_ms=ANSWER_TIMEOUT_MS_MAX, pages=pages, groups_per_sample=GROUPS_PER_SAMPLE
+            client, clock, timeout_ms=ANSWER_TIMEOUT_MS_MAX, pages=pages, costly_every_ms=COSTLY_EVERY_MS
         )
         self._baseline = Baseline(window_ms=RATE_WINDOW_MS, group_window_ms=GROUP_WINDOW_MS)
         self._observation: Observation | None = None
@@ -101,10 +105,11 @@ class Monitor:
 
     async def run(self) -> None:
         """Take samples until canceled. Call it once."""
+        started_ms = self._clock.monotonic_ms()
         async with self._sampler:
             while True:
-                started_ms, wanted = self._clock.monotonic_ms(), self._wanted
-                await self._sample(is_awaited=wanted > self._sampled)
+                previous_ms, started_ms, wanted = started_ms, self._clock.monotonic_ms(), self._wanted
+                await self._sample(is_awaited=wanted > self._sampled, elapsed_ms=started_ms - previous_ms)
                 self._sampled = wanted
                 self._published.set()
                 await self._clock.sleep_ms(PAUSE_MS_MIN)
@@ -151,11 +156,17 @@ class Monitor:
             work_ms=self._work_ms,
         )
 
-    async def _sample(self, *, is_awaited: bool) -> None:
+    async def _sample(self, *, is_awaited: bool, elapsed_ms: int) -> None:
         clock = self._clock
+        group_count = max(
+            GROUPS_AFTER_CHANGE if is_awaited else INTERVAL_MS // MS_PER_GROUP,
+            min(GROUPS_PER_SAMPLE, elapsed_ms // MS_PER_GROUP),
+        )
         try:
             snapshot = await self._sampler.sample(
-                wait_ms=QUICK_WAIT_MS if is_awaited else None, metadata_timeout_ms=METADATA_TIMEOUT_MS
+                wait_ms=QUICK_WAIT_MS if is_awaited else None,
+                metadata_timeout_ms=METADATA_TIMEOUT_MS,
+                group_count=group_count,
             )
         except LogClusterError as error:
             self._fail(error)

@@ -136,7 +136,6 @@ class Rotation(Generic[Value]):
     """The latest answers to one request for each of many names. A round asks about those that have waited longest.
 
     Args:
-        per_round: How many known names a round asks about again.
         is_busy: Whether an answer is likely to change soon.
     """
 
@@ -146,13 +145,11 @@ class Rotation(Generic[Value]):
         clock: Clock,
         *,
         timeout_ms: int,
-        per_round: int,
         is_busy: Callable[[Value], bool] = lambda _value: False,
     ) -> None:
         self._ask = ask
         self._clock = clock
         self._timeout_ms = timeout_ms
-        self._per_round = per_round
         self._is_busy = is_busy
         self._readings: dict[str, Reading[Value]] = {}
 
@@ -165,10 +162,10 @@ class Rotation(Generic[Value]):
         """Ask again about the names that were denied."""
         self._readings = {name: one for name, one in self._readings.items() if not is_denial(one.error)}
 
-    async def run_round(self, names: Collection[str], *, every_ms: int = 0) -> None:
-        """Forget all other names, and ask about some of these whose answers are at least `every_ms` old."""
+    async def run_round(self, names: Collection[str], count: int, *, every_ms: int = 0) -> None:
+        """Forget all other names, and ask about new ones and about `count` whose answers are `every_ms` old."""
         self._readings = {name: self._readings[name] for name in names if name in self._readings}
-        chosen = self._choose(names, every_ms)
+        chosen = self._choose(names, count, every_ms)
         pending = iter(chosen)
 
         async def work() -> None:
@@ -180,7 +177,7 @@ class Rotation(Generic[Value]):
             for task in [scope.spawn(work(), name="ask") for _ in chosen[:CONCURRENT_REQUESTS]]:
                 await task
 
-    def _choose(self, names: Collection[str], every_ms: int) -> list[str]:
+    def _choose(self, names: Collection[str], count: int, every_ms: int) -> list[str]:
         now_ms = self._clock.monotonic_ms()
         urgency = {}
         for name, reading in self._readings.items():
@@ -189,4 +186,4 @@ class Rotation(Generic[Value]):
                 is_busy = reading.value is None or self._is_busy(reading.value)
                 urgency[name] = age_ms * (BUSY_WEIGHT if is_busy else 1)
         unknown = [name for name in names if name not in self._readings]
-        return unknown[:UNKNOWN_PER_ROUND] + sorted(urgency, key=urgency.__getitem__, reverse=True)[: self._per_round]
+        return unknown[:UNKNOWN_PER_ROUND] + sorted(urgency, key=urgency.__getitem__, reverse=True)[:count]

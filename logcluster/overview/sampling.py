@@ -21,7 +21,7 @@ from logcluster.overview.node_pages import NodePages
 from logcluster.overview.refresh import Fact, Rotation
 from logcluster.overview.scraped_metrics import END_OFFSET
 from logcluster.overview.snapshot import BrokerSnapshot, EndOffset, LogState, Rights, Snapshot
-from logcluster.overview.steps import Steps, each, with_pauses
+from logcluster.overview.steps import Steps, each_topic, with_pauses
 from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ class Sampler:
     Args:
         timeout_ms: The limit for each request. It is capped at `ANSWER_TIMEOUT_MS_MAX`.
         pages: The HTTP client that fetches the metrics.
-        groups_per_sample: How many groups, and how many queues, each sample brings up to date.
+        costly_every_ms: How often to fetch the metrics and list the queues. By default, for every sample.
 
     Attributes:
         replica_count: The number of replicas in the latest snapshot.
@@ -67,13 +67,21 @@ class Sampler:
         *,
         timeout_ms: int,
         pages: NodePages | None = None,
-        groups_per_sample: int = GROUPS_PER_SAMPLE,
+        costly_every_ms: int = 0,
     ) -> None:
         self._client = client
-        self._pages = pages or NodePages()
         self._clock = clock
         self._timeout_ms = timeout_ms = min(timeout_ms, ANSWER_TIMEOUT_MS_MAX)
         self._scope = scope = TaskScope("sampler")
+        self._new_broker = partial(
+            BrokerSampler,
+            client,
+            clock,
+            scope,
+            timeout_ms=timeout_ms,
+            metrics_every_ms=costly_every_ms,
+            pages=pages or NodePages(),
+        )
         self._interrupted: asyncio.Future[None] | None = None
         self._version: tuple[str, int] | None = None
         self._listings_due = 0
@@ -85,12 +93,12 @@ class Sampler:
         self._rights = Rights()
         self._end_offsets: Mapping[TopicPartition, EndOffset] = {}
         self._brokers: dict[int, BrokerSampler] = {}
-        self._backlog = BacklogSampler(client, clock, scope, timeout_ms=timeout_ms, per_round=groups_per_sample)
+        self._backlog = BacklogSampler(client, clock, scope, timeout_ms=timeout_ms, costly_every_ms=costly_every_ms)
         self._quorum: Fact[QuorumFacts] = Fact(scope, clock, timeout_ms=timeout_ms)
         self._moves: Fact[list[MoveFacts]] = Fact(scope, clock, timeout_ms=2 * timeout_ms)
         self._balance: Fact[BalanceStatus] = Fact(scope, clock, timeout_ms=timeout_ms)
         self._settings: Fact[ClusterSettings] = Fact(scope, clock, timeout_ms=4 * timeout_ms)
-        self._minimums = Rotation(self._min_in_sync, clock, timeout_ms=timeout_ms, per_round=groups_per_sample)
+        self._minimums = Rotation(self._min_in_sync, clock, timeout_ms=timeout_ms)
         self._minimums_round: Fact[None] = Fact(scope, clock, timeout_ms=SLOW_EVERY_MS)
         self.replica_count = 0
 
@@ -116,12 +124,19 @@ class Sampler:
         if self._interrupted is not None and not self._interrupted.done():
             self._interrupted.set_result(None)
 
-    async def sample(self, *, wait_ms: int | None = None, metadata_timeout_ms: int | None = None) -> Snapshot:
+    async def sample(
+        self,
+        *,
+        wait_ms: int | None = None,
+        metadata_timeout_ms: int | None = None,
+        group_count: int = GROUPS_PER_SAMPLE,
+    ) -> Snapshot:
         """Take a snapshot. What is only partly known is not an error.
 
         Args:
             wait_ms: How long to wait for the optional requests. By default, long enough to find a broker unresponsive.
             metadata_timeout_ms: The limit for a broker to describe the cluster. Defaults to the client's.
+            group_count: How many groups, and how many queues, to bring up to date.
 
         Raises:
             LogClusterError: No broker describes the cluster.
@@ -134,7 +149,7 @@ class Sampler:
         async with asyncio.timeout(None if metadata_timeout_ms is None else 3 * metadata_timeout_ms / 1000):
             await self._refresh_metadata(cluster)
         running = {fact.task for fact in self._facts() if fact.task is not None and not fact.task.done()}
-        self._refresh(cluster)
+        self._refresh(cluster, group_count)
         # A count of dead letters may run for minutes; only the sample that started it waits for it.
         pending = {fact.task for fact in self._facts() if fact.task is not None and not fact.task.done()}
         if self._backlog.dead_letters.task in running and not self._backlog.is_count_cheap:
@@ -174,7 +189,7 @@ class Sampler:
             replicas = sum(len(one.replicas) for one in topic.partitions)
             return replicas, any(one.move for one in topic.partitions), needs_min_in_sync([topic])
 
-        found = yield from each(topics.values(), look)
+        found = yield from each_topic(topics.values(), look)
         if not self._rights.sees_all and topics.keys() != self._topics.keys():
             self._backlog.forget_denials()  # the caller's rights may have changed
         self._topics = topics
@@ -182,19 +197,17 @@ class Sampler:
         self._has_moves = any(one[1] for one in found)
         self._out_of_sync = [name for one in found for name in one[2]]
 
-    def _refresh(self, cluster: ClusterFacts) -> None:
+    def _refresh(self, cluster: ClusterFacts, group_count: int) -> None:
         admin, rights, offset = self._client.admin, self._rights, cluster.metadata_offset
         self._brokers = {
-            facts.broker_id: self._brokers.get(facts.broker_id)
-            or BrokerSampler(self._client, self._clock, self._scope, timeout_ms=self._timeout_ms, pages=self._pages)
-            for facts in cluster.brokers
+            facts.broker_id: self._brokers.get(facts.broker_id) or self._new_broker() for facts in cluster.brokers
         }
         for facts in cluster.brokers:
-            self._brokers[facts.broker_id].refresh(
-                facts, rights, replica_count=self.replica_count, metadata_offset=offset
-            )
-        self._backlog.refresh(self._topics, self._end_offsets, sees_all=rights.sees_all)
-        self._minimums_round.refresh(partial(self._minimums.run_round, self._out_of_sync, every_ms=SLOW_EVERY_MS))
+            self._brokers[facts.broker_id].refresh(facts, rights, replica_count=self.replica_count)
+        self._backlog.refresh(self._topics, self._end_offsets, sees_all=rights.sees_all, per_round=group_count)
+        self._minimums_round.refresh(
+            partial(self._minimums.run_round, self._out_of_sync, group_count, every_ms=SLOW_EVERY_MS)
+        )
         if rights.describes_cluster:
             self._quorum.refresh(admin.describe_quorum)
             is_idle = self._balance.value is None or self._balance.value.is_idle
@@ -299,7 +312,7 @@ def positions(
     brokers: Mapping[int, BrokerSnapshot],
     logs_by_broker: Mapping[int, Mapping[TopicPartition, LogState]],
 ) -> Steps[tuple[dict[TopicPartition, EndOffset], dict[TopicPartition, LogState]]]:
-    """Return the end offset and the log of each partition, according to its leader. Metrics take precedence."""
+    """Return the end offset and the log of each partition, according to its leader. The newer reading counts."""
     end_offsets: dict[TopicPartition, EndOffset] = {}
     logs: dict[TopicPartition, LogState] = {}
 
@@ -314,10 +327,14 @@ def positions(
                 logs[name] = log
                 end_offsets[name] = EndOffset(log.end_offset, log.at_ms)
             offset = None if leader.metrics is None else leader.metrics.partition(END_OFFSET, *name)
-            if offset is not None:
+            if (
+                offset is not None
+                and (name not in logs or logs[name].at_ms < leader.at_ms)
+                and (log is None or name in logs)
+            ):
                 end_offsets[name] = EndOffset(round(offset), leader.at_ms)
 
-    yield from each(topics.values(), add)
+    yield from each_topic(topics.values(), add)
     return end_offsets, logs
 
 

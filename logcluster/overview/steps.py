@@ -6,6 +6,7 @@ from collections.abc import Callable, Generator, Iterable
 from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
 
 if TYPE_CHECKING:
+    from logcluster.client.metadata_cache import TopicFacts
     from logcluster.runtime.clock import Clock
 
 Item = TypeVar("Item")
@@ -16,14 +17,22 @@ Steps: TypeAlias = Generator[None, None, Result]
 ITEMS_PER_STEP: Final = 256
 
 
-def each(items: Iterable[Item], work: Callable[[Item], Result]) -> Steps[list[Result]]:
-    """Apply `work` to each item, with a pause after every `ITEMS_PER_STEP` of them."""
-    results = []
+def each(
+    items: Iterable[Item], work: Callable[[Item], Result], *, weight: Callable[[Item], int] = lambda _item: 1
+) -> Steps[list[Result]]:
+    """Apply `work` to each item, with a pause whenever their weights add up to `ITEMS_PER_STEP`."""
+    results, done = [], 0
     for item in items:
         results.append(work(item))
-        if len(results) % ITEMS_PER_STEP == 0:
+        if (done := done + weight(item)) >= ITEMS_PER_STEP:
+            done = 0
             yield
     return results
+
+
+def each_topic(topics: Iterable[TopicFacts], work: Callable[[TopicFacts], Result]) -> Steps[list[Result]]:
+    """As `each`, for work that grows with the number of partitions."""
+    return each(topics, work, weight=lambda topic: len(topic.partitions))
 
 
 def at_once(steps: Steps[Result]) -> Result:

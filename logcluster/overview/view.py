@@ -18,7 +18,7 @@ from logcluster.overview import scraped_metrics as names
 from logcluster.overview.health import assess
 from logcluster.overview.scraped_metrics import Metrics, event_loop_lag, increase, is_restart
 from logcluster.overview.snapshot import BrokerSnapshot, EndOffset, GroupSnapshot, QueueSnapshot, Snapshot
-from logcluster.overview.steps import Steps, at_once, each
+from logcluster.overview.steps import Steps, at_once, each, each_topic
 from logcluster.overview.text import partition_state
 
 if TYPE_CHECKING:
@@ -185,7 +185,7 @@ def compare_snapshots(before: Snapshot, after: Snapshot) -> View:
 def compare_in_steps(before: Snapshot, after: Snapshot) -> Steps[View]:
     """As `compare_snapshots`, with pauses."""
     placement = _Placement()
-    yield from each(after.topics.values(), placement.add)
+    yield from each_topic(after.topics.values(), placement.add)
     brokers = tuple(
         broker_row(
             before.brokers.get(broker_id),
@@ -198,10 +198,14 @@ def compare_in_steps(before: Snapshot, after: Snapshot) -> Steps[View]:
     )
     partitions = _partition_counts(after, placement)
     checks = yield from assess(before, after, brokers, partitions)
-    topics = yield from each(after.topics.values(), lambda facts: _topic_row(before, after, facts))
+    topics = yield from each_topic(after.topics.values(), lambda facts: _topic_row(before, after, facts))
     topics.sort(key=_busiest_first)
     earlier = {group.group: group for group in before.groups}
-    groups = yield from each(after.groups, lambda group: _group_row(earlier.get(group.group), group))
+    groups = yield from each(
+        after.groups,
+        lambda group: _group_row(earlier.get(group.group), group),
+        weight=lambda group: 1 + len(group.lags or ()),
+    )
     groups.sort(key=lambda row: (-(row.total.records or 0), row.group))
     waiting = [listing for listing in after.dead_letters or () if listing.undecided_count]
     waiting.sort(key=lambda listing: (-listing.undecided_count, listing.group))
@@ -355,9 +359,12 @@ def _topic_row(before: Snapshot, after: Snapshot, facts: TopicFacts) -> TopicRow
         records.append(_record_rate(before, after, name, is_new=is_new))
         stayed = is_new or leaders.get(partition.partition) == partition.leader_id
         rate = _byte_rate(before, after, name, partition.leader_id, is_new=is_new) if stayed else None
-        bytes_in.append(_growth_rate(before, after, name) if rate is None else rate)
         if (log := after.logs.get(name)) is not None:
             logs.append(log)
+            is_scrape_old = after.brokers[log.broker_id].at_ms < min(log.at_ms, after.at_ms)
+            if (rate is None or is_scrape_old) and (growth := _growth_rate(before, after, name)) is not None:
+                rate = growth
+        bytes_in.append(rate)
     states = [partition_state(partition) for partition in facts.partitions]
     is_complete = len(logs) == len(facts.partitions)
     return TopicRow(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import builtins
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from logcluster.client.admin.queue_descriptions import Decision, QueuedRecord, QueueFacts, QueueListing
 from logcluster.client.admin.queues import QueueAdmin as _QueueAdmin
@@ -42,11 +42,13 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
         """
         return self._wait(self._target.stalls())
 
-    def describe(self, group: str) -> QueueFacts:
+    def describe(self, group: str, *, listings: Collection[QueueListing] = ()) -> QueueFacts:
         """Return the backlog of each partition and the workers of a group. Unreachable partitions are in `failures`.
 
         Args:
             group: The group name.
+            listings: A recent result of `list`. If it includes the group, the queues are not listed again, which is
+                most of the brokers' work. `hidden_partition_count` is then 0.
 
         Raises:
             QueueNotFound: No worker of the group has received records from any topic.
@@ -54,7 +56,7 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
             TopicAuthorizationFailed: The caller is not authorized to describe any topic of the group.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
-        return self._wait(self._target.describe(group))
+        return self._wait(self._target.describe(group, listings=listings))
 
     def peek(
         self, group: str, topic: str, *, partition: int | None = None, from_offset: int = 0, limit: int = 10

@@ -11,6 +11,7 @@ from support.sim.secured_cluster import ROOT, allow
 from logcluster.broker.requests.access import Access
 from logcluster.client.admin.cluster import Admin
 from logcluster.client.admin.groups import GroupAdmin
+from logcluster.client.admin.queues import QueueAdmin
 from logcluster.client.dead_letters import DeadLetters
 from logcluster.model.errors import AuthenticationFailed, LogClusterError
 from logcluster.model.rights import AclOperation, ResourceType
@@ -103,6 +104,7 @@ def calls(monkeypatch):
     for owner, name in ((Admin, "list_topics"), (Admin, "describe_quorum"), (GroupAdmin, "lag")):
         count(owner, name)
     count(DeadLetters, "groups")
+    count(QueueAdmin, "_list")
     return counts
 
 
@@ -224,8 +226,10 @@ def test_an_unchanged_cluster_is_not_listed_or_counted_again_and_an_unwatched_on
         scene.start()
         await scene.watch(12)
         calls.clear()
-        await scene.watch(40)
-        assert calls == {"describe_quorum": 8}
+        fetch_count = scene.pages.fetch_count
+        await scene.watch(30)
+        assert calls == {"describe_quorum": 6, "_list": 2}
+        assert scene.pages.fetch_count - fetch_count == 2
         await scene.world.sleep_ms(monitors.WATCHED_MS + 5_000)
         calls.clear()
         await scene.world.sleep_ms(60_000)
@@ -245,8 +249,8 @@ def test_every_one_of_many_groups_becomes_known_and_is_asked_again_in_turn(calls
         await scene.write("orders", 1)
         calls.clear()
         await scene.watch(5)
-        assert calls["lag"] == monitors.GROUPS_PER_SAMPLE
-        assert sum(row.total.records for row in (await scene.watch(25)).view.groups) > monitors.GROUPS_PER_SAMPLE
+        assert calls["lag"] == 5
+        assert sum(row.total.records for row in (await scene.watch(25)).view.groups) > 5
 
     play(script)
 

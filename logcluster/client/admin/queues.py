@@ -100,11 +100,13 @@ class QueueAdmin:
         responses = await ask_every_broker(self._context, lambda stubs: stubs.queues.ListQueues, request)
         return sorted(stall_from_message(item) for _, response in responses for item in response.stalls)
 
-    async def describe(self, group: str) -> QueueFacts:
+    async def describe(self, group: str, *, listings: Collection[QueueListing] = ()) -> QueueFacts:
         """Return the backlog of each partition and the workers of a group. Unreachable partitions are in `failures`.
 
         Args:
             group: The group name.
+            listings: A recent result of `list`. If it includes the group, the queues are not listed again, which is
+                most of the brokers' work. `hidden_partition_count` is then 0.
 
         Raises:
             QueueNotFound: No worker of the group has received records from any topic.
@@ -112,7 +114,8 @@ class QueueAdmin:
             TopicAuthorizationFailed: The caller is not authorized to describe any topic of the group.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
-        queues, hidden_count = await self._of(group, ())
+        listed = [queue for queue in listings if queue.group == group]
+        queues, hidden_count = (listed, 0) if listed else await self._of(group, ())
         wanted = {TopicPartition(queue.topic, partition) for queue in queues for partition in queue.partitions}
         clock = self._context.clock
         deadline_ms = clock.monotonic_ms() + min(_PATIENCE_MS, self._context.options.request_timeout_ms)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from support.snapshots import EPOCH_MS, snapshot, topic
 
@@ -151,3 +153,9 @@ def test_many_topics_are_evaluated_in_many_steps():
         History().record(now, compare_snapshots(now, now)),
     ):
         assert len(list(steps)) >= 10
+
+
+def test_topics_with_many_partitions_are_evaluated_in_many_steps():
+    partitions = tuple(replace(topic().partitions[0], partition=number) for number in range(ITEMS_PER_STEP))
+    now = snapshot(topics=[replace(topic(f"t{number}"), partitions=partitions) for number in range(10)])
+    assert len(list(compare_in_steps(now, now))) >= 10

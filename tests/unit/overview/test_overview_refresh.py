@@ -79,14 +79,14 @@ async def test_busy_names_are_asked_about_more_often_but_no_name_starves():
             raise GroupAuthorizationFailed("no")
         return name
 
-    rotation = Rotation(ask, clock, timeout_ms=60_000, per_round=10, is_busy=lambda name: name.startswith("busy"))
+    rotation = Rotation(ask, clock, timeout_ms=60_000, is_busy=lambda name: name.startswith("busy"))
     for _ in range(100):
         clock.at_ms += 5_000
-        await rotation.run_round(names)
+        await rotation.run_round(names, 10)
     assert asked.pop("idle-0") == 1
     idle, busy = ([count for name, count in asked.items() if name.startswith(kind)] for kind in ("idle", "busy"))
     assert min(idle) >= 3
     assert min(busy) >= 2 * max(idle)
 
-    await rotation.run_round(["busy-1"])
+    await rotation.run_round(["busy-1"], 10)
     assert list(rotation.readings) == ["busy-1"]

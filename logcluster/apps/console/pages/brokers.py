@@ -12,7 +12,7 @@ from logcluster.apps.console.paging import Page, page_of
 from logcluster.apps.console.routing import Routes
 from logcluster.overview.balance_checks import balance
 from logcluster.overview.cluster_checks import names
-from logcluster.overview.steps import each, with_pauses
+from logcluster.overview.steps import each_topic, with_pauses
 
 if TYPE_CHECKING:
     from starlette.responses import Response
@@ -140,7 +140,7 @@ async def partitions(ctx: Context, broker_id: int) -> Response:
     observation = await ctx.monitor.latest()
     about, wanted = _about(ctx, observation, broker_id), ctx.query.text("q").casefold()
     topics = (topic for name, topic in observation.snapshot.topics.items() if wanted in name.casefold())
-    by_topic = await with_pauses(each(topics, lambda topic: replicas_on(broker_id, topic)), ctx.clock)
+    by_topic = await with_pauses(each_topic(topics, lambda topic: replicas_on(broker_id, topic)), ctx.clock)
     rows = [replica for replicas in by_topic for replica in replicas]
     rows.sort(key=lambda replica: (replica.role != "out of sync", replica.is_internal))
     return ctx.render("brokers/partitions.html", **about, page=page_of(rows, ctx.query))

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from logcluster.apps.console.pages.brokers import state_badge
 from logcluster.apps.console.pages.findings import health_of
+from logcluster.apps.console.pages.groups.labels import trend_badge
 from logcluster.apps.console.routing import Routes
 from logcluster.model.rights import AclOperation, ResourceType
 
@@ -54,6 +55,7 @@ async def overview(ctx: Context) -> Response:
         rights=observation.snapshot.rights,
         health=health_of(observation.checks, view),
         state_badge=state_badge,
+        trend_badge=trend_badge,
         series=ctx.history.series,
         topic_count=len(topics),
         partition_count=sum(topic.partitions for topic in topics),
