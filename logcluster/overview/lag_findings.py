@@ -71,14 +71,19 @@ class Case:
         self.events = events
         self.now_ms = progress.time_ms
         self.all = backlogs(progress, events, earlier)
-        self.open = list(self.all)
+        self._open = {item.name: item for item in self.all}
         self.rates = measured(progress, events, earlier, window_ms_min=window_ms_min)
+
+    @property
+    def open(self) -> list[Backlog]:
+        """The partitions that are not explained yet."""
+        return list(self._open.values())
 
     def take(self, items: Iterable[Backlog]) -> list[Backlog]:
         """Mark partitions as explained, and return them."""
         taken = list(items)
-        names = {item.name for item in taken}
-        self.open = [item for item in self.open if item.name not in names]
+        for item in taken:
+            self._open.pop(item.name, None)
         return taken
 
     def ago(self, time_ms: int) -> str:
@@ -104,9 +109,10 @@ def names_text(names: Iterable[TopicPartition]) -> str:
     listed = list(names)
     if len(listed) == 1:
         return str(listed[0])
-    text = partitions_text(listed)
-    if len({name.topic for name in listed}) == 1:
-        text = f"partitions {text.rpartition(':')[2]} of {listed[0].topic}"
+    topics = sorted({name.topic for name in listed})
+    text = f"{count_text(len(listed), 'partition')} of {', '.join(topics)}"
+    if len(topics) == 1:
+        text = f"partitions {partitions_text(listed).rpartition(':')[2]} of {topics[0]}"
     return text if len(text) <= _NAMES_LENGTH_MAX else count_text(len(listed), "partition")
 
 
