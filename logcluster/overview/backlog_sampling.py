@@ -33,6 +33,8 @@ TRANSACTIONS_EVERY_MS: Final = 30_000
 TRANSACTIONS_DESCRIBED_MAX: Final = 20
 COUNT_TIMEOUT_MS: Final = 300_000
 COUNT_PAUSE_MS_MIN: Final = 4_000
+COUNT_PAUSE_MS_MAX: Final = 15_000
+"""The client reads only what is new, so a long count says little about the next one."""
 COUNT_PAUSE_FACTOR: Final = 100
 """Counting reads the dead-letter topics, so it may take only one part in this many of the time."""
 CHEAP_COUNT_MS_MAX: Final = 1_000
@@ -125,7 +127,7 @@ class BacklogSampler:
             partial(self._count, versions, sees_all=sees_all),
             every_ms=RECHECK_MS,
             version=versions,
-            changed_ms=max(COUNT_PAUSE_MS_MIN, COUNT_PAUSE_FACTOR * self.dead_letters.cost_ms),
+            changed_ms=min(COUNT_PAUSE_MS_MAX, max(COUNT_PAUSE_MS_MIN, COUNT_PAUSE_FACTOR * self.dead_letters.cost_ms)),
         )
 
     def groups(self) -> Steps[tuple[GroupSnapshot, ...]]:

@@ -289,3 +289,21 @@ def test_the_interval_grows_with_the_cost_of_a_sample():
     assert interval_ms(is_watched=True, replica_count=30_000, work_ms=5) == 15_000
     assert interval_ms(is_watched=True, replica_count=300, work_ms=1_000) == 20_000
     assert interval_ms(is_watched=False, replica_count=300, work_ms=100_000) == 60_000
+
+
+def test_one_long_count_of_dead_letters_does_not_delay_the_next(monkeypatch):
+    async def script(scene):
+        original, delays_ms = DeadLetters.groups, [20_000]
+
+        async def slow_at_first(*args, **kwargs):
+            await scene.world.sleep_ms(delays_ms.pop() if delays_ms else 0)
+            return await original(*args, **kwargs)
+
+        monkeypatch.setattr(DeadLetters, "groups", slow_at_first)
+        await scene.reject(3)
+        scene.start()
+        assert (await scene.watch(30)).view.totals.dead_letters == 3
+        await scene.client.dead_letters.purge("workers")
+        assert (await scene.watch(25)).view.totals.dead_letters == 0
+
+    play(script)
