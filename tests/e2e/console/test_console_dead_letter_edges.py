@@ -250,7 +250,7 @@ async def test_people_see_and_do_only_what_their_rights_allow(open_page):
             page = await open_page(console)
             await log_in(page, "ann", PASSWORD)
             await page.goto("/queues")
-            await expect(page.get_by_role("row", name="closed").get_by_role("cell").last).to_have_text("Unknown")
+            await expect(page.get_by_role("row", name="closed").get_by_role("cell").last).to_have_text("Hidden")
             await expect(page.get_by_role("row", name="open").get_by_role("cell").last).to_have_text("1")
             await page.goto("/queues/closed")
             await expect(page.get_by_role("button", name="Pause")).to_have_count(0)

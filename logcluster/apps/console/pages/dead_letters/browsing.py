@@ -8,7 +8,7 @@ from typing import Any, Final
 from starlette.responses import Response
 
 from logcluster.apps.console.context import Context
-from logcluster.apps.console.pages.dead_letters.counts import count_all
+from logcluster.apps.console.pages.dead_letters.counts import counts_of
 from logcluster.apps.console.pages.dead_letters.desk import desk_of, missing_rights, open_shelf
 from logcluster.apps.console.pages.dead_letters.index import ERROR_GROUPS_MAX, OTHER_KEY, ErrorGroup, LetterIndex
 from logcluster.apps.console.pages.dead_letters.letters import read_excerpts, read_letter
@@ -38,7 +38,7 @@ class ErrorRow:
 async def all_groups(ctx: Context) -> Response:
     """List the groups that have dead letters, and the user's jobs."""
     observation = await ctx.monitor.latest()
-    counts = await count_all(ctx, observation)
+    counts = counts_of(observation)
     page = listing(
         counts.listings,
         ctx.query,

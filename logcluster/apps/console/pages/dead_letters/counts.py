@@ -1,21 +1,16 @@
-"""The number of dead letters of every group, for lists."""
+"""The monitor's counts of dead letters, with what they leave out."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from logcluster.apps.console.failures import is_denial
-from logcluster.model.names import DEAD_LETTER_TOPICS
-from logcluster.model.rights import AclOperation, ResourceType
 
 if TYPE_CHECKING:
-    from logcluster.apps.console.context import Context
     from logcluster.client.dead_letters import DeadLetterListing
     from logcluster.overview.monitor import Observation
-
-TOPICS_CHECKED_MAX: Final = 50
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,19 +19,15 @@ class Counts:
 
     listings: Sequence[DeadLetterListing]
     is_complete: bool
-    is_denied: bool = False
+    is_denied: bool
     """Whether the user may not read some dead-letter topic."""
-    problem: str | None = None
-    """Why the counts are old or missing."""
+    problem: str | None
+    """Why the counts are old or missing, if not for that reason."""
 
 
-async def count_all(ctx: Context, observation: Observation) -> Counts:
-    """The monitor's counts. It has none if one topic is hidden; then the readable topics are counted here."""
-    view, snapshot = observation.view, observation.snapshot
-    if not is_denial(snapshot.errors.get("dead_letters")):
-        return Counts(view.dead_letters or (), view.dead_letters is not None, problem=view.dead_letters_error)
-    names = sorted(name for name in snapshot.topics if name.startswith(DEAD_LETTER_TOPICS))[:TOPICS_CHECKED_MAX]
-    readable = [name for name in names if await ctx.may(AclOperation.READ, ResourceType.TOPIC, name)]
-    found = await ctx.attempt(ctx.client.dead_letters.groups(topics=readable))
-    waiting = [listing for listing in found.value or () if listing.undecided_count]
-    return Counts(waiting, False, is_denied=True, problem=None if found.error is None else found.error.message)
+def counts_of(observation: Observation) -> Counts:
+    """The counts of an observation."""
+    view = observation.view
+    is_denied = is_denial(observation.snapshot.errors.get("dead_letters"))
+    is_complete = view.dead_letters is not None and not is_denied
+    return Counts(view.dead_letters or (), is_complete, is_denied, None if is_denied else view.dead_letters_error)

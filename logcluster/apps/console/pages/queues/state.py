@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -12,7 +11,7 @@ from starlette.responses import Response
 from logcluster.apps.console.context import Context, Outcome
 from logcluster.apps.console.failures import Failure
 from logcluster.apps.console.pages.dead_letters.browsing import kind_of
-from logcluster.apps.console.pages.dead_letters.counts import count_all
+from logcluster.apps.console.pages.dead_letters.counts import counts_of
 from logcluster.apps.console.pages.dead_letters.desk import open_shelf
 from logcluster.apps.console.pages.queues import diagnosis
 from logcluster.apps.console.paging import listing, page_of
@@ -35,10 +34,6 @@ routes: Final = Routes()
 async def all_queues(ctx: Context) -> Response:
     """List the queues."""
     observation = await ctx.monitor.latest()
-    counts = await count_all(ctx, observation)
-    dead_letters: Counter[str] = Counter()
-    for one in counts.listings:
-        dead_letters[one.group] += one.undecided_count
     rows = observation.view.queues
     urgency = {row.group: place for place, row in enumerate(rows)}
     page = listing(
@@ -53,7 +48,7 @@ async def all_queues(ctx: Context) -> Response:
             "delayed": lambda row: row.delayed,
             "oldest": lambda row: row.oldest_seconds,
             "workers": lambda row: row.workers,
-            "dead_letters": lambda row: dead_letters.get(row.group, row.dead_letters),
+            "dead_letters": lambda row: row.dead_letters,
         },
         default_sort="state",
     )
@@ -69,8 +64,7 @@ async def all_queues(ctx: Context) -> Response:
         "queues/list.html",
         observation=observation,
         page=page,
-        counts=counts,
-        dead_letters=dead_letters,
+        counts=counts_of(observation),
         paused=paused,
         depths={row.group: ctx.history.series("queue", row.group, "depth") for row in page.rows},
     )
