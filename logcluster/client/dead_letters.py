@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Final, Literal
 
 from logcluster.client.admin.topic_readers import groups_reading
 from logcluster.client.context import Context
-from logcluster.client.letters.redrive_targets import RedriveTargets
-from logcluster.client.letters.survey import Survey
-from logcluster.client.letters.undecided import UndecidedOffsets
 from logcluster.client.records import ConsumerRecord, RecordsLost
+from logcluster.client.redrive.survey import Survey
+from logcluster.client.redrive.targets import RedriveTargets
+from logcluster.client.redrive.undecided import UndecidedOffsets
 from logcluster.model.error_families import RequestError
 from logcluster.model.errors import InvalidRequest, QueueNotFound, TransactionAborted, UnknownTopicOrPartition
 from logcluster.model.limits import KIB, MIB

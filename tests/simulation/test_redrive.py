@@ -8,7 +8,7 @@ import pytest
 from judged_broker import JudgedBroker
 
 from logcluster.client.dead_letters import DeadLetterSelection
-from logcluster.client.letters.survey import Survey
+from logcluster.client.redrive.survey import Survey
 from logcluster.core.metadata.records import AclRecord, UserRecord
 from logcluster.model.errors import (
     GroupAuthorizationFailed,

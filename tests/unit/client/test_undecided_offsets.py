@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from logcluster.client.letters.undecided import UndecidedOffsets
 from logcluster.client.records import ConsumerRecord
+from logcluster.client.redrive.undecided import UndecidedOffsets
 from logcluster.record.dead_letters import SETTLED_HEADER, LetterHistory, letter_headers
 
 MARK = [(SETTLED_HEADER, b"redriven")]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.apps.console.pages.dead_letters.letters import spans_of
+from logcluster.apps.console.pages.dead_letters.reading import spans_of
 from logcluster.apps.console.pages.queues.diagnosis import diagnose, policy_summary, status, worth_peeking
 from logcluster.client.admin.descriptions import ConfigValue
 from logcluster.client.admin.queue_descriptions import QueueFacts, QueuePartitionFacts, QueueSessionFacts

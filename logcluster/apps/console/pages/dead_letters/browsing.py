@@ -9,9 +9,9 @@ from starlette.responses import Response
 
 from logcluster.apps.console.context import Context
 from logcluster.apps.console.pages.dead_letters.counts import counts_of
-from logcluster.apps.console.pages.dead_letters.desk import desk_of, missing_rights, open_shelf
 from logcluster.apps.console.pages.dead_letters.index import ERROR_GROUPS_MAX, OTHER_KEY, ErrorGroup, LetterIndex
-from logcluster.apps.console.pages.dead_letters.letters import read_excerpts, read_letter
+from logcluster.apps.console.pages.dead_letters.reading import read_excerpts, read_letter
+from logcluster.apps.console.pages.dead_letters.user_state import find_source, missing_rights, state_of
 from logcluster.apps.console.paging import Page, listing, page_of
 from logcluster.apps.console.routing import Routes
 from logcluster.record.dead_letters import redriven_headers
@@ -57,7 +57,7 @@ async def all_groups(ctx: Context) -> Response:
         page=page,
         queues={queue.group for queue in observation.view.queues},
         consumer_groups={one.group for one in observation.snapshot.groups},
-        jobs=desk_of(ctx).jobs.newest_first()[:JOBS_SHOWN_MAX],
+        jobs=state_of(ctx).jobs.newest_first()[:JOBS_SHOWN_MAX],
     )
 
 
@@ -67,11 +67,11 @@ async def of_group(ctx: Context, group: str) -> Response:
     key = ctx.query.text("error")
     is_newest_first = ctx.query.choice("order", ["newest", "oldest"]) == "newest"
     number = ctx.query.integer("page", low=1) or 1
-    shelf = await ctx.attempt(open_shelf(ctx, group))
-    values: dict[str, Any] = {"group": group, "shelf": shelf, "key": key, "kind": await kind_of(ctx, group)}
-    scan = None if shelf.value is None else shelf.value.scan
+    source = await ctx.attempt(find_source(ctx, group))
+    values: dict[str, Any] = {"group": group, "source": source, "key": key, "kind": await kind_of(ctx, group)}
+    scan = None if source.value is None else source.value.scan
     if scan is None:
-        return ctx.render("dead_letters/group.html", status=shelf.status, scan=None, **values)
+        return ctx.render("dead_letters/group.html", status=source.status, scan=None, **values)
     may_redrive = not await missing_rights(ctx, scan.topic, to_purge=False)
     may_purge = may_redrive and not await missing_rights(ctx, scan.topic, to_purge=True)
     index = scan.index
@@ -98,7 +98,7 @@ async def of_group(ctx: Context, group: str) -> Response:
         is_newest_first=is_newest_first,
         may_redrive=may_redrive,
         may_purge=may_purge,
-        jobs=desk_of(ctx).running(group),
+        jobs=state_of(ctx).running(group),
         **values,
     )
 
@@ -128,21 +128,21 @@ async def kind_of(ctx: Context, group: str) -> str:
 @routes.get("/queues/{group}/dead-letters/{partition:int}/{offset:int}")
 async def one_letter(ctx: Context, group: str, partition: int, offset: int) -> Response:
     """Show a dead letter with the history of its record."""
-    shelf = await open_shelf(ctx, group)
-    letter = await read_letter(ctx.client, shelf.scan, partition, offset)
-    assert shelf.scan is not None
-    index = shelf.scan.index
+    source = await find_source(ctx, group)
+    letter = await read_letter(ctx.client, source.scan, partition, offset)
+    assert source.scan is not None
+    index = source.scan.index
     redrives = index.redrives(letter.history)
     own = next((one for one in redrives if (one.partition, one.offset) == (partition, offset)), None)
-    may_redrive = not await missing_rights(ctx, shelf.topic, to_purge=False)
+    may_redrive = not await missing_rights(ctx, source.topic, to_purge=False)
     return ctx.render(
         "dead_letters/letter.html",
         group=group,
         letter=letter,
         original=letter.record._replace(headers=redriven_headers(letter.record.headers)[:-1]),
-        is_undecided=index.is_undecided(partition, offset) if shelf.scan.is_ready else None,
+        is_undecided=index.is_undecided(partition, offset) if source.scan.is_ready else None,
         redriven_ms=own and own.time_ms,
         earlier=[one for one in redrives if one is not own and one.time_ms <= letter.record.timestamp_ms],
         may_redrive=may_redrive,
-        may_purge=may_redrive and not await missing_rights(ctx, shelf.topic, to_purge=True),
+        may_purge=may_redrive and not await missing_rights(ctx, source.topic, to_purge=True),
     )

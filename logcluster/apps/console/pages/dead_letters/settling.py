@@ -12,8 +12,6 @@ from starlette.responses import Response
 from logcluster.apps.console.context import Context
 from logcluster.apps.console.fields import InvalidInput
 from logcluster.apps.console.jobs import Job, JobRefused
-from logcluster.apps.console.pages.dead_letters.desk import desk_of, missing_rights, open_shelf
-from logcluster.apps.console.pages.dead_letters.letters import read_letter
 from logcluster.apps.console.pages.dead_letters.plans import (
     Choice,
     Outlook,
@@ -27,7 +25,9 @@ from logcluster.apps.console.pages.dead_letters.plans import (
     settle,
     subtract_deleted,
 )
+from logcluster.apps.console.pages.dead_letters.reading import read_letter
 from logcluster.apps.console.pages.dead_letters.scans import Scan
+from logcluster.apps.console.pages.dead_letters.user_state import find_source, missing_rights, state_of
 from logcluster.apps.console.routing import Routes
 from logcluster.apps.console.visit import REFRESH_HEADER
 from logcluster.client.admin.topic_readers import groups_reading, queued_topics
@@ -58,17 +58,17 @@ async def preview_purge(ctx: Context, group: str) -> Response:
 async def _preview(ctx: Context, group: str, *, to_purge: bool) -> Response:
     if ctx.is_read_only:
         raise InvalidInput("this console is read-only, so it cannot send back or discard dead letters", status=403)
-    shelf = await open_shelf(ctx, group)
-    if missing := await missing_rights(ctx, shelf.topic, to_purge=to_purge):
+    source = await find_source(ctx, group)
+    if missing := await missing_rights(ctx, source.topic, to_purge=to_purge):
         raise InvalidInput(
             f"you may read these dead letters, but not {'discard them' if to_purge else 'send them back'}",
             hint=f"ask an administrator for {', '.join(missing)}",
             status=403,
         )
-    scan = shelf.scan
+    scan = source.scan
     if scan is not None and scan.is_ready and REFRESH_HEADER in ctx.request.headers:
         # A page that is waiting for the scan reloads itself when its refresh is redirected.
-        return ctx.redirect(ctx.url("queues", group, "dead-letters", topic=shelf.topic))
+        return ctx.redirect(ctx.url("queues", group, "dead-letters", topic=source.topic))
     choice = await _choose(ctx, scan) if scan is not None and scan.is_ready else None
     if scan is None or choice is None or not choice.count:
         return ctx.render("dead_letters/no_preview.html", group=group, scan=scan, to_purge=to_purge)
@@ -77,7 +77,7 @@ async def _preview(ctx: Context, group: str, *, to_purge: bool) -> Response:
         for origin, count in choice.origins.items():
             topics[origin.topic] += count
         plan = Plan(choice=choice, outlooks={"purge": Outlook(topics=topics)})
-        return ctx.render("dead_letters/discard.html", group=group, scan=scan, plan=plan, id=desk_of(ctx).keep(plan))
+        return ctx.render("dead_letters/discard.html", group=group, scan=scan, plan=plan, id=state_of(ctx).keep(plan))
     to = await ctx.attempt(_destination(ctx, scan))
     if to.value is None:
         plan = Plan(choice=choice, outlooks=await _ways_back(ctx, scan, choice))
@@ -92,7 +92,7 @@ async def _preview(ctx: Context, group: str, *, to_purge: bool) -> Response:
         group=group,
         scan=scan,
         plan=plan,
-        id=desk_of(ctx).keep(plan),
+        id=state_of(ctx).keep(plan),
         default_way=default_way(plan.outlooks),
         default_rate=RATE_DEFAULT,
         rate_max=RATE_MAX,
@@ -151,10 +151,10 @@ async def _ways_back(ctx: Context, scan: Scan, choice: Choice) -> dict[Way, Outl
 @routes.post("/dead-letters/jobs/{job_id}")
 async def start(ctx: Context, job_id: str) -> Response:
     """Carry out a preview, unless that has been done."""
-    desk = desk_of(ctx)
-    job = desk.jobs.get(job_id)
+    state = state_of(ctx)
+    job = state.jobs.get(job_id)
     if job is None:
-        plan = desk.plans.get(job_id)
+        plan = state.plans.get(job_id)
         if plan is None:
             raise InvalidInput(
                 "this preview has expired, so nothing was started",
@@ -166,10 +166,10 @@ async def start(ctx: Context, job_id: str) -> Response:
             raise InvalidInput("choose where to send the dead letters", hint="go back to the preview", field="way")
         settlement = Settlement(plan=plan, way=way, rate=ctx.form.integer("rate", low=1, high=RATE_MAX))
         try:
-            job = desk.jobs.start(job_id, settlement, partial(settle, ctx.client), resource=plan.choice.topic)
+            job = state.jobs.start(job_id, settlement, partial(settle, ctx.client), resource=plan.choice.topic)
         except JobRefused as refusal:
             raise InvalidInput(f"nothing was started. {refusal}", status=409) from refusal
-        del desk.plans[job_id]
+        del state.plans[job_id]
     await _wait_briefly(job)
     return ctx.redirect(ctx.url("dead-letters", "jobs", job_id))
 
@@ -196,7 +196,7 @@ async def stop(ctx: Context, job_id: str) -> Response:
 
 
 def _job(ctx: Context, job_id: str) -> Job[Settlement]:
-    job = desk_of(ctx).jobs.get(job_id)
+    job = state_of(ctx).jobs.get(job_id)
     if job is None:
         raise InvalidInput(
             "you have no such job",

@@ -12,7 +12,7 @@ from logcluster.apps.console.context import Context, Outcome
 from logcluster.apps.console.failures import Failure
 from logcluster.apps.console.pages.dead_letters.browsing import kind_of
 from logcluster.apps.console.pages.dead_letters.counts import counts_of
-from logcluster.apps.console.pages.dead_letters.desk import open_shelf
+from logcluster.apps.console.pages.dead_letters.user_state import find_source
 from logcluster.apps.console.pages.queues import diagnosis
 from logcluster.apps.console.paging import listing, page_of
 from logcluster.apps.console.routing import Routes
@@ -76,7 +76,7 @@ async def one_queue(ctx: Context, group: str) -> Response:
     admin = ctx.client.admin
     async with ctx.sections() as scope:
         policy_task = scope.spawn(ctx.attempt(admin.describe_group_config(group)), name="policy")
-        shelf_task = scope.spawn(ctx.attempt(open_shelf(ctx, group, wait_ms=50)), name="dead-letters")
+        source_task = scope.spawn(ctx.attempt(find_source(ctx, group, wait_ms=50)), name="dead-letters")
         # Asking the monitor also makes it sample often enough for the charts.
         kind_task = scope.spawn(kind_of(ctx, group), name="kind")
         described = await ctx.attempt(admin.queues.describe(group), timeout_ms=DESCRIBE_TIMEOUT_MS)
@@ -86,7 +86,7 @@ async def one_queue(ctx: Context, group: str) -> Response:
             assert described.error is not None
             raise described.error
         records = await _peek(ctx, facts)
-        policy, shelf = await policy_task, await shelf_task
+        policy, source = await policy_task, await source_task
     paused = diagnosis.is_paused(policy.value)
     findings = diagnosis.diagnose(facts, paused=paused)
     return ctx.render(
@@ -99,7 +99,7 @@ async def one_queue(ctx: Context, group: str) -> Response:
         paused=paused,
         policy=policy,
         policy_summary=policy.value and diagnosis.policy_summary(policy.value),
-        shelf=shelf,
+        source=source,
         records=records,
         partitions=page_of(diagnosis.by_urgency(facts), ctx.query, size=ROWS_PER_PAGE, parameter="partitions"),
         workers=page_of(facts.sessions, ctx.query, size=ROWS_PER_PAGE, parameter="workers"),

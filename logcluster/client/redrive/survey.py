@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
-from logcluster.client.letters.undecided import OffsetSet
 from logcluster.client.records import ConsumerRecord
+from logcluster.client.redrive.undecided import OffsetSet
 from logcluster.record.dead_letters import read_history, settled_offsets
 
 

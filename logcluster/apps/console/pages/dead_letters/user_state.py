@@ -24,7 +24,7 @@ SCAN_WAIT_MS: Final = 150
 TOPIC_SETTING: Final = "queue.dead.letter.topic"
 
 
-class Desk:
+class UserState:
     """One user's scans, previews and jobs. It must not refer to the viewer, which is its weak key."""
 
     def __init__(self, ctx: Context, claims: set[str]) -> None:
@@ -46,26 +46,26 @@ class Desk:
         return [job for job in jobs if job.state == "running" and job.subject.plan.choice.group == group]
 
 
-_desks: Final[WeakKeyDictionary[object, Desk]] = WeakKeyDictionary()
+_states: Final[WeakKeyDictionary[object, UserState]] = WeakKeyDictionary()
 _claims: Final[WeakKeyDictionary[object, set[str]]] = WeakKeyDictionary()
 
 
-def desk_of(ctx: Context) -> Desk:
-    """The desk of the request's user."""
-    if ctx.viewer not in _desks:
-        _desks[ctx.viewer] = Desk(ctx, _claims.setdefault(ctx.request.app, set()))
-    return _desks[ctx.viewer]
+def state_of(ctx: Context) -> UserState:
+    """The state of the request's user."""
+    if ctx.viewer not in _states:
+        _states[ctx.viewer] = UserState(ctx, _claims.setdefault(ctx.request.app, set()))
+    return _states[ctx.viewer]
 
 
 @dataclass(frozen=True, slots=True)
-class Shelf:
+class Source:
     """A group's dead-letter topic. `scan` is None if the topic does not exist."""
 
     topic: str
     scan: Scan | None
 
 
-async def open_shelf(ctx: Context, group: str, *, wait_ms: int = SCAN_WAIT_MS) -> Shelf:
+async def find_source(ctx: Context, group: str, *, wait_ms: int = SCAN_WAIT_MS) -> Source:
     """Find the dead letters of a group, in the topic that the query names or else in that of its settings."""
     topic = ctx.query.text("topic") or (await ctx.client.admin.describe_group_config(group))[TOPIC_SETTING].value
     check_topic_name(topic)
@@ -75,7 +75,7 @@ async def open_shelf(ctx: Context, group: str, *, wait_ms: int = SCAN_WAIT_MS) -
             f"you may not read topic {topic!r}, so any dead letters of this group are hidden from you",
             hint="ask an administrator for the read permission on that topic",
         )
-    return Shelf(topic, await desk_of(ctx).scans.current(group, topic, wait_ms=wait_ms))
+    return Source(topic, await state_of(ctx).scans.current(group, topic, wait_ms=wait_ms))
 
 
 async def missing_rights(ctx: Context, topic: str, *, to_purge: bool) -> list[str]:
