@@ -135,7 +135,7 @@ async def test_a_topic_is_created_changed_and_deleted(page, client, look, name):
     await look(page, "create 3 replicas", "10.0 MiB/s")
     await submit(page, "Change to 3 replicas")
     await client.admin.wait_for_moves(await client.admin.list_moves([name]))
-    await expect(row(page, "1, 2, 3")).to_have_count(3)
+    await expect(row(page, "0, 1, 2")).to_have_count(3)
 
     await page.goto("/topics")
     await page.get_by_label("Show internal topics").check()
@@ -240,6 +240,26 @@ async def test_prepared_transactions_are_committed_and_aborted(page, client, loo
         await look(page, "has already been")
     async with client.consumer(name, start="earliest", until="end") as consumer:
         assert [record.value async for record in consumer] == [b"kept"]
+
+
+@pytest.mark.long
+async def test_what_a_dead_broker_holds_is_unknown_and_not_empty(open_page):
+    async with Cluster(brokers=3, ready_timeout_ms=120_000) as cluster, running_console(cluster.bootstrap) as console:
+        async with cluster.client() as client, client.producer() as producer:
+            await client.admin.create_topic("orders", assignments=[[0], [1], [2]])
+            for partition in range(3):
+                await producer.send("orders", b"order", partition=partition)
+        page = await open_page(console)
+        await page.goto("/topics/orders")
+        await cluster.kill(2)
+        for text in ("Some partitions have no leader", "No leader reported on 1 partition", "≥ 2"):
+            await expect(page.locator("main")).to_contain_text(text)
+        await check_page(page)
+        await page.goto("/topics/orders/delete")
+        for text in ("This deletes 2 records", "all records in 1 other partition"):
+            await expect(page.locator("main")).to_contain_text(text)
+        await page.goto("/topics?sort=state")
+        await expect(row(page, "orders")).to_contain_text("Offline")
 
 
 @contextlib.asynccontextmanager
@@ -397,7 +417,7 @@ async def lock_oneself_out(page, admin, look):
     await submit(page, "Remove ACL")
     assert await admin.admin.acls(resource_type=ResourceType.CLUSTER) == [manage]
     await page.goto("/users")
-    await look(page, "Super user", "audit, ops")
+    await look(page, "Super user", "ops, audit")
     await click(page, "link", ODD_NAME)
     await admin.admin.alter_user(ODD_NAME, add_roles=["meanwhile"])
     await submit(page, "Save", {"ops": False, "Add roles": "sales"})

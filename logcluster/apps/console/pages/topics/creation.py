@@ -16,7 +16,7 @@ from logcluster.model.abbreviation import abbreviated
 from logcluster.model.limits import PARTITIONS_PER_TOPIC_MAX, REPLICATION_FACTOR_MAX
 from logcluster.model.names import check_topic_name
 
-_FIELD_OF_ERROR: Final = {
+_FIELD_OF_ERROR: Final[dict[type[errors.LogClusterError], str]] = {
     errors.InvalidTopic: "name",
     errors.TopicAlreadyExists: "name",
     errors.InvalidPartitions: "partitions",

@@ -14,6 +14,7 @@ from logcluster.apps.console.pages.topics.lookups import contents, previewed_top
 from logcluster.apps.console.pages.topics.partitions import Contents
 from logcluster.apps.console.routing import Routes
 from logcluster.client.admin.moves import MoveFacts
+from logcluster.client.admin.replica_choice import choose_replicas
 from logcluster.client.metadata_cache import TopicFacts
 from logcluster.model.limits import PARTITIONS_PER_TOPIC_MAX, REPLICATION_FACTOR_MAX
 from logcluster.model.units import parse_size_bytes
@@ -109,9 +110,10 @@ async def _plan(ctx: Context, topic: TopicFacts, fields: Fields) -> _Plan:
         throttle = parse_size_bytes(text.removesuffix("/s")) if len(text) <= _SIZE_LENGTH_MAX else None
         if throttle is None:
             raise InvalidInput("the copy rate is not a size", hint="use a value such as 50MB", field="throttle")
-    moves = await ctx.client.admin.set_replication_factor(
-        topic.name, factor, throttle_bytes_per_second=throttle, validate_only=True
-    )
+    # `Admin.set_replication_factor` would list all topics to weigh the brokers' load. The monitor has them already.
+    topics = (await ctx.monitor.latest()).snapshot.topics.values()
+    targets = choose_replicas(topic, factor, brokers=await ctx.client.admin.list_brokers(), topics=topics)
+    moves = await ctx.client.admin.move_partitions(targets, throttle_bytes_per_second=throttle, validate_only=True)
     for move in moves:
         if move.error is not None:
             raise move.error
