@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import html
 import re
 from pathlib import Path
 
@@ -11,7 +12,7 @@ import pytest
 from playwright.async_api import expect
 from support.console import HttpVisitor, check_page, log_in, running_console, text_of
 
-from logcluster import Acl, AclOperation, ResourceType
+from logcluster import Acl, AclOperation, QuotaKey, ResourceType
 from logcluster.record.builder import build_batch
 from logcluster.record.compression import Compression
 from logcluster.record.header import HEADER_SIZE_BYTES, read_header, seal
@@ -181,3 +182,32 @@ async def test_a_broker_dies_during_a_download_and_a_live_tail(open_page):
             await producer.send("frail", b"back again", partition=1)
         await expect(page.locator(ROWS).first).to_contain_text("back again")
         await expect(page.get_by_text("could not be read")).to_have_count(0)
+
+
+async def test_pages_cross_the_gaps_and_segments_of_a_compacted_topic_under_a_quota():
+    settings = {"broker": {"compaction_check_interval_ms": 200}, "data": {"segment_bytes_max": 20_000}}
+    async with (
+        Cluster(1, settings=settings) as cluster,
+        cluster.client() as client,
+        running_console(cluster.bootstrap) as console,
+        HttpVisitor(console.url) as visitor,
+    ):
+        config = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01"}
+        await client.admin.create_topic("profiles", partitions=1, config=config)
+        async with client.producer(compression="none") as producer:
+            for offset in range(700):
+                is_kept = offset % 10 == 5 or offset >= 600
+                await producer.send("profiles", b"." * 300, b"%d" % (offset if is_kept else 600))
+        while "removed by compaction" not in text_of(await visitor.get("/topics/profiles/0/599")):
+            await asyncio.sleep(0.1)
+        await client.admin.set_quotas({QuotaKey(user=""): {"consumer_byte_rate": 30_000}})
+        kept = [*range(5, 600, 10), *range(600, 700)]
+        for start, expected in [("newest", kept[::-1]), ("oldest", kept)]:
+            address, offsets = f"/topics/profiles/messages?from={start}", []
+            while address:
+                page = (await visitor.get(address)).raise_for_status().text
+                offsets += map(int, re.findall(r'href="/topics/profiles/0/(\d+)"', page))
+                following = re.search(r'rel="next" href="([^"]+)"', page)
+                address = following and html.unescape(following[1])
+            assert offsets == expected
+        assert 'rel="next" href="/topics/profiles/0/15"' in (await visitor.get("/topics/profiles/0/5")).text

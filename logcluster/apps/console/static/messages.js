@@ -139,6 +139,8 @@ function tail() {
       rows.prepend(...answer.rows);
       while (rows.children.length > TAIL_ROWS_MAX) rows.lastElementChild.remove();
       skipped += answer.left;
+      // A step that fetched nothing knows nothing about transactions.
+      if (answer.scanned && !answer.notices.some((notice) => notice.dataset.notice === "open")) setNotice("open", null);
     },
     show(isWanted) {
       say("record-status", isWanted ? "New records appear at the top" : "Paused");
