@@ -43,6 +43,7 @@ ATTEMPTS_MAX: Final = 10
 """Of a transaction that is aborted for reasons that pass."""
 PAUSE_MS: Final = 500
 WHERE: Final = ("reason", "error", "topic", "key")
+_RECORDS_PER_PAUSE: Final = 251
 _TOPIC_SETTING: Final = "queue.dead.letter.topic"
 
 Where = Mapping[str, str]
@@ -308,6 +309,8 @@ class DeadLetters:
         async with consumer:
             async for record in consumer:
                 yield record
+                if record.offset % _RECORDS_PER_PAUSE == _RECORDS_PER_PAUSE - 1:
+                    await self._context.clock.sleep_ms(1)  # a mere yield starves a server on the same event loop
 
     async def _listings(self, topic: str) -> builtins.list[DeadLetterListing]:
         try:

@@ -21,6 +21,7 @@ WATCHED_MS: Final = 30_000
 """A scan ends when no page has asked for it for this long."""
 _TURN_MS: Final = 3
 _BEHIND_RECORDS_MAX: Final = 5_000
+_WORTH_WAITING_RECORDS_MAX: Final = 20_000
 
 
 def open_reader(client: Client, topic: str, spans: dict[int, range]) -> Consumer:
@@ -154,7 +155,8 @@ class Scans:
         while len(self._scans) > SCANS_MAX or (len(self._scans) > 1 and self._letter_count() > LETTERS_MAX):
             self._drop(next(iter(self._scans)))
         task = scan.follow(dict(enumerate(map(range, starts, ends))), self._client, self._scope)
-        await asyncio.wait([task], timeout=wait_ms / 1000)
+        if scan.record_count - scan.read_count <= _WORTH_WAITING_RECORDS_MAX:
+            await asyncio.wait([task], timeout=wait_ms / 1000)
         return scan
 
     def _letter_count(self) -> int:
