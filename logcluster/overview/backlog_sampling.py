@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from copy import copy
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from logcluster.model.errors import TransactionalIdNotFound
+from logcluster.model.rights import AclOperation, ResourceType
 from logcluster.overview.cluster_checks import OVERDUE_MS_MAX
 from logcluster.overview.dead_letter_counting import RECHECK_MS, DeadLetterCounter, DeadLetterCounts, Version
 from logcluster.overview.refresh import Fact, Rotation, is_denial
@@ -40,6 +41,11 @@ COUNT_PAUSE_FACTOR: Final = 100
 CHEAP_COUNT_MS_MAX: Final = 1_000
 
 
+class _QueueState(NamedTuple):
+    facts: QueueFacts
+    is_paused: bool
+
+
 class BacklogSampler:
     """The latest facts about groups, queues, dead letters and transactions.
 
@@ -69,11 +75,11 @@ class BacklogSampler:
             timeout_ms=timeout_ms,
             is_busy=lambda lags: any(lag.records or lag.member_id for lag in lags),
         )
-        self._queues: Rotation[QueueFacts] = Rotation(
+        self._queues: Rotation[_QueueState] = Rotation(
             self._describe_queue,
             clock,
             timeout_ms=QUEUE_TIMEOUT_MS,
-            is_busy=lambda facts: bool(facts.depth or facts.sessions),
+            is_busy=lambda state: bool(state.facts.depth or state.facts.sessions),
         )
 
     @property
@@ -152,9 +158,10 @@ class BacklogSampler:
         def snapshot(item: tuple[str, list[QueueListing]]) -> QueueSnapshot:
             group, topics = item[0], tuple(listing.topic for listing in item[1])
             reading = self._queues.readings.get(group)
-            if reading is None:
-                return QueueSnapshot(group=group, topics=topics)
-            return QueueSnapshot(group=group, topics=topics, facts=reading.value, error=reading.error)
+            if reading is None or reading.value is None:
+                return QueueSnapshot(group=group, topics=topics, error=None if reading is None else reading.error)
+            state = reading.value
+            return QueueSnapshot(group=group, topics=topics, facts=state.facts, is_paused=state.is_paused)
 
         return tuple((yield from each((self.queue_list.value or {}).items(), snapshot)))
 
@@ -164,10 +171,20 @@ class BacklogSampler:
             by_group.setdefault(listing.group, []).append(listing)
         return by_group
 
-    async def _describe_queue(self, group: str) -> QueueFacts:
+    async def _describe_queue(self, group: str) -> _QueueState:
         # The list of all queues does not say how many partitions are hidden.
         listings = (self.queue_list.value or {}).get(group, ()) if self._sees_all else ()
-        return await self._client.admin.queues.describe(group, listings=listings)
+        facts = await self._client.admin.queues.describe(group, listings=listings)
+        return _QueueState(facts, bool(facts.depth) and not facts.in_flight_count and await self._is_paused(group))
+
+    async def _is_paused(self, group: str) -> bool:
+        admin = self._client.admin
+        if not self._sees_all:
+            decision = await admin.check_acl(AclOperation.DESCRIBE_CONFIGS, ResourceType.GROUP, group)
+            if not decision.is_allowed:
+                return False
+        setting = (await admin.describe_group_config(group)).get("queue.paused")
+        return setting is not None and setting.value.strip().lower() == "true"
 
     async def _count(self, versions: Mapping[str, Version], *, sees_all: bool) -> DeadLetterCounts:
         await self.queue_list.settled()

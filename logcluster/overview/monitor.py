@@ -17,6 +17,7 @@ from logcluster.overview.refresh import is_denial
 from logcluster.overview.sampling import ANSWER_TIMEOUT_MS_MAX, GROUPS_PER_SAMPLE, Sampler
 from logcluster.overview.steps import with_pauses
 from logcluster.overview.view import compare_in_steps
+from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client
@@ -106,10 +107,13 @@ class Monitor:
     async def run(self) -> None:
         """Take samples until canceled. Call it once."""
         started_ms = self._clock.monotonic_ms()
-        async with self._sampler:
+        async with self._sampler, TaskScope("monitor") as scope:
             while True:
                 previous_ms, started_ms, wanted = started_ms, self._clock.monotonic_ms(), self._wanted
-                await self._sample(is_awaited=wanted > self._sampled, elapsed_ms=started_ms - previous_ms)
+                work = self._sample(is_awaited=wanted > self._sampled, elapsed_ms=started_ms - previous_ms)
+                await asyncio.wait([task := scope.spawn(work, name="sample")])
+                if task.exception() is not None:  # a bug, which the scope logs; old facts must not pass for new ones
+                    self._fail(LogClusterError("the sample could not be evaluated", hint="see the console's log"))
                 self._sampled = wanted
                 self._published.set()
                 await self._clock.sleep_ms(PAUSE_MS_MIN)

@@ -87,6 +87,8 @@ class QueueSnapshot:
     group: str
     topics: tuple[str, ...]
     facts: QueueFacts | None = None
+    is_paused: bool = False
+    """Whether records are known to wait because the queue is paused."""
     error: LogClusterError | None = None
     """Why the state is unknown. None if it has not been requested yet."""
 

@@ -113,6 +113,8 @@ class QueueRow:
     topics: tuple[str, ...]
     state: str = "unknown"
     """`blocked`, `stalled`, `no-workers` (records are waiting), `working`, `idle` or `unknown`."""
+    is_paused: bool = False
+    """Whether records are known to wait because the queue is paused."""
     depth: int | None = None
     in_flight: int | None = None
     delayed: int | None = None
@@ -461,6 +463,7 @@ def _queue_row(queue: QueueSnapshot, dead_letters: int, snapshot: Snapshot) -> Q
         group=queue.group,
         topics=queue.topics,
         state=state,
+        is_paused=queue.is_paused,
         depth=facts.depth,
         in_flight=facts.in_flight_count,
         delayed=facts.delayed_count,

@@ -141,10 +141,13 @@ def test_a_change_is_visible_right_after_invalidate():
         assert (await scene.watch(2)).view.totals.dead_letters == 2
         await scene.client.admin.create_topic("new")
         await scene.client.dead_letters.purge("workers")
+        await scene.client.admin.alter_group_config("workers", {"queue.paused": "true"})
+        await scene.write("orders", 1)
         scene.monitor.invalidate()
         seen = await scene.monitor.latest()
         assert "new" in seen.snapshot.topics
         assert seen.view.totals.dead_letters == 0
+        assert seen.view.queues[0].is_paused
 
     play(script)
 
@@ -305,5 +308,18 @@ def test_one_long_count_of_dead_letters_does_not_delay_the_next(monkeypatch):
         assert (await scene.watch(30)).view.totals.dead_letters == 3
         await scene.client.dead_letters.purge("workers")
         assert (await scene.watch(25)).view.totals.dead_letters == 0
+
+    play(script)
+
+
+def test_a_bug_in_one_sample_marks_the_observation_as_stale_and_sampling_goes_on(monkeypatch):
+    async def script(scene):
+        scene.start()
+        await scene.watch(2)
+        with monkeypatch.context() as patch:
+            patch.setattr(monitors, "compare_in_steps", None)
+            patch.setattr(monitors.TaskScope, "_finished", lambda scope, task: scope._tasks.pop(task))  # no log
+            assert (await scene.watch(5)).error is not None
+        assert (await scene.watch(5)).error is None
 
     play(script)

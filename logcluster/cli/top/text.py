@@ -173,7 +173,7 @@ def queue_row(queue: QueueRow) -> Row:
     """The queues of one group as a row of the table."""
     return {
         "queue": queue.group,
-        "state": queue.state,
+        "state": "paused" if queue.is_paused and not queue.needs_operator else queue.state,
         "workers": queue.workers,
         "depth": queue.depth,
         "in_flight": queue.in_flight,

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from types import SimpleNamespace
 
 import pytest
 
+from logcluster.client.admin.topics import list_topics
 from logcluster.model.errors import BrokerNotAvailable, GroupAuthorizationFailed
 from logcluster.overview.refresh import DENIED_PAUSE_MS, Fact, Rotation
 from logcluster.runtime.scope import TaskScope
+from logcluster.wire.gen.logcluster.v1 import metadata_pb2
 
 
 class Clock:
@@ -90,3 +93,17 @@ async def test_busy_names_are_asked_about_more_often_but_no_name_starves():
 
     await rotation.run_round(["busy-1"], 10)
     assert list(rotation.readings) == ["busy-1"]
+
+
+async def test_a_long_list_of_topics_is_decoded_in_several_turns():
+    names, pauses = [f"t{number:04}" for number in range(1_000)], []
+
+    async def ask(_method, _request):
+        return metadata_pb2.GetMetadataResponse(topics=[metadata_pb2.Topic(name=name) for name in reversed(names)])
+
+    async def sleep_ms(delay_ms):
+        pauses.append(delay_ms)
+
+    calls = SimpleNamespace(ask=ask, context=SimpleNamespace(clock=SimpleNamespace(sleep_ms=sleep_ms)))
+    assert list(await list_topics(calls, include_internal=True)) == names
+    assert len(pauses) >= 3
