@@ -44,7 +44,7 @@ async def top_command(
         int, typer.Option("-n", "--max", min=1, help="Maximum number of rows in each table except that of the brokers.")
     ] = 10,
 ) -> None:
-    """Show a live view of brokers, topics, groups, queues and dead letters.
+    """Show a live view of brokers, topics, groups and queues.
 
     The first lines show whether the cluster is healthy, and list problems and warnings. Rates are computed between two
     snapshots. `*` marks the active controller. LOOP-LAG is the mean delay of a broker's event loop, and LOOP-MAX an
