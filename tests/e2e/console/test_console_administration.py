@@ -154,6 +154,7 @@ async def test_a_topic_is_created_changed_and_deleted(page, client, look, name):
     await client.admin.create_topic(name)
     await submit(page, "Delete topic", {confirmation: name})
     await look(page, "was deleted and created again", "This deletes 0 records")
+    await expect(page.locator("main")).not_to_contain_text(group)
     await submit(page, "Delete topic", {confirmation: name})
     await look(page, f"Deleted topic {name}")
     await expect(row(page, name)).to_have_count(0)
@@ -273,10 +274,10 @@ async def own_console(tmp_path):
         yield cluster, console
 
 
-async def test_access_control_is_turned_on_used_and_turned_off(tmp_path, open_page, look):
+async def test_access_control_is_turned_on_used_and_turned_off(request, tmp_path, open_page, look):
     async with own_console(tmp_path) as (cluster, console):
         page, seen = await open_page(console), []
-        page.on("request", lambda request: seen.append(request.url))
+        page.on("request", lambda sent: seen.append(sent.url))
         async with cluster.client() as anonymous:
             for topic in ("orders", "payroll"):
                 await anonymous.admin.create_topic(topic)
@@ -287,8 +288,9 @@ async def test_access_control_is_turned_on_used_and_turned_off(tmp_path, open_pa
         async with cluster.client(user="admin", password=PASSWORD) as admin:
             await manage_acls(page, admin, look)
             await manage_quotas(page, admin, look)
-            await visit_with_few_rights(await open_page(console), console, look)
-            await visit_read_only(cluster)
+            if request.node.get_closest_marker("long"):
+                await visit_with_few_rights(await open_page(console), console, look)
+                await visit_read_only(cluster)
             await lock_oneself_out(await open_page(console), admin, look)
         await delete_all_users(page, look)
         assert not [text for text in (*seen, console.log) if "horse" in text]

@@ -34,7 +34,7 @@ async def _preview(ctx: Context, topic: str, outcome: Outcome[None]) -> Response
     refuse_internal(topic, hint=INTERNAL_TOPIC_HINT)
     facts = await ctx.client.admin.describe_topic(topic)
     async with ctx.sections() as scope:
-        readers = scope.spawn(current_readers(ctx, topic), name="readers")
+        readers = scope.spawn(current_readers(ctx, facts), name="readers")
         scheduled = scope.spawn(ctx.attempt(_scheduled_count(ctx, topic)), name="schedules")
         observing = scope.spawn(ctx.attempt(ctx.monitor.latest()), name="monitor")
         held = await contents(ctx, facts)

@@ -12,6 +12,7 @@ from logcluster.runtime.fan_out import fan_out
 if TYPE_CHECKING:
     from logcluster.apps.console.context import Context
     from logcluster.client.admin.group_descriptions import GroupFacts
+    from logcluster.client.metadata_cache import TopicFacts
     from logcluster.overview.monitor import Observation
 
 GROUPS_AT_A_TIME: Final = 8
@@ -64,7 +65,7 @@ def observed_readers(observation: Observation, topic: str) -> Readers:
     return found
 
 
-async def current_readers(ctx: Context, topic: str) -> Readers:
+async def current_readers(ctx: Context, topic: TopicFacts) -> Readers:
     """The readers according to the coordinators. If time runs out, those that were found until then."""
     admin, found = ctx.client.admin, Readers()
 
@@ -81,7 +82,7 @@ async def current_readers(ctx: Context, topic: str) -> Readers:
 
     async def search() -> None:
         queues = await admin.queues.list()
-        found.rows += [Reader(kind="queue", name=queue.group) for queue in queues if queue.topic == topic]
+        found.rows += [Reader(kind="queue", name=queue.group) for queue in queues if queue.topic == topic.name]
         await fan_out(check_group, [listing.group for listing in await admin.groups.list()], limit=GROUPS_AT_A_TIME)
 
     if (await ctx.attempt(search())).error is not None:
@@ -90,7 +91,9 @@ async def current_readers(ctx: Context, topic: str) -> Readers:
     return found
 
 
-def _reads(group: GroupFacts, topic: str) -> bool:
-    return any(offset.topic == topic for offset in group.offsets) or any(
-        topic in member.topics or any(name.topic == topic for name in member.target) for member in group.members
+def _reads(group: GroupFacts, topic: TopicFacts) -> bool:
+    """Offsets are compared by id, because those of a deleted topic of the same name linger for a while."""
+    return any(offset.topic_id == topic.topic_id for offset in group.offsets) or any(
+        topic.name in member.topics or any(name.topic == topic.name for name in member.target)
+        for member in group.members
     )
