@@ -61,6 +61,7 @@ nav:
       - installation.md
       - tutorial.md
       - cli.md
+      - console.md
       - promises.md
       - changelog.md
   - Develop:
@@ -85,6 +86,7 @@ nav:
       - monitoring.md
   - Reference:
       - reference/commands.md
+      - reference/console.md
       - reference/json-output.md
       - reference/settings.md
       - reference/node-limits.md

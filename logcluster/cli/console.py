@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import ipaddress
-import logging
 import signal
 import socket
 from importlib.util import find_spec
@@ -30,6 +29,16 @@ DEFAULT_PORT: Final = 7078
 REQUEST_TIMEOUT_MS: Final = 10_000
 CONNECTIONS_MAX: Final = 1_000
 _PACKAGES: Final = ("jinja2", "starlette", "uvicorn")
+_LOGGING: Final = {
+    "version": 1,
+    "disable_existing_loggers": False,
+    "formatters": {"line": {"format": "%(asctime)s %(levelname)s %(message)s", "datefmt": "%Y-%m-%dT%H:%M:%S%z"}},
+    "handlers": {"stderr": {"class": "logging.StreamHandler", "formatter": "line"}},
+    "loggers": {
+        "logcluster.console": {"handlers": ["stderr"], "level": "INFO", "propagate": False},
+        "uvicorn": {"handlers": ["stderr"], "level": "ERROR", "propagate": False},
+    },
+}
 
 
 def register(app: typer.Typer) -> None:
@@ -138,7 +147,7 @@ def _serve(
         loop="asyncio",
         ws="none",
         lifespan="on",
-        log_config=None,
+        log_config=_LOGGING,
         access_log=False,
         server_header=False,
         limit_concurrency=CONNECTIONS_MAX,
@@ -154,12 +163,6 @@ def _serve(
             f"cannot use the certificate {cert} with the key {key}: {error.strerror or error}",
             hint="both must be PEM files, and the key must belong to the certificate",
         ) from error
-    handler = logging.StreamHandler()
-    handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s", "%Y-%m-%dT%H:%M:%S%z"))
-    for name, level in (("logcluster.console", logging.INFO), ("uvicorn", logging.ERROR)):
-        logger = logging.getLogger(name)
-        logger.handlers, logger.propagate = [handler], False
-        logger.setLevel(level)
     # uvicorn raises the signal again after it has stopped; SIGTERM is the normal way to stop a service.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with contextlib.suppress(KeyboardInterrupt):

@@ -20,6 +20,7 @@ PAGES = {
     "docs/deployment.md": "test_deployment_guide.py",
     "docs/cli.md": "shared",
     "docs/client.md": "shared",
+    "docs/console.md": "own",
     "docs/groups.md": "shared",
     "docs/kafka.md": "shared",
     "docs/installation.md": "own",
