@@ -11,13 +11,14 @@ from logcluster.apps.console.pages.brokers import replicas_on
 from logcluster.apps.console.pages.findings import health_of
 from logcluster.apps.console.pages.overview import backlogs
 from logcluster.client.admin.descriptions import QuorumFacts, VoterFacts
+from logcluster.client.admin.lag import LagTotal, LagTrend
 from logcluster.client.admin.queue_descriptions import QueueFacts, QueuePartitionFacts
 from logcluster.client.dead_letters import DeadLetterListing
 from logcluster.model.errors import ClusterAuthorizationFailed, RequestTimedOut
 from logcluster.model.moves import PartitionMove
 from logcluster.overview.health import problems_of
 from logcluster.overview.snapshot import QueueSnapshot
-from logcluster.overview.view import compare_snapshots
+from logcluster.overview.view import GroupRow, compare_snapshots
 
 
 def letters(group, count=3):
@@ -76,6 +77,15 @@ def test_the_verdict_is_that_of_top_and_each_finding_leads_to_its_page(case):
     assert health.tone == tone
     assert (tone == "ok") == (problems_of(view) == [])
     assert [finding.link and finding.link.segments for finding in health.findings] == links
+
+
+@pytest.mark.parametrize(("members", "seconds", "links"), [(1, 60, [("groups", "billing")]), (1, 5, []), (0, 60, [])])
+def test_a_stuck_group_is_a_finding_of_a_healthy_cluster(members, seconds, links):
+    total = LagTotal(records=9, seconds=seconds, unknown_count=0)
+    row = GroupRow(group="billing", state="stable", members=members, total=total, trend=LagTrend(direction="stalled"))
+    view = replace(view_of(), groups=(row,))
+    health = health_of(view.checks, view)
+    assert (health.tone, [finding.link.segments for finding in health.findings]) == ("ok", links)
 
 
 def test_a_finding_names_internal_topics_last():

@@ -50,7 +50,7 @@ LOST = {TopicPartition("jobs", 9): LeaderNotAvailable("no leader")}
 def test_each_reason_is_named_once(facts, paused, labels):
     findings = diagnose(facts, paused=paused)
     assert [finding.label for finding in findings] == labels
-    assert status(facts, findings)[0] == (labels[0] if labels else "Working" if facts.depth else "Idle")
+    assert status(facts, findings)[0] == (labels[0] if labels else "Working" if facts.depth else "Caught up")
 
 
 def test_blocked_and_failing_partitions_are_peeked_first():

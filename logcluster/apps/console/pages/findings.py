@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from logcluster.apps.console.formats import count, span
+from logcluster.apps.console.pages.groups.labels import is_stuck
 from logcluster.overview.cluster_checks import Check, Status, names
 from logcluster.overview.health import NOT_CHECKED, is_problem, summary
 
@@ -76,7 +77,7 @@ def health_of(checks: Sequence[Check], view: View) -> Health:
         if check not in skipped and not (check.name == "quorum-voter" and check.subject in down):
             finding = _finding(check, view)
             findings.setdefault((finding.title, finding.detail), finding)
-    shown = list(findings.values())
+    shown = [*findings.values(), *_stuck_groups(view)]
     if skipped:
         detail = f"{', '.join(check.name for check in skipped)}: {skipped[0].found.removeprefix(NOT_CHECKED)}"
         shown.append(Finding("info", "Some checks could not run", detail))
@@ -85,6 +86,20 @@ def health_of(checks: Sequence[Check], view: View) -> Health:
     else:
         tone, label = ("warning", "degraded") if any(map(is_problem, bad)) else ("ok", "healthy")
     return Health(tone, label, shown, len(checks) - len(bad))
+
+
+def _stuck_groups(view: View) -> list[Finding]:
+    """A stuck group is a fault of its application, so it leaves the cluster healthy."""
+    stuck = [row for row in view.groups if is_stuck(row)]
+    if not stuck:
+        return []
+    oldest = span(max(row.total.seconds or 0 for row in stuck) * 1000)
+    detail = f"records have waited up to {oldest} for {names([row.group for row in stuck])}"
+    if len(stuck) == 1:
+        return [
+            Finding("warning", "A consumer group is stuck", detail, "", Link("See why", ("groups", stuck[0].group)))
+        ]
+    return [Finding("warning", "Consumer groups are stuck", detail, "", Link("View groups", ("groups",)))]
 
 
 def _is_not_of_broker(check: Check) -> bool:

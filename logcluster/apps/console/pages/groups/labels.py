@@ -17,6 +17,11 @@ def state_badge(state: str) -> tuple[str, str]:
     return {"stable": ("Stable", ""), "empty": ("Empty", "")}.get(state, (state, ""))
 
 
+def is_stuck(row: GroupRow) -> bool:
+    """Whether the group has members, but has long made no progress in some or all of its partitions."""
+    return trend_badge(row) in (("Stalled", "danger"), ("Partly stalled", "warning"))
+
+
 def trend_badge(row: GroupRow) -> tuple[str, str]:
     """Where the lag is going. A young lag is normal between two commits, so its direction is not shown."""
     total, direction = row.total, row.trend.direction

@@ -81,7 +81,7 @@ def status(facts: QueueFacts, findings: list[Finding]) -> tuple[str, str]:
     """The label and tone of the queue's badge."""
     if findings:
         return findings[0].label, findings[0].tone
-    return ("Working", "ok") if facts.depth else ("Idle", "")
+    return ("Working", "ok") if facts.depth else ("Caught up", "ok")
 
 
 def by_urgency(facts: QueueFacts) -> list[QueuePartitionFacts]:
