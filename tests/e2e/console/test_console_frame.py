@@ -31,6 +31,7 @@ async def test_the_frame_works_by_keyboard_and_remembers_the_theme(page):
     await page.get_by_role("navigation", name="Main").get_by_role("link", name="Topics").press("Enter")
     await expect(page.get_by_role("heading", name="Topics", exact=True)).to_be_visible()
     await expect(page.locator("html")).to_have_css("color-scheme", "dark")
+    await page.wait_for_load_state()
     await page.keyboard.press("/")
     await page.keyboard.type("no-such-topic")
     await page.wait_for_url("**/topics?q=no-such-topic")
@@ -66,14 +67,14 @@ async def test_people_get_their_own_rights_and_never_those_of_the_consoles_certi
             for topic in ("public", "payroll"):
                 await client.admin.create_topic(topic, partitions=1)
             assert "payroll" in text_of(await stranger.get("/topics/payroll"))
-            await client.admin.create_user("CN=console", superuser=True)
+            await client.admin.create_user(owner := (await client.admin.who_am_i()).principal, superuser=True)
         async with cluster.client() as client:
             await client.admin.create_user("alice", "pass word é")
             rule = Acl.allow("User:alice", AclOperation.READ, ResourceType.TOPIC, "public")
             await client.admin.create_acls([rule])
             while (await stranger.get("/topics/payroll")).url.path != "/login":
                 await asyncio.sleep(0.1)
-            assert (await stranger.log_in("CN=console", "anything")).status_code == 403
+            assert (await stranger.log_in(owner, "anything")).status_code == 403
             assert (await stranger.submit("/login", {"token": "anything"})).status_code == 403
 
             page = await open_page(console, ignore_https_errors=True)
