@@ -11,6 +11,7 @@ from logcluster.client.metadata import Metadata
 from logcluster.client.records import Timestamp
 from logcluster.model.errors import InvalidRequest, LeaderNotAvailable, LogClusterError, UnknownServerError
 from logcluster.model.ids import TopicPartition
+from logcluster.runtime.fan_out import fan_out
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 from logcluster.wire.status import error_from_detail
 
@@ -88,13 +89,15 @@ async def look_up_each(
         else:
             by_leader.setdefault(leader.broker_id, []).append(name)
     after_last: dict[TopicPartition, Query] = {}
-    for broker_id, names in by_leader.items():
+
+    async def ask(broker_id: int) -> None:
+        names = by_leader[broker_id]
         request = _request(queries, names, metadata, isolation, topic_ids)
         try:
             response = await call(context.connections.stubs(broker_id).data.ListOffsets, request, timeout_ms=timeout_ms)
         except LogClusterError as error:
-            failures |= dict.fromkeys(names, error)
-            continue
+            failures.update(dict.fromkeys(names, error))
+            return
         for name, answer in _answers(names, response, metadata, topic_ids):
             if isinstance(answer, LogClusterError):
                 failures[name] = answer
@@ -104,6 +107,8 @@ async def look_up_each(
                 failures[name] = UnknownServerError("the broker's response contains no end offset")
             else:
                 after_last[name] = "latest"
+
+    await fan_out(ask, list(by_leader), limit=len(by_leader))
     if any(error.retriable for error in failures.values()):
         metadata.request_refresh()
     if after_last:
@@ -112,7 +117,11 @@ async def look_up_each(
         )
         found |= found_too
         failures |= failed_too
-    return found, failures
+    # The order must not depend on which leader answered first.
+    return (
+        {name: found[name] for name in queries if name in found},
+        {name: failures[name] for name in queries if name in failures},
+    )
 
 
 def _request(

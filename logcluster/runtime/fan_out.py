@@ -17,6 +17,8 @@ async def fan_out(call: Callable[[Item], Awaitable[Result]], items: Sequence[Ite
 
     The first failure cancels the other calls, and is raised.
     """
+    if len(items) == 1:
+        return [await call(items[0])]
     results: dict[int, Result] = {}
     pending = enumerate(items)
 
@@ -32,3 +34,8 @@ async def fan_out(call: Callable[[Item], Awaitable[Result]], items: Sequence[Ite
                 if task in done:
                     task.result()
     return [results[index] for index in range(len(items))]
+
+
+async def together(*calls: Callable[[], Awaitable[Result]]) -> list[Result]:
+    """Run the calls at the same time, as `fan_out` does."""
+    return await fan_out(lambda call: call(), calls, limit=len(calls))

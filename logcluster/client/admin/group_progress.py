@@ -18,6 +18,7 @@ from logcluster.client.context import Context
 from logcluster.client.offsets import Query, look_up_each
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicPartition
+from logcluster.runtime.fan_out import together
 
 PROBES_MAX: Final = 64
 """The number of partitions whose next record is fetched. Each costs a whole batch."""
@@ -77,10 +78,14 @@ async def group_progress(context: Context, facts: GroupFacts) -> GroupProgress:
     names = {*committed, *(name for name in owners if name.topic in known)}
     for topic in subscribed & known.keys():
         names.update(TopicPartition(topic, partition.partition) for partition in known[topic].partitions)
-    starts, failures = await _look_up(context, names, "earliest")
-    stable, _ = await _look_up(context, starts, "latest", isolation="read_committed")
-    ends, end_failures = await _look_up(context, starts, "latest")
-    failures |= end_failures
+    (starts, start_failures), (stable, _), (ends, failures) = await together(
+        lambda: _look_up(context, names, "earliest"),
+        lambda: _look_up(context, names, "latest", isolation="read_committed"),
+        lambda: _look_up(context, names, "latest"),
+    )
+    failures |= start_failures
+    ends = {name: end for name, end in ends.items() if name in starts}
+    stable = {name: min(offset, ends[name]) for name, offset in stable.items() if name in ends}
     positions = {name: max(starts[name], committed[name].offset if name in committed else 0) for name in ends}
     unread = [name for name in ends if positions[name] < ends[name]]
     # A single unread offset is usually a transaction marker, so those partitions come last.

@@ -10,6 +10,7 @@ from logcluster.client.context import Context
 from logcluster.client.metadata import answer_from_wire
 from logcluster.client.retry import retry
 from logcluster.model.errors import CoordinatorLoadInProgress
+from logcluster.runtime.fan_out import fan_out
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2
 
 _ATTEMPT_MS: Final = 5_000
@@ -39,15 +40,15 @@ async def ask_every_broker(
         )
         metadata = answer_from_wire(response)
         context.cache.apply(metadata)
-        answers: list[tuple[int, Any]] = []
-        for broker in metadata.brokers:
-            if not broker.is_active:
-                continue
-            stubs = context.connections.stubs(broker.broker_id)
+
+        async def ask(broker_id: int) -> tuple[int, Any]:
+            stubs = context.connections.stubs(broker_id)
             answer = await call(method(stubs), request, timeout_ms=min(left_ms, _ATTEMPT_MS))
-            check(broker.broker_id, answer)
-            answers.append((broker.broker_id, answer))
-        return answers
+            check(broker_id, answer)
+            return broker_id, answer
+
+        active = [broker.broker_id for broker in metadata.brokers if broker.is_active]
+        return await fan_out(ask, active, limit=len(active))
 
     return await retry(
         attempt,

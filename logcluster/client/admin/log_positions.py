@@ -19,11 +19,13 @@ from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicPartition
 from logcluster.record.batch import decode_records
 from logcluster.record.header import iterate_headers
+from logcluster.runtime.fan_out import fan_out
 from logcluster.wire.gen.logcluster.v1 import data_pb2, metadata_pb2
 
 _FETCH_MS_MAX = 5_000
 _FETCH_PARTITIONS_MAX = 32
 """In one fetch: a broker gives at least a whole batch of each, which may be a MiB."""
+_FETCHES_AT_A_TIME = 4
 _FETCH_ROUNDS_MAX = 4
 """How often to go on behind batches that hold no record for readers."""
 _SKIP_BYTES = 128 * 1024
@@ -138,12 +140,14 @@ async def next_records(
             if leader_id is not None:
                 by_request.setdefault((leader_id, position < stable.get(name, 0)), []).append(name)
         before = dict(positions)
+        requests = []
         for (broker_id, is_stable), names in by_request.items():
             for index in range(0, len(names), _FETCH_PARTITIONS_MAX):
                 some = {name: positions[name] for name in names[index : index + _FETCH_PARTITIONS_MAX]}
                 # A batch comes whole even with a limit of one byte.
                 request = _request(context, some, is_stable, max_bytes=_SKIP_BYTES if round_number else 1)
-                await _fetch(context, broker_id, request, positions, found)
+                requests.append((broker_id, request))
+        await fan_out(lambda one: _fetch(context, *one, positions, found), requests, limit=_FETCHES_AT_A_TIME)
         for name in [name for name, position in positions.items() if name in ends and position >= ends[name]]:
             found[name] = NextRecord(ends[name], None, is_inside_batch=False)
             del positions[name]

@@ -22,6 +22,7 @@ from logcluster.client.throttling import Throttling
 from logcluster.model.errors import LeaderNotAvailable, LogClusterError, UnknownTopicId, UnknownTopicOrPartition
 from logcluster.model.ids import TopicPartition
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, KIB
+from logcluster.runtime.fan_out import together
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.fetch_answers import FetchAnswer
 from logcluster.wire.gen.logcluster.v1 import data_pb2
@@ -85,16 +86,16 @@ class TopicReader:
         await self._describe()
 
         async def ask(_: int, numbers: list[int]) -> dict[int, OffsetRange | LogClusterError]:
-            starts = await self._look_up(numbers, "earliest")
+            starts, ends = await together(
+                lambda: self._look_up(numbers, "earliest"), lambda: self._look_up(numbers, "latest")
+            )
             ranges: dict[int, OffsetRange | LogClusterError] = {}
-            known = {}
             for number, start in starts.items():
+                end = ends[number]
                 if isinstance(start, LogClusterError):
                     ranges[number] = start
                 else:
-                    known[number] = start
-            for number, end in (await self._look_up(known, "latest")).items():
-                ranges[number] = end if isinstance(end, LogClusterError) else OffsetRange(min(known[number], end), end)
+                    ranges[number] = end if isinstance(end, LogClusterError) else OffsetRange(min(start, end), end)
             return ranges
 
         return await self._ask_leaders(partitions, ask)

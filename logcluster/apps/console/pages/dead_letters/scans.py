@@ -14,6 +14,7 @@ from logcluster.client.dead_letters import DeadLetter
 from logcluster.model.errors import LogClusterError, UnknownTopicOrPartition
 from logcluster.model.limits import KIB, MIB
 from logcluster.runtime.clock import Clock
+from logcluster.runtime.fan_out import together
 from logcluster.runtime.scope import TaskScope
 
 SCANS_MAX: Final = 8
@@ -144,7 +145,7 @@ class Scans:
             return None
         known = self._scans.get(key)
         read_before = {} if known is None else dict(known.index.positions)
-        starts, ends = await admin.list_offsets(topic, "earliest"), await admin.list_offsets(topic)
+        starts, ends = await together(lambda: admin.list_offsets(topic, "earliest"), lambda: admin.list_offsets(topic))
         # A log that ends before what was read earlier has lost records, as in an unclean election.
         if known is not None and (
             known.topic_id != topic_id or any(read_before.get(number, 0) > end for number, end in enumerate(ends))

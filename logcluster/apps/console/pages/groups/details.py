@@ -22,6 +22,7 @@ from logcluster.overview.lag_causes import RATE_WINDOW_MS, diagnose
 from logcluster.overview.lag_evidence import Place, join_times, measured, sample_of
 from logcluster.overview.lag_findings import Cause, event_reason
 from logcluster.overview.lag_samples import AGE_MS_MAX, RecentSamples, observed_samples
+from logcluster.runtime.fan_out import fan_out
 
 if TYPE_CHECKING:
     from logcluster.apps.console.access.viewer import Viewer
@@ -45,13 +46,16 @@ async def details(ctx: Context, group: str) -> Response:
     admin, sort = ctx.client.admin, ctx.query.choice("sort", _SORT_KEYS)
     observation = (await ctx.attempt(ctx.monitor.latest(), timeout_ms=MONITOR_WAIT_MS)).value
     is_queue = observation is not None and any(row.group == group for row in observation.view.queues)
-    try:
-        progress = await admin.groups.progress(group)
-    except GroupIdNotFound:
-        if is_queue:
-            return ctx.redirect(ctx.url("queues", group))
-        raise
-    history = await ctx.attempt(admin.groups.events(group))
+    async with ctx.sections() as scope:
+        events_task = scope.spawn(ctx.attempt(admin.groups.events(group)), name="events")
+        settings_task = scope.spawn(_changed_settings(ctx, group), name="settings")
+        try:
+            progress = await admin.groups.progress(group)
+        except GroupIdNotFound:
+            if is_queue:
+                return ctx.redirect(ctx.url("queues", group))
+            raise
+        history, config = await events_task, await settings_task
     events = history.value or []
     earlier = _earlier_samples(ctx, group, progress, observation)
     causes = diagnose(progress, events, earlier)
@@ -80,7 +84,7 @@ async def details(ctx: Context, group: str) -> Response:
         events=page_of(events[::-1], ctx.query, size=EVENTS_PER_PAGE, parameter="events"),
         events_error=history.error,
         rebalance=next((event for event in reversed(events) if event.kind == "rebalanced"), None),
-        config=await _changed_settings(ctx, group),
+        config=config,
         series=lambda measure: ctx.history.series("group", group, measure),
         is_queue=is_queue,
         dead_letters=sum(one.undecided_count for one in dead_letters if one.group == group),
@@ -106,7 +110,9 @@ async def _previews(
     """The records of the first finding that has any."""
     cause = next((cause for cause in causes if cause.records), None)
     places = [] if cause is None else [place for place in (cause.records[0], cause.previous) if place is not None]
-    return {place: await ctx.attempt(require_record(ctx, *place)) for place in places if place.topic not in unreadable}
+    places = [place for place in places if place.topic not in unreadable]
+    records = await fan_out(lambda place: ctx.attempt(require_record(ctx, *place)), places, limit=len(places))
+    return dict(zip(places, records, strict=True))
 
 
 async def _changed_settings(ctx: Context, group: str) -> Outcome[dict[str, str]] | None:

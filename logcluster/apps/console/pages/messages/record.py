@@ -15,6 +15,7 @@ from logcluster.apps.console.routing import Routes
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.rights import AclOperation, ResourceType
 from logcluster.record.expiry import expiry_of
+from logcluster.runtime.fan_out import together
 
 _KEY_SIZE_BYTES_MAX: Final = TEXT_LENGTH_MAX * 3 // 4
 """A longer key may not fit into the search field as base64."""
@@ -27,8 +28,10 @@ async def record_page(ctx: Context, topic: str, partition: int, offset: int) -> 
     async with gates_of(ctx).pages.enter():
         view = await open_view(ctx, topic, partition)
         found = await view.look_up(partition, offset)
-        previous = await view.neighbor(partition, offset, is_backward=True)
-        following = await view.neighbor(partition, offset, is_backward=False)
+        previous, following = await together(
+            lambda: view.neighbor(partition, offset, is_backward=True),
+            lambda: view.neighbor(partition, offset, is_backward=False),
+        )
     record = found.record
     return ctx.render(
         "messages/permalink.html",
