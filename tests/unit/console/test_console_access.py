@@ -19,6 +19,7 @@ from logcluster.apps.console.pages import ROUTES
 from logcluster.apps.console.routing import Routes
 from logcluster.client.admin.rights import CallerFacts
 from logcluster.model.errors import AuthenticationFailed, BrokerNotAvailable, InvalidConfig
+from logcluster.model.rights import Acl, AclOperation, ResourceType
 
 routes = Routes()
 
@@ -55,7 +56,8 @@ class World:
 
     def __init__(self, users):
         self.users = dict(users)
-        self.monitors = {"root"}
+        self.lacking = {"alice": ResourceType.TOPIC}
+        self.denials = []
         self.is_up = True
         self.clients, self.actions = [], []
         self.attempts = 0
@@ -108,8 +110,11 @@ class FakeClient:
             raise AuthenticationFailed(f"{self.user} is unknown")
         return CallerFacts(principal=self.user, roles=(), is_super=False, address="", rights_apply=bool(users))
 
-    async def check_acl(self, *_):
-        return SimpleNamespace(is_allowed=self.user in self.world.monitors)
+    async def check_acl(self, operation, resource_type, name):
+        return SimpleNamespace(is_allowed=self.world.lacking.get(self.user) is not resource_type)
+
+    async def acls(self, permission):
+        return self.world.denials
 
 
 class FakeMonitor:
@@ -361,12 +366,25 @@ async def test_the_number_of_connected_users_is_limited(start, monkeypatch):
         assert world.connected == ["alice"]
 
 
-async def test_recorded_history_is_only_for_those_who_may_describe_the_cluster(start):
-    async with start({**USERS, "recorder": "r"}, recorder={"user": "recorder", "password": "r"}) as (_, visitor):
+async def test_recorded_history_is_only_for_those_from_whom_nothing_is_hidden(start):
+    async with start({**USERS, "recorder": "r"}, recorder={"user": "recorder", "password": "r"}) as (world, visitor):
         assert await user_of(visitor()) is None
-        for name, history in (("root", "of recorder"), ("alice", "of alice")):
+        world.denials = [Acl.deny("User:bob", AclOperation.ALL, ResourceType.TOPIC, "payroll")]
+        for name, history in (("root", "of recorder"), ("alice", "of alice"), ("bob", "of bob")):
             response = await visitor().submit("/login?next=/probe/x", {"user": name, "password": USERS[name]})
             assert (response.json()["user"], response.json()["history"]) == (name, history)
+
+
+async def test_strangers_do_not_learn_why_the_cluster_is_unreachable(start, caplog):
+    async with start(USERS, allows_anonymous=False) as (world, visitor):
+        stranger = visitor()
+        token = re.search(r'name="csrf" value="(\w+)"', (await stranger.get("/login")).text)[1]
+        world.is_up = False
+        world.time_ms += logins.RECHECK_USERS_MS
+        login = {"csrf": token, "user": "a", "password": "b"}
+        for response in (await stranger.get("/"), await stranger.post("/login", data=login)):
+            assert response.status_code == 503 and "broker is reachable" not in response.text
+        assert caplog.text.count("no broker is reachable") == 1
 
 
 async def test_the_console_starts_before_the_cluster(start):

@@ -11,7 +11,13 @@ from typing import TYPE_CHECKING, Final
 from logcluster.apps.console.access.sessions import Sessions, Signer, Throttle
 from logcluster.apps.console.access.viewer import Connect, Credentials, Viewer
 from logcluster.apps.console.fields import InvalidInput
-from logcluster.model.errors import AuthenticationFailed, ClusterAuthorizationFailed, LogClusterError, RequestError
+from logcluster.model.errors import (
+    AuthenticationFailed,
+    BrokerNotAvailable,
+    ClusterAuthorizationFailed,
+    LogClusterError,
+    RequestError,
+)
 from logcluster.model.printable import printable
 
 if TYPE_CHECKING:
@@ -58,6 +64,7 @@ class Logins:
         self._anonymous_lock = asyncio.Lock()
         self._refusal: Exception | None = None
         self._refusal_until_ms = 0
+        self._logged_failure = ""
         # Brokers see all logins come from one address. These limits keep one browser from exhausting its allowance.
         self._by_address = Throttle(burst=30, interval_ms=2_000)
         self._by_name = Throttle(burst=10, interval_ms=10_000)
@@ -88,8 +95,11 @@ class Logins:
         return viewer
 
     def history_of(self, viewer: Viewer) -> History:
-        """The recorded history for those who may read the nodes' metrics anyway; otherwise the viewer's own."""
-        if self._recorder is not None and viewer.caller.rights_apply and viewer.may_describe_cluster:
+        """The recorded history if nothing is hidden from the viewer; otherwise the viewer's own.
+
+        A recorded sum would reveal the part that the viewer may not see.
+        """
+        if self._recorder is not None and viewer.sees_all_figures:
             return self._recorder.monitor.history
         return viewer.monitor.history
 
@@ -112,6 +122,7 @@ class Logins:
         self._sessions.start(session_id, login, self._clock.monotonic_ms())
         if is_new:
             self._viewers[login] = fresh
+            fresh.checks_scope = bool(self._recorder_credentials)
             fresh.start_monitor()
         else:
             await fresh.close()
@@ -134,6 +145,8 @@ class Logins:
             log.warning("a login from %s failed", printable(address))
             reason = "the token was not accepted" if user is None else "the user name or password is wrong"
             raise InvalidInput(reason, status=403) from error
+        except LogClusterError as error:
+            raise self._for_strangers(error) from None
         for throttle, key in limits:
             throttle.refund(key)
         # A cluster without users may accept any credentials. Such a session must not outlive that state.
@@ -168,7 +181,7 @@ class Logins:
         except (AuthenticationFailed, ClusterAuthorizationFailed):
             self._refuse(LoginRequired(), RECHECK_USERS_MS)
         except LogClusterError as error:
-            self._refuse(error, RECONNECT_MS)
+            self._refuse(self._for_strangers(error), RECONNECT_MS)
         else:
             if viewer.caller.rights_apply:
                 self._refuse(LoginRequired(), RECHECK_USERS_MS)
@@ -176,6 +189,15 @@ class Logins:
             else:
                 self._anonymous, self._refusal = viewer, None
                 viewer.start_monitor()
+
+    def _for_strangers(self, error: LogClusterError) -> LogClusterError:
+        """A console that other machines can reach tells the brokers' addresses only to its log."""
+        if self._options.allows_anonymous:
+            return error
+        if error.message != self._logged_failure:
+            self._logged_failure = error.message
+            log.warning("cannot connect to the cluster: %s", printable(error.message))
+        return BrokerNotAvailable("the console cannot connect to the cluster", hint="its log has the reason")
 
     def _refuse(self, error: Exception, for_ms: int) -> None:
         self._refusal, self._refusal_until_ms = error, self._clock.monotonic_ms() + for_ms

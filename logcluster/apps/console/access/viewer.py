@@ -12,8 +12,10 @@ from logcluster.model.errors import (
     InconsistentClusterId,
     LogClusterError,
 )
-from logcluster.model.rights import CLUSTER_NAME, AclOperation, ResourceType
+from logcluster.model.principals import acl_principal_key
+from logcluster.model.rights import ANY, CLUSTER_NAME, EVERYBODY, ROLE, USER, AclOperation, Permission, ResourceType
 from logcluster.overview.monitor import Monitor
+from logcluster.runtime.fan_out import fan_out
 from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
@@ -25,6 +27,11 @@ if TYPE_CHECKING:
 VERIFY_INTERVAL_MS: Final = 1_000
 VERIFY_WAIT_MS: Final = 1_000
 """If the cluster takes longer, pages go on with the last known identity. The brokers still check every call."""
+_ALL_FIGURES: Final = (
+    (AclOperation.DESCRIBE, ResourceType.CLUSTER, CLUSTER_NAME),
+    (AclOperation.DESCRIBE, ResourceType.GROUP, ANY),
+    (AclOperation.READ, ResourceType.TOPIC, ANY),
+)
 
 Credentials = Mapping[str, str]
 """The arguments of `logcluster.connect` that identify a user. Empty for an anonymous client."""
@@ -40,7 +47,9 @@ class Viewer:
         self.caller = caller
         self.monitor = Monitor(client, clock, pages=pages)
         self.jobs = TaskScope("console/jobs")
-        self.may_describe_cluster = False
+        self.sees_all_figures = False
+        """Whether no topic, group or broker is hidden. Known only with `checks_scope`."""
+        self.checks_scope = False
         self._clock = clock
         self._scope = TaskScope("console/viewer")
         self._is_revoked = False
@@ -93,11 +102,24 @@ class Viewer:
             if caller != self.caller:
                 self.monitor.invalidate()
             self.caller = caller
-            self.may_describe_cluster = await self.may(AclOperation.DESCRIBE, ResourceType.CLUSTER, CLUSTER_NAME)
+            self.sees_all_figures = self.checks_scope and await self._may_see_all_figures()
         except (AuthenticationFailed, ClusterAuthorizationFailed, InconsistentClusterId):
             self._is_revoked = True
         except LogClusterError:
             pass  # the pages report that the cluster is unreachable
+
+    async def _may_see_all_figures(self) -> bool:
+        if self.caller.is_super:
+            return True
+        if not all(await fan_out(lambda right: self.may(*right), _ALL_FIGURES, limit=len(_ALL_FIGURES))):
+            return False
+        # A check of `*` does not consider the ACLs that deny single names.
+        own = {acl_principal_key(USER + self.caller.principal), EVERYBODY, *(ROLE + role for role in self.caller.roles)}
+        try:
+            denials = await self.client.admin.acls(permission=Permission.DENY)
+        except ClusterAuthorizationFailed:
+            return False
+        return not any(acl_principal_key(rule.principal) in own for rule in denials)
 
     async def may(self, operation: AclOperation, resource_type: ResourceType, name: str) -> bool:
         """Whether the cluster would allow the operation.
