@@ -214,6 +214,9 @@ class Sampler:
             self._balance.refresh(admin.describe_balance, every_ms=SLOW_EVERY_MS if is_idle else 0, version=offset)
             if self._has_moves:
                 self._moves.refresh(admin.list_moves)
+            elif not rights.sees_all:  # a hidden topic may be moving, which changes the metadata when it starts
+                every_ms = 0 if self._moves.value else TOPICS_EVERY_MS
+                self._moves.refresh(admin.list_moves, every_ms=every_ms, version=(offset, self._listings_due))
             else:
                 self._moves.forget()
         if rights.describes_settings:
@@ -262,7 +265,7 @@ class Sampler:
             if "dead_letters" in errors
             else _why_old(backlog.dead_letters, "they are still being counted"),
             quorum=self._quorum.current,
-            moves=_frozen(self._moves.current) if self._has_moves else (),
+            moves=_frozen(self._moves.current) if self._has_moves or not self._rights.sees_all else (),
             balance=balance,
             balance_bytes_max=self._balance_bytes_max,
             transactions=_frozen(backlog.transactions.current),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from unittest.mock import AsyncMock
 
 import pytest
 from judged_broker import JudgedBroker
@@ -15,11 +16,12 @@ from logcluster.client.admin.queues import QueueAdmin
 from logcluster.client.dead_letters import DeadLetters
 from logcluster.model.errors import AuthenticationFailed, LogClusterError
 from logcluster.model.rights import AclOperation, ResourceType
-from logcluster.overview import monitor as monitors
+from logcluster.overview import monitor as monitors, sampling
 from logcluster.overview.cluster_checks import Status
 from logcluster.overview.health import problems_of, worst
 from logcluster.overview.monitor import Monitor, interval_ms
 from logcluster.overview.node_pages import PageDenied
+from logcluster.overview.snapshot import Rights
 from logcluster.runtime.scope import TaskScope
 from logcluster.sim.world import World, WorldOptions
 
@@ -285,6 +287,28 @@ def test_a_user_with_few_rights_gets_rates_and_no_rpc_is_denied(monkeypatch):
         assert (len(denials), scene.pages.fetch_count) == (0, 1), denials
 
     play(script)
+
+
+def test_moves_of_hidden_topics_are_listed_after_a_change_and_not_in_every_sample(monkeypatch):
+    listings = []
+    list_moves = Admin.list_moves
+    monkeypatch.setattr(Admin, "list_moves", lambda *args: listings.append(args) or list_moves(*args))
+    monkeypatch.setattr(sampling, "ask_rights", AsyncMock(return_value=Rights(sees_all=False)))
+    monkeypatch.setattr(Admin, "list_topics", AsyncMock(return_value={}))
+
+    async def script(scene):
+        admin = scene.client.admin
+        (source,) = (await admin.create_topic("big", partitions=1, replication_factor=1)).partitions[0].replicas
+        await scene.write("big", 500)
+        scene.start()
+        assert (await scene.watch(15)).snapshot.moves == ()
+        listings.clear()
+        await scene.watch(15)
+        assert not listings
+        await admin.move_partitions({("big", 0): [(source + 1) % 3]}, throttle_bytes_per_second=1_024)
+        assert [move.topic for move in (await scene.watch(7)).snapshot.moves] == ["big"]
+
+    play(script, brokers=3)
 
 
 def test_the_interval_grows_with_the_cost_of_a_sample():
