@@ -6,7 +6,7 @@ A result states what was found and what to do next. `cli.doctor.network` makes t
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from logcluster.client.admin.descriptions import QuorumFacts
     from logcluster.client.admin.moves import MoveFacts
     from logcluster.client.admin.transactions import TransactionFacts
-    from logcluster.client.metadata_cache import BrokerFacts, TopicFacts
+    from logcluster.client.metadata_cache import BrokerFacts, PartitionFacts, TopicFacts
 
 NAMES_SHOWN_MAX: Final = 5
 VOTER_SILENCE_MS_MAX: Final = 2_000
@@ -228,7 +228,7 @@ def partitions(topics: Iterable[TopicFacts], min_in_sync: Mapping[str, int]) -> 
             name = f"{topic.name}-{partition.partition}"
             if partition.leader_id is None:
                 offline.append(f"{name} (replicas {', '.join(map(str, partition.replicas))})")
-            if in_sync < min(min_in_sync.get(topic.name, 1), partition.replication_factor):
+            if is_under_minimum(partition, min_in_sync.get(topic.name, 1)):
                 short.append(name)
             elif in_sync < partition.replication_factor and partition.leader_id is not None:
                 expected = partition.replicas if partition.move is None else partition.move.original
@@ -247,6 +247,23 @@ def partitions(topics: Iterable[TopicFacts], min_in_sync: Mapping[str, int]) -> 
             "start the missing brokers, or wait until they have caught up", status=Status.WARNING,
         ),
     ]  # fmt: skip
+
+
+def is_under_minimum(partition: PartitionFacts, min_in_sync: int) -> bool:
+    """Whether a partition has too few in-sync replicas for writes with acks=all."""
+    return len(partition.in_sync_replicas) < min(min_in_sync, partition.replication_factor)
+
+
+def unreachable_leaders(topics: Iterable[TopicFacts], unreachable_ids: Collection[int], total: int) -> Check:
+    """Check that none of the `total` partitions is led by a broker that does not respond."""
+    bad = [
+        f"{topic.name}-{partition.partition}"
+        for topic in sorted(topics, key=lambda topic: topic.is_internal)
+        for partition in topic.partitions
+        if partition.leader_id in unreachable_ids
+    ]
+    step = "start the brokers that are not responding; new leaders can be elected only while there is a controller"
+    return _partition_check("partitions-unavailable", bad, total, "have a leader that is not responding", step)
 
 
 def _partition_check(

@@ -6,12 +6,12 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from logcluster.model.errors import UnsupportedVersion
+from logcluster.model.sizes import format_size
 from logcluster.overview import backlog_checks, cluster_checks
 from logcluster.overview.balance_checks import balance
 from logcluster.overview.cluster_checks import Check, Status, count, failed, passed, warned
 from logcluster.overview.refresh import is_denial
 from logcluster.overview.settings_checks import node_settings
-from logcluster.overview.text import bytes_text
 
 if TYPE_CHECKING:
     from logcluster.overview.snapshot import Snapshot
@@ -51,8 +51,11 @@ def assess(
     offline, short, behind = cluster_checks.partitions(now.topics.values(), now.min_in_sync)
     if short.status is Status.OK and partitions.under_min_in_sync:
         # The leaders have counted them before the settings of their topics were read.
-        found = f"{partitions.under_min_in_sync} of {partitions.count} reject writes with acks=all"
+        of_total = f" of {partitions.count}" if now.rights.sees_all else ", including hidden ones,"
+        found = f"{partitions.under_min_in_sync}{of_total} reject writes with acks=all"
         short = failed(short.name, "", found, cluster_checks.START_OUT_OF_SYNC)
+    if partitions.leader_unreachable:
+        checks.append(cluster_checks.unreachable_leaders(now.topics.values(), now.unreachable_ids, partitions.count))
     checks += [offline, short, behind]
     if partitions.count > 1_000:
         yield
@@ -106,7 +109,7 @@ def broker_resources(broker: BrokerRow, *, is_known_full: bool) -> list[Check]:
     elif broker.log_directory_full:
         checks.append(failed("broker-disk", subject, "its disk is full", step))
     elif free is not None and size and free / size < DISK_FREE_SHARE_MIN:
-        checks.append(warned("broker-disk", subject, f"only {bytes_text(free)} free on its disk", step))
+        checks.append(warned("broker-disk", subject, f"only {format_size(free)} free on its disk", step))
     if broker.event_loop_lag_max_ms is not None and broker.event_loop_lag_max_ms > LOOP_LAG_MS_MAX:
         found = f"its event loop stalled for over {LOOP_LAG_MS_MAX:.0f} ms"
         step = "check that the broker has a core of its own and that its machine does not swap"
@@ -176,8 +179,10 @@ def summary(check: Check, view: View) -> str:
         return f"{check.subject} {' and '.join(states)}" if states else f"{check.subject}: its disk is full"
     if check.name == "partitions-offline":
         return f"{count(counts.offline, 'partition')} offline"
-    if check.name == "partitions-under-min-isr" and counts.under_min_in_sync:
-        return f"{count(counts.under_min_in_sync, 'partition')} under min.insync.replicas"
+    if check.name == "partitions-unavailable":
+        return f"{count(counts.leader_unreachable, 'partition')} with an unreachable leader"
+    if check.name == "partitions-under-min-isr" and counts.rejecting_writes:
+        return f"{count(counts.rejecting_writes, 'partition')} under min.insync.replicas"
     if check.name == "partitions-under-replicated":
         return f"{count(counts.under_replicated, 'partition')} under-replicated"
     if check.subject:

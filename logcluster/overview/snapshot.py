@@ -134,3 +134,8 @@ class Snapshot:
     settings: ClusterSettings | None = None
     errors: Mapping[str, LogClusterError] = field(default_factory=dict)
     """Why the latest request for a field failed, by the name of the field."""
+
+    @property
+    def unreachable_ids(self) -> frozenset[int]:
+        """The brokers that do not respond. Without a controller, the metadata goes on naming them as leaders."""
+        return frozenset(broker_id for broker_id, broker in self.brokers.items() if not broker.is_reachable)

@@ -8,14 +8,16 @@ respond, only its metadata is shown.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from logcluster.client.admin.lag import LagSample, LagTotal, LagTrend, compare
 from logcluster.model.ids import TopicPartition
 from logcluster.overview import scraped_metrics as names
+from logcluster.overview.cluster_checks import is_under_minimum
 from logcluster.overview.health import assess
+from logcluster.overview.refresh import is_denial
 from logcluster.overview.scraped_metrics import Metrics, event_loop_lag, increase, is_restart
 from logcluster.overview.snapshot import BrokerSnapshot, EndOffset, GroupSnapshot, QueueSnapshot, Snapshot
 from logcluster.overview.steps import Steps, at_once, each, each_topic
@@ -53,6 +55,7 @@ class BrokerRow:
     replicas_failed: int | None = None
     size_bytes: int | None = None
     """The total size of its replicas."""
+    is_decommissioning: bool = False
     error: str | None = None
 
     @property
@@ -70,6 +73,10 @@ class PartitionCounts:
     under_min_in_sync: int | None
     under_replicated: int
     moving: int = 0
+    leader_unreachable: int = 0
+    """Partitions that are not offline according to the metadata, but whose leader does not respond."""
+    rejecting_writes: int | None = None
+    """Under `min.insync.replicas` by the metadata or by the metrics, which omit partitions without a live leader."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,6 +96,7 @@ class TopicRow:
     """The number of offsets in the logs, including those of transaction markers and compacted records."""
     offline_partitions: int = 0
     under_replicated_partitions: int = 0
+    leader_unreachable_partitions: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,6 +111,13 @@ class GroupRow:
     topics: tuple[str, ...] = ()
     stalled_partitions: int = 0
     """Partitions with a lag in which nothing was committed."""
+    is_hidden: bool = False
+    """Whether the caller may see the group in the list, but may not describe it or any of its topics."""
+
+    @property
+    def is_lower_bound(self) -> bool:
+        """Whether the lag is known, but omits some partitions."""
+        return self.total.records is not None and bool(self.total.unknown_count or self.total.hidden_topic_count)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -128,6 +143,8 @@ class QueueRow:
     hidden_partitions: int = 0
     """Partitions that are missing from the figures, because the caller may not describe their topics."""
     dead_letters: int | None = None
+    is_hidden: bool = False
+    """Whether the caller may see the queue in the list, but may not describe it."""
 
     @property
     def needs_operator(self) -> bool:
@@ -177,6 +194,8 @@ class View:
     dead_letters_error: str | None = None
     totals: Totals = field(default_factory=Totals)
     checks: tuple[Check, ...] = ()
+    sees_all: bool = True
+    """If false, the rows and all counts cover only what the caller may see."""
 
 
 def compare_snapshots(before: Snapshot, after: Snapshot) -> View:
@@ -186,7 +205,7 @@ def compare_snapshots(before: Snapshot, after: Snapshot) -> View:
 
 def compare_in_steps(before: Snapshot, after: Snapshot) -> Steps[View]:
     """As `compare_snapshots`, with pauses."""
-    placement = _Placement()
+    placement = _Placement(after.min_in_sync)
     yield from each_topic(after.topics.values(), placement.add)
     brokers = tuple(
         broker_row(
@@ -200,7 +219,8 @@ def compare_in_steps(before: Snapshot, after: Snapshot) -> Steps[View]:
     )
     partitions = _partition_counts(after, placement)
     checks = yield from assess(before, after, brokers, partitions)
-    topics = yield from each_topic(after.topics.values(), lambda facts: _topic_row(before, after, facts))
+    unreachable_ids = after.unreachable_ids
+    topics = yield from each_topic(after.topics.values(), lambda one: _topic_row(before, after, one, unreachable_ids))
     topics.sort(key=_busiest_first)
     earlier = {group.group: group for group in before.groups}
     groups = yield from each(
@@ -208,14 +228,14 @@ def compare_in_steps(before: Snapshot, after: Snapshot) -> Steps[View]:
         lambda group: _group_row(earlier.get(group.group), group),
         weight=lambda group: 1 + len(group.lags or ()),
     )
-    groups.sort(key=lambda row: (-(row.total.records or 0), row.group))
+    groups.sort(key=lambda row: (-(row.total.records or 0), row.is_hidden, row.group))
     waiting = [listing for listing in after.dead_letters or () if listing.undecided_count]
     waiting.sort(key=lambda listing: (-listing.undecided_count, listing.group))
     counts: Counter[str] = Counter()
     for listing in waiting:
         counts[listing.group] += listing.undecided_count
     queues = yield from each(after.queues, lambda queue: _queue_row(queue, counts[queue.group], after))
-    queues.sort(key=lambda row: (not row.needs_operator, -(row.depth or 0), row.group))
+    queues.sort(key=lambda row: (not row.needs_operator, -(row.depth or 0), row.is_hidden, row.group))
     return View(
         time_ms=after.time_ms,
         seconds=max(0, after.at_ms - before.at_ms) / 1000,
@@ -232,13 +252,16 @@ def compare_in_steps(before: Snapshot, after: Snapshot) -> Steps[View]:
         dead_letters_error=after.dead_letters_error,
         totals=_totals(after, brokers, topics, groups, queues),
         checks=checks,
+        sees_all=after.rights.sees_all,
     )
 
 
 class _Placement:
     """Counts partitions by state, and leaders and replicas by broker."""
 
-    def __init__(self) -> None:
+    def __init__(self, min_in_sync: Mapping[str, int]) -> None:
+        self._min_in_sync = min_in_sync
+        self.under_minimum = 0
         self.leaders: Counter[int | None] = Counter()
         self.replicas: Counter[int] = Counter()
         self.states: Counter[str] = Counter()
@@ -249,6 +272,7 @@ class _Placement:
             self.leaders[partition.leader_id] += 1
             self.states[partition_state(partition)] += 1
             self.moving += partition.move is not None
+            self.under_minimum += is_under_minimum(partition, self._min_in_sync.get(topic.name, 1))
             for broker_id in partition.replicas:
                 self.replicas[broker_id] += 1
 
@@ -322,6 +346,7 @@ def broker_row(
         log_directory_full=None if full is None else full > 0,
         replicas_failed=_whole(now.total(names.REPLICAS_FAILED)),
         size_bytes=after.size_bytes,
+        is_decommissioning=after.facts.is_decommissioning,
         error=after.error,
     )
 
@@ -337,16 +362,19 @@ def _whole(value: float | None) -> int | None:
 def _partition_counts(snapshot: Snapshot, placement: _Placement) -> PartitionCounts:
     said = [broker.metrics.total(names.UNDER_MIN_IN_SYNC) for broker in snapshot.brokers.values() if broker.metrics]
     known = [count for count in said if count is not None]
+    reported = round(sum(known)) if known else None
     return PartitionCounts(
         count=placement.states.total(),
         offline=placement.states["offline"],
-        under_min_in_sync=round(sum(known)) if known else None,
+        under_min_in_sync=reported,
         under_replicated=placement.states["under-replicated"],
         moving=placement.moving,
+        leader_unreachable=sum(placement.leaders[broker_id] for broker_id in snapshot.unreachable_ids),
+        rejecting_writes=max(placement.under_minimum, reported or 0) or reported,
     )
 
 
-def _topic_row(before: Snapshot, after: Snapshot, facts: TopicFacts) -> TopicRow:
+def _topic_row(before: Snapshot, after: Snapshot, facts: TopicFacts, unreachable_ids: frozenset[int]) -> TopicRow:
     earlier = before.topics.get(facts.name)
     if earlier is not None and earlier.topic_id != facts.topic_id:
         earlier = None  # deleted, and created again
@@ -380,6 +408,7 @@ def _topic_row(before: Snapshot, after: Snapshot, facts: TopicFacts) -> TopicRow
         records=sum(log.end_offset - log.start_offset for log in logs) if is_complete else None,
         offline_partitions=states.count("offline"),
         under_replicated_partitions=states.count("under-replicated"),
+        leader_unreachable_partitions=sum(partition.leader_id in unreachable_ids for partition in facts.partitions),
     )
 
 
@@ -442,6 +471,7 @@ def _group_row(before: GroupSnapshot | None, after: GroupSnapshot) -> GroupRow:
         trend=report.trend,
         topics=tuple(dict.fromkeys(lag.topic for lag in now.lags)),
         stalled_partitions=report.stalled_count,
+        is_hidden=is_denial(after.error),
     )
 
 
@@ -450,7 +480,13 @@ def _queue_row(queue: QueueSnapshot, dead_letters: int, snapshot: Snapshot) -> Q
     dead_count = None if snapshot.dead_letters is None or queue.group in snapshot.dead_letters_hidden else dead_letters
     if facts is None or not facts.partitions:
         unknown = 0 if facts is None else len(facts.failures)
-        return QueueRow(group=queue.group, topics=queue.topics, unknown_partitions=unknown, dead_letters=dead_count)
+        return QueueRow(
+            group=queue.group,
+            topics=queue.topics,
+            unknown_partitions=unknown,
+            dead_letters=dead_count,
+            is_hidden=is_denial(queue.error),
+        )
     stalled = sum(stall.reason != "blocked" for stall in facts.stalls)
     oldest_ms = facts.oldest_timestamp_ms
     if facts.blocked or stalled:

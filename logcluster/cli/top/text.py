@@ -10,8 +10,9 @@ from logcluster.cli.admin.group_text import clear_text, count_text, seconds_text
 from logcluster.cli.output import print_table
 from logcluster.cli.terminal import echo
 from logcluster.cli.top.fitting import Row, fit_table, terminal_width, wrapped
+from logcluster.model.sizes import format_size
 from logcluster.overview.health import problems_of, warnings_of
-from logcluster.overview.text import bytes_text, span_text
+from logcluster.overview.text import span_text
 
 if TYPE_CHECKING:
     from logcluster.client.dead_letters import DeadLetterListing
@@ -46,6 +47,7 @@ def view_json(view: View, *, rows_max: int) -> dict[str, object]:
         "healthy": not problems,
         "problems": problems,
         "warnings": warnings_of(view),
+        "sees_all": view.sees_all,
         "cluster_id": view.cluster_id,
         "controller_id": view.controller_id,
         "brokers": [asdict(broker) for broker in view.brokers],
@@ -70,20 +72,26 @@ def print_view(view: View, *, rows_max: int) -> None:
     print_verdict(view.time_ms, problems_of(view))
     for warning in warnings_of(view):
         _say(f"warning: {warning}", fg="yellow")
+    if not view.sees_all:
+        _say("note: partitions, replicas, topics, groups, queues and dead letters cover only what you may see")
     _print_block(BROKERS, [broker_row(broker) for broker in view.brokers], len(view.brokers), "broker")
     for broker in view.brokers:
         if broker.reachable and broker.error is not None:
             _say(f"broker {broker.broker_id}: {broker.error}")
     partitions = view.partitions
-    under_min = "-" if partitions.under_min_in_sync is None else partitions.under_min_in_sync
+    under_min = "-" if partitions.rejecting_writes is None else partitions.rejecting_writes
+    unreachable = (
+        f"{partitions.leader_unreachable} with an unreachable leader, " if partitions.leader_unreachable else ""
+    )
+    visible = "" if view.sees_all else " that you may see"
     echo()
     _say(
-        f"{count_text(partitions.count, 'partition')}: {partitions.offline} offline, {under_min} under "
-        f"min.insync.replicas, {partitions.under_replicated} under-replicated"
+        f"{count_text(partitions.count, 'partition')}{visible}: {partitions.offline} offline, {unreachable}"
+        f"{under_min} under min.insync.replicas, {partitions.under_replicated} under-replicated"
         + (f", {partitions.moving} moving" if partitions.moving else ""),
     )
-    _print_block(TOPICS, [topic_row(topic) for topic in view.topics[:rows_max]], len(view.topics), "topic")
-    _print_block(GROUPS, [group_row(group) for group in view.groups[:rows_max]], len(view.groups), "group")
+    _print_block(TOPICS, [topic_row(topic) for topic in view.topics[:rows_max]], len(view.topics), "topic", visible)
+    _print_block(GROUPS, [group_row(group) for group in view.groups[:rows_max]], len(view.groups), "group", visible)
     if view.groups_error is not None:
         _say(f"groups are not up to date: {view.groups_error}")
     if view.queues:
@@ -111,10 +119,10 @@ def _say(text: str, *, fg: str | None = None) -> None:
     echo(*wrapped(text, terminal_width()), fg=fg)
 
 
-def _print_block(layout: Layout, rows: Sequence[Row], total: int, word: str) -> None:
+def _print_block(layout: Layout, rows: Sequence[Row], total: int, word: str, qualifier: str = "") -> None:
     echo()
     if not rows:
-        echo(f"no {word}s")
+        echo(f"no {word}s{qualifier}")
         return
     print_table(*fit_table(layout.columns.split(), rows, optional=layout.optional.split(), width=terminal_width()))
     if total > len(rows):
@@ -124,6 +132,8 @@ def _print_block(layout: Layout, rows: Sequence[Row], total: int, word: str) -> 
 def broker_row(broker: BrokerRow) -> dict[str, object]:
     """One broker as a row of the table."""
     states = [] if broker.state == "active" and not broker.reachable else [broker.state]
+    if broker.is_decommissioning:
+        states = [*(state for state in states if state != "active"), "decommissioning"]
     states += [] if broker.reachable else ["unreachable"]
     states += ["restarted"] if broker.restarted else []
     return {
@@ -131,15 +141,15 @@ def broker_row(broker: BrokerRow) -> dict[str, object]:
         "state": ", ".join(states),
         "leaders": broker.leaders,
         "replicas": broker.replicas,
-        "in": bytes_text(broker.in_bytes_per_second, per_second=True),
-        "out": bytes_text(broker.out_bytes_per_second, per_second=True),
+        "in": _size_text(broker.in_bytes_per_second, per_second=True),
+        "out": _size_text(broker.out_bytes_per_second, per_second=True),
         "produce/s": broker.produce_per_second,
         "fetch/s": broker.fetch_per_second,
         "loop_lag": _lag_text(broker.event_loop_lag_ms),
         "loop_max": _lag_text(broker.event_loop_lag_max_ms),
         "cpu": None if broker.cpu_percent is None else f"{broker.cpu_percent:.0f} %",
-        "memory": bytes_text(broker.memory_bytes),
-        "disk_free": bytes_text(broker.disk_free_bytes),
+        "memory": _size_text(broker.memory_bytes),
+        "disk_free": _size_text(broker.disk_free_bytes),
     }
 
 
@@ -149,8 +159,8 @@ def topic_row(topic: TopicRow) -> dict[str, object]:
         "topic": topic.topic,
         "partitions": topic.partitions,
         "records/s": topic.records_per_second,
-        "bytes": bytes_text(topic.bytes_per_second, per_second=True),
-        "size": bytes_text(topic.size_bytes),
+        "bytes": _size_text(topic.bytes_per_second, per_second=True),
+        "size": _size_text(topic.size_bytes),
     }
 
 
@@ -160,7 +170,7 @@ def group_row(group: GroupRow) -> dict[str, object]:
         "group": group.group,
         "state": group.state,
         "members": group.members,
-        "lag": group.total.records,
+        "lag": "hidden" if group.is_hidden else _bounded(group.total.records, is_partial=group.is_lower_bound),
         "lag_time": seconds_text(group.total.seconds),
         "in/s": group.trend.produced_per_second,
         "out/s": group.trend.consumed_per_second,
@@ -175,7 +185,7 @@ def queue_row(queue: QueueRow) -> Row:
         "queue": queue.group,
         "state": "paused" if queue.is_paused and not queue.needs_operator else queue.state,
         "workers": queue.workers,
-        "depth": queue.depth,
+        "depth": "hidden" if queue.is_hidden else _bounded(queue.depth, is_partial=queue.is_partial),
         "in_flight": queue.in_flight,
         "delayed": queue.delayed,
         "oldest": seconds_text(queue.oldest_seconds),
@@ -193,8 +203,17 @@ def _group_json(group: GroupRow) -> dict[str, object]:
         "group": group.group,
         "state": group.state,
         "members": group.members,
+        "is_hidden": group.is_hidden,
         **total_json(group.total, group.trend),
     }
+
+
+def _bounded(count: int | None, *, is_partial: bool) -> object:
+    return f">= {count}" if is_partial and count is not None else count
+
+
+def _size_text(size: float | None, *, per_second: bool = False) -> str:
+    return "-" if size is None else format_size(size) + ("/s" if per_second else "")
 
 
 def _lag_text(lag_ms: float | None) -> str:

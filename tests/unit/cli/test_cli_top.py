@@ -214,7 +214,7 @@ def test_disk_logs_and_event_loop_are_watched() -> None:
     for text in (
         "log directory has failed",
         "2 replicas is damaged",
-        "5.0 GB free",
+        "4.7 GiB free",
         "event loop stalled",
         "1 partition under",
     ):

@@ -12,13 +12,14 @@ from logcluster.overview.cluster_checks import Check, Status, names
 from logcluster.overview.health import NOT_CHECKED, is_problem, summary
 
 if TYPE_CHECKING:
-    from logcluster.overview.view import View
+    from logcluster.overview.view import TopicRow, View
 
 _TITLES: Final = {
     "cluster-reachable": "The cluster is not responding",
     "quorum-leader": "The controller is missing or not responding",
     "voters-on-one-machine": "One machine has a majority of the voters",
     "partitions-offline": "Partitions are offline",
+    "partitions-unavailable": "Partitions are unavailable",
     "partitions-under-min-isr": "Partitions have too few in-sync replicas",
     "partitions-under-replicated": "Partitions are under-replicated",
     "partitions-on-one-machine": "Partitions depend on one machine",
@@ -126,6 +127,12 @@ def _dead_letters_text(view: View) -> str:
     return f"{count(sum(listing.undecided_count for listing in listings), 'record')} failed in {names(groups)}{age}"
 
 
+def _is_affected(topic: TopicRow, check_name: str) -> bool:
+    if check_name == "partitions-unavailable":
+        return bool(topic.leader_unreachable_partitions)
+    return bool(topic.offline_partitions or (check_name != "partitions-offline" and topic.under_replicated_partitions))
+
+
 def _link(check: Check, view: View) -> Link | None:
     name = check.name
     if name == "cluster-reachable":
@@ -147,11 +154,7 @@ def _link(check: Check, view: View) -> Link | None:
         ]
         return Link("View queue", ("queues", *affected)) if len(affected) == 1 else Link("View queues", ("queues",))
     if name.startswith("partitions-"):
-        affected = [
-            topic.topic
-            for topic in view.topics
-            if topic.offline_partitions or (name != "partitions-offline" and topic.under_replicated_partitions)
-        ]
+        affected = [topic.topic for topic in view.topics if _is_affected(topic, name)]
         if len(affected) == 1 and name != "partitions-on-one-machine":
             return Link("View topic", ("topics", *affected))
         return Link("View topics", ("topics",), sort="state")

@@ -10,6 +10,7 @@ from logcluster.apps.console.pages.findings import health_of
 from logcluster.apps.console.pages.groups.labels import trend_badge
 from logcluster.apps.console.routing import Routes
 from logcluster.model.rights import AclOperation, ResourceType
+from logcluster.overview.refresh import is_denial
 
 if TYPE_CHECKING:
     from starlette.responses import Response
@@ -61,10 +62,8 @@ async def overview(ctx: Context) -> Response:
         partition_count=sum(topic.partitions for topic in topics),
         topics=topics[:ROWS_MAX],
         groups=view.groups[:ROWS_MAX],
-        is_lag_partial=any(
-            group.lags is None or any(lag.end_offset is None for lag in group.lags)
-            for group in observation.snapshot.groups
-        ),
+        is_lag_partial=any(group.lags is None and not is_denial(group.error) for group in observation.snapshot.groups)
+        or any(group.is_lower_bound for group in view.groups),
         backlogs=backlogs(view)[:ROWS_MAX],
         brokers=sorted(view.brokers, key=lambda one: one.is_up)[:ROWS_MAX],
         is_first_run=is_first_run,

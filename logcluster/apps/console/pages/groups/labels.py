@@ -26,9 +26,11 @@ def trend_badge(row: GroupRow) -> tuple[str, str]:
     """Where the lag is going. A young lag is normal between two commits, so its direction is not shown."""
     total, direction = row.total, row.trend.direction
     if total.records is None:
-        return "Unknown", ""
+        return "Hidden" if row.is_hidden else "Unknown", ""
     if not total.records:
         return ("Partly unknown", "") if total.unknown_count else ("Caught up", "ok")
+    if total.seconds is None and not row.members and direction in {"stalled", "unknown"}:
+        return "Not running", "warning"
     if not total.seconds:  # only transaction markers are left, or the user may not read the records
         return {"shrinking": "Catching up", "growing": "Growing"}.get(direction, "Behind"), ""
     if total.seconds * 1000 < WAITING_MS:

@@ -6,7 +6,7 @@ from starlette.responses import Response
 
 from logcluster.apps.console.context import Context
 from logcluster.apps.console.pages.topics.lookups import contents
-from logcluster.apps.console.pages.topics.partitions import topic_state
+from logcluster.apps.console.pages.topics.partitions import STATES, shown_state, topic_state
 from logcluster.apps.console.pages.topics.readers import observed_readers
 from logcluster.apps.console.paging import listing, page_of
 from logcluster.apps.console.routing import Routes
@@ -28,13 +28,16 @@ async def overview(ctx: Context, topic: str) -> Response:
         observed = await observing
         moves = ((await moving).value or []) if moving else []
     readers = None if observed.value is None else observed_readers(observed.value, topic)
+    # A broker that has just reported is back, whatever the latest sample says.
+    reporting = {row.facts.leader_id for row in held.rows if row.log is not None}
+    unreachable_ids = frozenset() if observed.value is None else observed.value.snapshot.unreachable_ids - reporting
     partitions = listing(
         held.rows,
         ctx.query,
         text=lambda row: f"{row.facts.partition:05}",
         columns={
             "partition": lambda row: row.facts.partition,
-            "state": lambda row: ("offline", "under-replicated", "ok").index(row.state),
+            "state": lambda row: STATES.index(shown_state(row.facts, unreachable_ids)),
             "leader": lambda row: row.facts.leader_id,
             "records": lambda row: row.record_count,
             "size": lambda row: None if row.log is None else row.log.size_bytes,
@@ -45,7 +48,8 @@ async def overview(ctx: Context, topic: str) -> Response:
         "topics/overview.html",
         topic=topic,
         facts=facts,
-        state=topic_state(facts),
+        state=topic_state(facts, unreachable_ids),
+        state_of=lambda partition: shown_state(partition, unreachable_ids),
         contents=held,
         partitions=partitions,
         moves={move.partition: move for move in moves},

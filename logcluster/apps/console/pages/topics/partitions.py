@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from logcluster.client.admin.descriptions import ReplicaFacts
 from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
 from logcluster.overview.text import partition_state
+
+STATES: Final = ("offline", "unavailable", "under-replicated", "moving", "ok")
+"""The worst first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,15 +76,14 @@ def contents_of(topic: TopicFacts, replicas: Iterable[ReplicaFacts]) -> Contents
     )
 
 
-def topic_state(topic: TopicFacts) -> str:
-    """The worst state of any partition: `offline`, `under-replicated`, `moving` or `ok`."""
-    worst = "ok"
-    for partition in topic.partitions:
-        state = partition_state(partition)
-        if state == "offline":
-            return state
-        if state != "ok":
-            worst = state
-        elif worst == "ok" and partition.move is not None:
-            worst = "moving"
-    return worst
+def shown_state(partition: PartitionFacts, unreachable_ids: Collection[int]) -> str:
+    """One of `STATES`. A partition is `unavailable` if its leader is among the brokers that do not respond."""
+    if partition.leader_id in unreachable_ids:
+        return "unavailable"
+    state = partition_state(partition)
+    return "moving" if state == "ok" and partition.move is not None else state
+
+
+def topic_state(topic: TopicFacts, unreachable_ids: Collection[int] = ()) -> str:
+    """The worst state of any partition."""
+    return min({shown_state(one, unreachable_ids) for one in topic.partitions}, key=STATES.index, default="ok")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from starlette.responses import Response
 
 from logcluster.apps.console.context import Context
@@ -27,7 +29,10 @@ async def topics(ctx: Context) -> Response:
             "records": lambda row: row.records,
             "size": lambda row: row.size_bytes,
             "rate": lambda row: row.records_per_second,
-            "state": lambda row: (-row.offline_partitions, -row.under_replicated_partitions),
+            "state": lambda row: (
+                -row.offline_partitions - row.leader_unreachable_partitions,
+                -row.under_replicated_partitions,
+            ),
         },
         default_sort="name",
     )
@@ -37,6 +42,6 @@ async def topics(ctx: Context) -> Response:
         page=page,
         topic_count=len(rows),
         with_internal=with_internal,
-        state_of=topic_state,
+        state_of=partial(topic_state, unreachable_ids=observation.snapshot.unreachable_ids),
         history=ctx.history,
     )
