@@ -91,7 +91,8 @@ def print_view(view: View, *, rows_max: int) -> None:
         + (f", {partitions.moving} moving" if partitions.moving else ""),
     )
     _print_block(TOPICS, [topic_row(topic) for topic in view.topics[:rows_max]], len(view.topics), "topic", visible)
-    _print_block(GROUPS, [group_row(group) for group in view.groups[:rows_max]], len(view.groups), "group", visible)
+    groups = [group_row(group) for group in view.groups[:rows_max]]
+    _print_block(GROUPS, groups, len(view.groups), "group", visible if view.groups_error is None else " are known")
     if view.groups_error is not None:
         _say(f"groups are not up to date: {view.groups_error}")
     if view.queues:

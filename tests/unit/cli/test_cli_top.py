@@ -257,7 +257,7 @@ def test_text_and_json_show_the_same_and_no_more_rows_than_asked_for(capsys: pyt
     shown = capsys.readouterr().out
 
     assert "broker 2 is fenced and is not responding" in shown.splitlines()[0]
-    for text in ("fenced, unreachable", "orders", "and 1 more topic", "no groups", "not up to date: no list"):
+    for text in ("fenced, unreachable", "orders", "and 1 more topic", "no groups are known", "not up to date: no list"):
         assert text in shown
     assert [bytes_text(size) for size in (None, 0, 999.6, 3e15)] == ["-", "0 B", "1.0 kB", "3000.0 TB"]
     document: dict[str, Any] = view_json(view, rows_max=1)

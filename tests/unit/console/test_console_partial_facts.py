@@ -15,7 +15,7 @@ from logcluster.apps.console.pages import brokers
 from logcluster.apps.console.pages.groups.labels import trend_badge
 from logcluster.apps.console.pages.groups.listing import groups
 from logcluster.apps.console.pages.overview import overview
-from logcluster.apps.console.pages.topics import details
+from logcluster.apps.console.pages.topics import creation, details
 from logcluster.apps.console.pages.topics.partitions import contents_of
 from logcluster.apps.console.pages.topics.topic_list import topics
 from logcluster.apps.console.templating import Templates
@@ -70,7 +70,8 @@ class Seen:
         visit = SimpleNamespace(
             url=lambda *segments, **_query: "/" + "/".join(map(str, segments)), here=lambda **_query: "", theme="",
             query=self.query, section="", csrf_token="", options=SimpleNamespace(is_read_only=False),
-            caller=SimpleNamespace(rights_apply=False), request=SimpleNamespace(method="GET"),
+            caller=SimpleNamespace(rights_apply=not self.view.sees_all, is_super=False, principal="mon"),
+            request=SimpleNamespace(method="GET"),
         )  # fmt: skip
         self.html = TEMPLATES.render(visit, name, {"notice": "", **values})
         return " ".join(re.sub(r"<[^>]+>", " ", self.html).split())
@@ -167,6 +168,11 @@ async def test_a_hidden_group_or_queue_has_no_link_and_is_not_called_unknown(cap
         assert "/groups/secret" not in seen.html and "/groups/silent" in seen.html
     assert "jobs Hidden" in text and "/queues/jobs" not in seen.html
     assert "secret empty 0 hidden" in seen.top(capsys)
+
+
+async def test_the_form_for_a_new_topic_names_the_permission_if_acls_apply():
+    assert "You need the create permission" in await creation.form(Seen(rights=MONITORING))
+    assert "You need" not in await creation.form(Seen())
 
 
 async def test_the_overview_accounts_for_internal_partitions():
