@@ -168,6 +168,26 @@ async def test_the_live_tail_pauses_samples_and_stays_bounded(page, client):
             await see(text)
 
 
+async def test_a_live_search_has_its_rows_again_after_the_back_button(page, client):
+    await client.admin.create_topic("watched", partitions=1)
+    await page.goto("/topics/watched/messages?q=x/y&live=1")
+    async with client.producer() as producer:
+        await producer.send("watched", rb'["x\/y"]')
+    await page.locator(f"{ROWS} a").click()
+    await expect(page.locator("#record-value pre:visible")).to_contain_text('"x/y"')
+    await expect(page.get_by_text("Time zone: Asia/Tokyo")).to_be_visible()
+    await page.go_back()
+    await expect(page.locator(ROWS)).to_have_count(1)
+    relative = """async () => {
+        const root = document.createElement("p");
+        root.innerHTML = `<time data-style="relative" datetime="${new Date(Date.now() + 7019e3).toISOString()}">`;
+        (await import("/static/times.js")).localize(root);
+        return root.textContent;
+    }"""
+    await page.clock.set_fixed_time(1_700_000_000)
+    assert await page.evaluate(relative) == "in 1 h 56 min"
+
+
 async def test_transactions_and_missing_records_are_explained(console, client):
     await client.admin.create_topic("payments", partitions=1)
     async with HttpVisitor(console.url) as visitor:

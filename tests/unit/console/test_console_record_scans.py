@@ -157,6 +157,14 @@ def test_text_outside_ascii_is_found_in_any_case(text: str, data: str) -> None:
     assert not Needle(text).is_in(data.encode()[:-1])
 
 
+@pytest.mark.parametrize(
+    ("text", "data"), [("HTTP://x/y", r"http:\/\/x\/y"), ("é/y", r"\u00e9\/y"), ("é/y", r"é\/y"), ("x/y", "x/y")]
+)
+async def test_slashes_that_json_has_escaped_are_found(text: str, data: str) -> None:
+    topic = StoredTopic(plain_log(3).add([record(3, data.encode()), record(4, b"xy")]))
+    assert places(await first_page(topic, search(text))) == [(0, 3)]
+
+
 async def test_a_batch_without_the_text_is_not_decoded(monkeypatch: pytest.MonkeyPatch) -> None:
     decoded, columns = [], StoredBatch.columns
     monkeypatch.setattr(StoredBatch, "columns", lambda batch: decoded.append(batch.first_offset) or columns(batch))

@@ -8,6 +8,7 @@ import re
 import pytest
 from hypothesis import given, strategies as st
 
+from logcluster.apps.console.pages.messages.produce import fields_of
 from logcluster.apps.console.records.displays import (
     HEX_SIZE_BYTES_MAX,
     TEXT_SIZE_BYTES_MAX,
@@ -18,6 +19,7 @@ from logcluster.apps.console.records.displays import (
     one_line,
 )
 from logcluster.apps.console.records.drafts import read_bytes, read_headers, write_bytes, write_headers
+from logcluster.client.records import ConsumerRecord
 
 DOCUMENTS = st.recursive(
     st.none() | st.booleans() | st.integers() | st.text('ab "\\{'),
@@ -30,7 +32,18 @@ BYTES = st.binary(max_size=8) | st.text('a \t\r\n\0="é\u2028', max_size=8).map(
 def test_json_keeps_numbers_duplicate_keys_and_order() -> None:
     shown = as_json(b'{"z":12345678901234567890123,"a":1.10,"z":[1E400,-0,{}],"\\u00e9":"\\n"}')
     assert shown.is_complete
-    assert re.sub(r"\s", "", shown.text) == '{"z":12345678901234567890123,"a":1.10,"z":[1E400,-0,{}],"\\u00e9":"\\n"}'
+    assert re.sub(r"\s", "", shown.text) == '{"z":12345678901234567890123,"a":1.10,"z":[1E400,-0,{}],"é":"\\n"}'
+
+
+def test_json_shows_printable_escapes_as_characters_and_text_stays_exact() -> None:
+    data = rb'["\u6211\ud83d\ude00 x\/y \\u6211 \u00e9\u202E\u0022\u005c\u000a\ud83d"]'
+    assert as_json(data).text.split("\n")[1] == r'  "我😀 x/y \\u6211 é\u202E\u0022\u005c\u000a\ud83d"'
+    assert as_text(data).text == data.decode()
+
+
+@given(st.lists(st.text(max_size=6), max_size=2))
+def test_json_view_has_the_same_value(texts: list[str]) -> None:
+    assert json.loads(as_json(json.dumps(texts).encode()).text) == texts
 
 
 @given(st.lists(DOCUMENTS, max_size=3))
@@ -115,3 +128,7 @@ def test_headers_survive_a_form(headers: list[tuple[str, bytes | None]]) -> None
 def test_malformed_headers_are_explained(text: str, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         read_headers(text, "base64")
+
+
+def test_a_copy_keeps_the_partition_of_its_original() -> None:
+    assert fields_of(ConsumerRecord("t", 7, 0, 1, b"k", b"v", [])).text("partition") == "7"

@@ -1,7 +1,7 @@
 """Shows the bytes of a key or value as JSON, text or hex. Each form has a size limit.
 
-Pure. JSON is never parsed into values: only the space between its tokens changes. Large integers, the spelling of
-floats, duplicate keys and the order of keys are therefore kept, and no nesting is too deep.
+Pure. JSON is never parsed into values: only the space between its tokens and needless escapes change. Large integers,
+the spelling of floats, duplicate keys and the order of keys are therefore kept, and no nesting is too deep.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ _HIDDEN: Final = re.compile(
     "[\x00-\x08\x0b-\x1f\x7f-\x9f\xad\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u2069\ufeff\udc80-\udcff]"
 )
 """Characters that are invisible or reorder their neighbors, and the bytes that are not UTF-8."""
+_JSON_ESCAPE: Final = re.compile(r"(?:\\u[0-9a-fA-F]{4})++|\\.")
 _BINARY: Final = re.compile("[\x00-\x08\x0e-\x1a\udc80-\udcff]")
 _HEX_LETTERS: Final = bytes(byte if 0x20 <= byte < 0x7F else 0x2E for byte in range(256))
 _CLOSERS: Final = {"{": "}", "[": "]"}
@@ -123,6 +124,22 @@ def as_json(data: bytes) -> Display | None:
     return None if is_whole else Display(layout.pieces, False)
 
 
+def _unescaped(found: re.Match[str]) -> str:
+    """Printable characters in place of their JSON escapes. The string still has the same value."""
+    escapes = found[0]
+    if escapes[1] != "u":
+        return "/" if escapes == "\\/" else escapes
+    text = bytes.fromhex(escapes.replace("\\u", "")).decode("utf-16-be", "surrogatepass")
+    if text.isprintable() and '"' not in text and "\\" not in text:
+        return text
+    parts, position = [], 0
+    for letter in text:
+        end = position + (12 if letter > "\uffff" else 6)
+        parts.append(letter if letter.isprintable() and letter not in '"\\' else escapes[position:end])
+        position = end
+    return "".join(parts)
+
+
 class _Layout:
     """Checks the order of JSON tokens and indents them."""
 
@@ -130,6 +147,7 @@ class _Layout:
         self.pieces: list[tuple[str, str]] = []
         self.expected = "value"
         self._closers: list[str] = []
+        self._escapes_left = _TOKENS_MAX
         self._is_empty = False
         """Whether the last token opened an object or array."""
 
@@ -159,6 +177,9 @@ class _Layout:
             kind, self.expected, self._is_empty = "", "name" if _CLOSERS[token] == "}" else "value", True
         else:
             self.expected = ","
+        if "\\" in token and self._escapes_left:
+            token, count = _JSON_ESCAPE.subn(_unescaped, token, self._escapes_left)
+            self._escapes_left -= count
         if not token.isprintable():
             token = _HIDDEN.sub(lambda found: f"\\u{ord(found[0]):04x}", token)
         self.pieces.append((kind, token))

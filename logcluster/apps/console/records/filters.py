@@ -21,7 +21,7 @@ Field = Literal["all", "key", "value", "headers"]
 
 
 class Needle:
-    """A text to find in bytes. Text outside ASCII is also found in the escaped form that many JSON encoders write."""
+    """A text to find in bytes. It is also found with the escapes that many JSON encoders write: `\\u00e9` and `\\/`."""
 
     def __init__(self, text: str, *, matches_case: bool = False) -> None:
         self.text = text
@@ -30,6 +30,7 @@ class Needle:
         self._plain = plain if matches_case else plain.lower()
         spellings = [text] if matches_case else [text, text.lower(), text.upper(), text.title()]
         escaped = [] if text.isascii() else [json.dumps(one)[1:-1].encode() for one in spellings]
+        escaped += [form.replace(b"/", b"\\/") for form in (plain, *escaped) if b"/" in form]
         self._escaped = tuple(dict.fromkeys(escaped if matches_case else map(bytes.lower, escaped)))
         # Unicode case folding is several times slower than `bytes.lower`, so it is the last resort.
         needs_folding = any(not letter.isascii() and letter.lower() != letter.upper() for letter in text)
@@ -58,7 +59,7 @@ class Needle:
 
     def among(self, column: Sequence[bytes | None], indexes: Iterable[int]) -> list[int]:
         """Those of the indexes at which the column contains the text."""
-        if not self.text.isascii():
+        if self._escaped:
             return [index for index in indexes if self.is_in(column[index])]
         form = self._plain
         if self.matches_case:

@@ -149,6 +149,13 @@ function tail() {
   };
 }
 
+// A live search starts without rows. After the back button, it finds them again from where it first started.
+if (card?.dataset.mode === "tail" && "isSearch" in card.dataset) {
+  const isReturn = performance.getEntriesByType("navigation")[0]?.type === "back_forward";
+  if (isReturn && history.state?.start) card.dataset.next = history.state.start;
+  history.replaceState({ start: card.dataset.next }, "");
+}
+
 const task = { search, tail }[card?.dataset.mode];
 if (task) drive(task());
 
