@@ -68,8 +68,8 @@ def diagnose(
         window_ms_min: the shortest time over which rates are measured.
     """
     case = Case(progress, events, earlier, window_ms_min)
-    rules = (_offline, _out_of_range, _crash_loop, _no_members, _processing, _rebalance, _unowned, _transaction,
-             _stuck, _uncommitted, pace)  # fmt: skip
+    rules = (_offline, _out_of_range, _crash_loop, _unused, _no_members, _processing, _rebalance, _unowned,
+             _transaction, _stuck, _uncommitted, pace)  # fmt: skip
     causes = [cause for rule in rules for cause in rule(case)]
     return sorted(causes, key=lambda cause: LEVELS.index(cause.level)) or [_healthy(case)]
 
@@ -89,8 +89,8 @@ def _blocked(
     previous = last_delivered(case.progress, first) if kind != "crash-loop" and _is_kafka_client(case, first) else None
     if len(items) > 1:
         notes.append(
-            f"Brokers do not see which record is being processed. Of the {len(items):,} partitions that have stopped, "
-            f"{first.name} is the most likely."
+            f"{len(items):,} partitions have stopped together. Judging by the commits, the cause is most likely "
+            f"in {first.name}."
         )
     if previous is not None:
         name = TopicPartition(previous.topic, previous.partition)
@@ -188,10 +188,14 @@ def _crash_loop(case: Case) -> Iterator[Cause]:
         return
     # A series counts for a partition only if all of it began after the partition stopped.
     series = {since_ms: restarts_since(ended, since_ms) for since_ms in {item.since_ms for item in case.open}}
+    unused = {item.name for item in _never_read(case)}
     looping = [
         item
         for item in case.open
-        if len(series[item.since_ms]) >= RESTARTS_MIN and item.is_certain and not item.is_in_open_transaction
+        if len(series[item.since_ms]) >= RESTARTS_MIN
+        and item.is_certain
+        and not item.is_in_open_transaction
+        and item.name not in unused
     ]
     if not any(item.is_committed for item in looping) and any(item.commit_time_ms for item in case.progress.partitions):
         # Members that do commit may have started these partitions at the end.
@@ -224,6 +228,28 @@ def _crash_loop(case: Case) -> Iterator[Cause]:
                 _last_departure(case, evicted[-1].end),
             ),
             step="Check the application's log for crashes, memory limits and long pauses.",
+        )
+
+
+def _never_read(case: Case) -> list[Backlog]:
+    """The partitions with records in which the group has neither an offset nor a member that could read them."""
+    subscribed = {topic for member in case.facts.members for topic in member.topics}
+    return [item for item in case.open if not (item.is_committed or item.owner or item.name.topic in subscribed)]
+
+
+def _unused(case: Case) -> Iterator[Cause]:
+    if items := by_suspicion(case.take(_never_read(case))):
+        yield Cause(
+            kind="never-committed",
+            level="notice",
+            title=f"Nothing is committed in {where_text(items)}",
+            evidence=(
+                f"The group may never have read the {count_text(sum(item.count for item in items), 'record')} there. "
+                "The lag counts only partitions with a committed offset.",
+                "This is harmless if the group uses only some partitions on purpose, or started at the end.",
+            ),
+            step="If it should process these records, reset these partitions to the beginning and start a consumer.",
+            records=tuple(item.place for item in items[:SUSPECTS_MAX]),
         )
 
 

@@ -111,6 +111,10 @@ class GroupRow:
     topics: tuple[str, ...] = ()
     stalled_partitions: int = 0
     """Partitions with a lag in which nothing was committed."""
+    unused_partitions: int = 0
+    """Partitions of its topics with neither a committed offset nor an owner. The lag does not include them."""
+    partition_lag_max: int | None = None
+    """The largest lag of a single partition."""
     is_hidden: bool = False
     """Whether the caller may see the group in the list, but may not describe it or any of its topics."""
 
@@ -225,7 +229,7 @@ def compare_in_steps(before: Snapshot, after: Snapshot) -> Steps[View]:
     earlier = {group.group: group for group in before.groups}
     groups = yield from each(
         after.groups,
-        lambda group: _group_row(earlier.get(group.group), group),
+        lambda group: _group_row(earlier.get(group.group), group, after.topics),
         weight=lambda group: 1 + len(group.lags or ()),
     )
     groups.sort(key=lambda row: (-(row.total.records or 0), row.is_hidden, row.group))
@@ -459,18 +463,21 @@ def _busiest_first(row: TopicRow) -> tuple[float, float, str]:
     return -(row.records_per_second or 0), -(row.bytes_per_second or 0), row.topic
 
 
-def _group_row(before: GroupSnapshot | None, after: GroupSnapshot) -> GroupRow:
+def _group_row(before: GroupSnapshot | None, after: GroupSnapshot, topics: Mapping[str, TopicFacts]) -> GroupRow:
     now = LagSample(at_ms=after.at_ms, lags=after.lags or ())
     then = now if before is None or before.lags is None else LagSample(at_ms=before.at_ms, lags=before.lags)
     report = compare(then, now)
+    used = Counter(lag.topic for lag in now.lags)
     return GroupRow(
         group=after.group,
         state=after.state,
         members=after.member_count,
         total=report.total,
         trend=report.trend,
-        topics=tuple(dict.fromkeys(lag.topic for lag in now.lags)),
+        topics=tuple(used),
         stalled_partitions=report.stalled_count,
+        unused_partitions=sum(max(0, len(topics[name].partitions) - used[name]) for name in used if name in topics),
+        partition_lag_max=max((lag.records for lag in now.lags if lag.records is not None), default=None),
         is_hidden=is_denial(after.error),
     )
 

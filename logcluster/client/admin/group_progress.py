@@ -59,7 +59,7 @@ class GroupProgress:
     facts: GroupFacts
     """The state, members and committed offsets."""
     partitions: tuple[PartitionProgress, ...]
-    """The partitions with a committed offset or an owner, and those of subscribed topics, in sorted order."""
+    """The partitions with an owner, and all those of topics with a subscriber or an offset, in sorted order."""
     time_ms: int
     """When the positions were read, in milliseconds since 1970."""
 
@@ -76,7 +76,7 @@ async def group_progress(context: Context, facts: GroupFacts) -> GroupProgress:
     known = await existing_topics(context, subscribed | used)
     committed = offsets_by_partition(facts.offsets, known)
     names = {*committed, *(name for name in owners if name.topic in known)}
-    for topic in subscribed & known.keys():
+    for topic in (subscribed & known.keys()) | {name.topic for name in committed}:
         names.update(TopicPartition(topic, partition.partition) for partition in known[topic].partitions)
     (starts, start_failures), (stable, _), (ends, failures) = await together(
         lambda: _look_up(context, names, "earliest"),

@@ -182,6 +182,17 @@ def test_group_that_started_at_the_end_raises_no_alarm() -> None:
     assert verdict(part(committed=None, end=0)) == "ok idle"
 
 
+@pytest.mark.parametrize(
+    "options",
+    [{"members": []}, {"members": [], "events": attempts(3)}, {"members": [member(owned=(), topics=("other",))]}],
+    ids=["empty", "short-runs", "other-topic"],
+)
+def test_partition_that_the_group_never_used_is_mentioned_without_alarm(options: dict[str, Any]) -> None:
+    (cause,) = causes(part(committed=50, owner=None), part(1, committed=None, owner=None), **options)
+    assert (cause.level, cause.title) == ("notice", "Nothing is committed in t-1")
+    assert "the 50 records there" in cause.evidence[0] and "on purpose" in cause.evidence[1]
+
+
 def test_hidden_topics_are_mentioned_when_the_rest_is_healthy() -> None:
     (cause,) = causes(part(committed=50), hidden_topic_count=2)
     assert "excludes 2 topics" in cause.evidence[-1]
@@ -226,7 +237,7 @@ def test_repeated_commits_of_one_offset_are_no_progress() -> None:
 def test_the_likeliest_of_a_members_partitions_comes_first(parts: list[PartitionProgress]) -> None:
     (cause,) = causes(*parts)
     assert [place.partition for place in cause.records] == [1, 0]
-    assert "t-1 is the most likely" in cause.caveats[0]
+    assert "most likely in t-1" in cause.caveats[0]
 
 
 def test_kafka_client_may_have_committed_the_culprit() -> None:

@@ -133,3 +133,14 @@ async def test_plan_that_is_out_of_date_changes_nothing(change: Callable[[GroupC
             await client.admin.groups.apply_reset("g", changes)
 
     assert cluster.count("CommitOffsets") == 0
+
+
+async def test_progress_of_an_empty_group_includes_the_other_partitions_of_its_topics() -> None:
+    cluster = cluster_with_records(5, 5)
+    cluster.add_group("g")
+    cluster.commit("g", "t", 0, 5)
+
+    async with cluster.client() as client:
+        found = (await client.admin.groups.progress("g")).partitions
+
+    assert [(item.lag.records, item.lag.end_offset) for item in found] == [(0, 5), (None, 5)]

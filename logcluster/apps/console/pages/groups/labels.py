@@ -14,7 +14,7 @@ def state_badge(state: str) -> tuple[str, str]:
     """The state of a group, without the terms of the protocol. A stable group may well be stuck, so it is not green."""
     if state in {"assigning", "reconciling"}:
         return "Rebalancing", "info"
-    return {"stable": ("Stable", ""), "empty": ("Empty", "")}.get(state, (state, ""))
+    return {"stable": ("Running", ""), "empty": ("Empty", "")}.get(state, (state, ""))
 
 
 def is_stuck(row: GroupRow) -> bool:
@@ -28,7 +28,9 @@ def trend_badge(row: GroupRow) -> tuple[str, str]:
     if total.records is None:
         return "Hidden" if row.is_hidden else "Unknown", ""
     if not total.records:
-        return ("Partly unknown", "") if total.unknown_count else ("Caught up", "ok")
+        return ("Partly unknown", "") if total.unknown_count or row.unused_partitions else ("Caught up", "ok")
+    if not total.seconds and row.partition_lag_max == 1:  # usually transaction markers; the group's page checks
+        return "Nearly caught up", ""
     if total.seconds is None and not row.members and direction in {"stalled", "unknown"}:
         return "Not running", "warning"
     if not total.seconds:  # only transaction markers are left, or the user may not read the records

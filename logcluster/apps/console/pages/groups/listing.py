@@ -12,17 +12,17 @@ from logcluster.apps.console.paging import listing
 from logcluster.apps.console.routing import Routes
 from logcluster.model.rights import AclOperation, ResourceType
 
-STATES: Final = ("", "stable", "rebalancing", "empty")
+STATES: Final = {"": "All states", "stable": "Running", "rebalancing": "Rebalancing", "empty": "Empty"}
 routes = Routes()
 
 
 @routes.get("/groups")
 async def groups(ctx: Context) -> Response:
-    state = ctx.query.choice("state", STATES)
+    state = ctx.query.choice("state", list(STATES))
     observation = await ctx.monitor.latest()
     rows = observation.view.groups
     page = listing(
-        (row for row in rows if not state or state_badge(row.state)[0].lower() == state),
+        (row for row in rows if not state or state_badge(row.state)[0] == STATES[state]),
         ctx.query,
         text=lambda row: "\n".join((row.group, *row.topics)),
         columns={
@@ -39,6 +39,7 @@ async def groups(ctx: Context) -> Response:
         observation=observation,
         page=page,
         state=state,
+        states=STATES,
         has_groups=bool(rows),
         sees_all=await ctx.may(AclOperation.DESCRIBE, ResourceType.GROUP, "*"),
         state_badge=state_badge,
