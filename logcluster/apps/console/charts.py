@@ -71,6 +71,11 @@ def chart_of(
     return Chart(lines, start_ms, end_ms, text(top), text(top / 2), text(max(values)), encoded)
 
 
+def ending_with(points: Series, time_ms: int, value: float | None) -> Series:
+    """The series with a fresh reading as its last point, unless that is unknown."""
+    return points if value is None else [*(point for point in points if point[0] < time_ms), (time_ms, value)]
+
+
 def _ceiling(peak: float, *, is_binary: bool) -> float:
     """A round number that is not below the peak, and whose half is round too."""
     if peak <= 2:

@@ -123,6 +123,35 @@ async def test_a_reset_to_a_local_time_applies_its_preview_or_nothing(client, pa
     assert await offsets(client, "routing") == [3, 3]
 
 
+async def test_editing_the_form_withdraws_the_preview(client, page):
+    await page.goto(await stopped_group(client, "packing", 10))
+    await expect(page.locator("#diagnosis h2")).to_have_text("Nothing is committed in parcels-in-1")
+    await page.goto("/groups/packing/reset?to=end")
+    await expect(page.locator("#preview")).to_contain_text(
+        "1 partition without a committed offset, where the group starts after 10 records"
+    )
+    confirm = page.locator("#confirm button")
+    await expect(confirm).to_have_text("Reset 1 partition to the end")
+    await page.get_by_label("Beginning").check()
+    await expect(confirm).to_be_hidden()
+    await page.get_by_role("button", name="Preview").click()
+    await expect(confirm).to_have_text("Reset 2 partitions to the beginning")
+    await page.go_back()
+    await expect(confirm).to_have_text("Reset 1 partition to the end")
+    assert await confirm.is_visible() == await page.get_by_label("Skip all waiting").is_checked()
+
+
+async def test_a_group_that_never_committed_is_reset_in_a_named_topic(client, page):
+    async with client.consumer("parcels-in", group="peeking", auto_commit_interval_ms=None) as records:
+        await anext(aiter(records))
+    await page.goto("/groups/peeking/reset")
+    await page.get_by_label("Topic", exact=True).fill("parcels-in")
+    await page.get_by_role("button", name="Preview").click()
+    await page.get_by_role("button", name="Reset 2 partitions to the beginning").click()
+    await expect(page.locator("#notice")).to_be_visible()
+    assert await offsets(client, "peeking") == [0, 0]
+
+
 async def test_each_target_of_a_reset_and_its_mistakes(client, console):
     address = await stopped_group(client, "weighing", 4, 6)
     async with HttpVisitor(console.url) as visitor:

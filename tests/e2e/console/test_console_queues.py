@@ -78,9 +78,14 @@ async def test_a_newcomer_sends_dead_letters_back(page, cluster):
         assert await dead_count(client, group) == 2
 
         await page.goto(letter_url)
-        await expect(page.get_by_text(re.compile("Sent back or discarded|no dead letter at"))).to_be_visible()
+        await expect(page.get_by_text(re.compile("^Discarded$|no dead letter at"))).to_be_visible()
         await follow(page, "/dead-letters?q=mail/", "Review")
+        await expect(page.locator(".sidebar [aria-current]")).to_have_text("Dead letters")
         await link(page, "Send all back…").click()
+        await page.get_by_text("Send them to another topic instead").click()
+        await page.get_by_label("An existing topic").fill("elsewhere")
+        await expect(page.locator("#preview button")).to_be_hidden()
+        await page.get_by_label("An existing topic").clear()
         await page.get_by_label("Everyone who reads the topic").check()
         await button(page, "Send back").click()
         await expect(page.get_by_text("2 dead letters sent back")).to_be_visible()

@@ -10,7 +10,7 @@ import pytest
 
 from logcluster.apps import console
 from logcluster.apps.console import formats
-from logcluster.apps.console.charts import chart_of
+from logcluster.apps.console.charts import chart_of, ending_with
 from logcluster.apps.console.fields import Fields, InvalidInput
 from logcluster.apps.console.paging import listing
 from logcluster.apps.console.templating import Templates
@@ -107,3 +107,8 @@ def test_templates_never_turn_escaping_off_or_bypass_the_base_path():
 
 def test_nothing_is_loaded_from_other_hosts():
     assert matches(".", {".html", ".css", ".js"}, r"(src=|url\(|import |from )[\"']?(https?:)?//") == []
+
+
+def test_the_caption_of_a_chart_follows_a_fresh_reading():
+    for reading, caption in ((1, "1"), (0, "0"), (None, "137")):
+        assert chart_of({"": ending_with([(1_000, 137)], 2_000, reading)}).lines[0].latest == caption

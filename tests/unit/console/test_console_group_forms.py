@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
@@ -9,12 +10,18 @@ import pytest
 
 from logcluster.apps.console.fields import Fields, InvalidInput
 from logcluster.apps.console.pages.groups.labels import trend_badge
-from logcluster.apps.console.pages.groups.reset_forms import decode_plan, effect_of, encode_plan, reset_partitions
+from logcluster.apps.console.pages.groups.reset_forms import (
+    decode_plan,
+    effect_of,
+    encode_plan,
+    reset_partitions,
+    target_text,
+)
 from logcluster.client.admin.group_descriptions import OffsetChange, Shift
 from logcluster.client.admin.lag import LagSample, LagTotal, LagTrend, PartitionLag
 from logcluster.overview.lag_samples import PARTITIONS_MAX, RecentSamples, observed_samples
 from logcluster.overview.snapshot import GroupSnapshot
-from logcluster.overview.view import GroupRow
+from logcluster.overview.view import GroupRow, _group_row
 
 FACTS: Any = SimpleNamespace(members=(), offsets=[SimpleNamespace(topic=topic, partition=1) for topic in "ab"])
 LAG = PartitionLag(topic="t", partition=0, committed=5, log_start_offset=0, end_offset=9, records=4, seconds=1)
@@ -76,6 +83,30 @@ def test_trend_badge(records: int, seconds: float, members: int, direction: Any,
     total = LagTotal(records=records, seconds=seconds, unknown_count=0)
     row = GroupRow(group="g", state="stable", members=members, total=total, trend=LagTrend(direction=direction))
     assert trend_badge(row) == badge
+
+
+@pytest.mark.parametrize(
+    ("records", "partitions", "label"),
+    [(0, 1, "Caught up"), (0, 2, "Partly unknown"), (1, 1, "Nearly caught up"), (2, 1, "Not running")],
+)
+def test_list_allows_for_unused_partitions_and_markers(records: int, partitions: int, label: str) -> None:
+    lags = (replace(LAG, records=records, seconds=None),)
+    topics: Any = {"t": SimpleNamespace(partitions=range(partitions))}
+    row = _group_row(None, GroupSnapshot(group="g", state="empty", member_count=0, at_ms=1, lags=lags), topics)
+    assert trend_badge(row)[0] == label
+
+
+def test_target_of_a_reset_in_words() -> None:
+    queries = b"to=beginning", b"to=end", b"to=offset&offset=7", b"to=shift&shift=-3", b"to=shift&shift=3"
+    texts = [target_text(Fields.parse(query)) for query in queries]
+    assert texts == ["to the beginning", "to the end", "to offset 7", "back by 3", "forward by 3"]
+
+
+def test_group_without_offsets_needs_a_topic() -> None:
+    facts: Any = SimpleNamespace(members=(), offsets=())
+    assert reset_partitions(Fields.parse(b"topic=a"), facts, "end") == {"a": None}
+    with pytest.raises(InvalidInput, match="name the topic"):
+        reset_partitions(Fields(), facts, "end")
 
 
 def test_recent_samples_are_spaced_and_expire() -> None:

@@ -154,3 +154,12 @@ def test_a_purge_is_not_remembered_as_a_redrive():
     log.letter()
     log.mark(0, 0, how=b"purged")
     assert (log.index.count, log.index.errors, log.index.redrives(history())) == (0, {}, ())
+
+
+def test_a_discarded_letter_is_told_from_one_that_was_sent_back():
+    log = Log()
+    for _ in range(3):
+        log.letter()
+    log.mark(0, 0)
+    log.mark(0, 1, how=b"purged")
+    assert [log.index.is_discarded(0, offset) for offset in range(3)] == [False, True, False]

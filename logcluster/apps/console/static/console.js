@@ -80,6 +80,19 @@ document.addEventListener("pointermove", ({ target, clientX }) => {
 });
 
 localize(document);
+
+// A preview can be confirmed only while its form shows the values that it was made from.
+for (const form of document.querySelectorAll("form[data-preview]")) {
+  const preview = document.getElementById(form.dataset.preview);
+  if (!preview) continue;
+  const values = () => new URLSearchParams(new FormData(form)).toString();
+  const previewed = values();
+  form.addEventListener("input", () => {
+    preview.inert = values() !== previewed;
+    form.querySelector("[role=status]").textContent = preview.inert ? "The form has changed. Preview it again." : "";
+  });
+}
+
 keepUpToDate();
 // On a phone, the menu scrolls sideways.
 const entry = document.querySelector(".sidebar [aria-current]");

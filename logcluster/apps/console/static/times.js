@@ -11,9 +11,14 @@ const zone = (date) => zones.formatToParts(date).find((part) => part.type === "t
 
 function relative(date) {
   const seconds = (Date.now() - date) / 1000;
-  const [size, unit] = [[86400, "d"], [3600, "h"], [60, "min"]].find(([size]) => Math.abs(seconds) >= size) ?? [1, "s"];
-  const count = Math.floor(Math.abs(seconds) / size);
-  return count === 0 ? "just now" : seconds > 0 ? `${count} ${unit} ago` : `in ${count} ${unit}`;
+  const whole = Math.floor(Math.abs(seconds));
+  const parts = [[whole / 86400, "d"], [(whole / 3600) % 24, "h"], [(whole / 60) % 60, "min"], [whole % 60, "s"]];
+  const first = parts.findIndex(([count]) => count >= 1);
+  if (first < 0) return "just now";
+  // Days and hours are too coarse alone.
+  const shown = parts.slice(first, first + (whole >= 3600 ? 2 : 1)).filter(([count]) => count >= 1);
+  const text = shown.map(([count, unit]) => `${Math.floor(count)} ${unit}`).join(" ");
+  return seconds > 0 ? `${text} ago` : `in ${text}`;
 }
 
 const STYLES = {
@@ -29,6 +34,9 @@ export function localize(root) {
     const date = new Date(element.dateTime);
     element.textContent = STYLES[element.dataset.style](date);
     element.title = `${STYLES.millis(date)} (${zone(date)})\n${element.dateTime}`;
+  }
+  for (const element of root.querySelectorAll("[data-zone]")) {
+    element.textContent = Intl.DateTimeFormat().resolvedOptions().timeZone.replaceAll("_", " ");
   }
   for (const input of root.querySelectorAll("input[data-time]")) {
     input.title = `In your time zone, ${Intl.DateTimeFormat().resolvedOptions().timeZone}`;

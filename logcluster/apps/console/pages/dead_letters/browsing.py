@@ -141,6 +141,7 @@ async def one_letter(ctx: Context, group: str, partition: int, offset: int) -> R
         letter=letter,
         original=letter.record._replace(headers=redriven_headers(letter.record.headers)[:-1]),
         is_undecided=index.is_undecided(partition, offset) if source.scan.is_ready else None,
+        is_discarded=index.is_discarded(partition, offset),
         redriven_ms=own and own.time_ms,
         earlier=[one for one in redrives if one is not own and one.time_ms <= letter.record.timestamp_ms],
         may_redrive=may_redrive,

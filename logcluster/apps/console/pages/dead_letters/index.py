@@ -9,7 +9,7 @@ from __future__ import annotations
 import heapq
 from array import array
 from bisect import bisect_left, bisect_right
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, deque
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from itertools import compress, islice
@@ -26,6 +26,8 @@ ERROR_GROUPS_MAX: Final = 200
 ORIGINS_MAX: Final = 10_000
 REDRIVES_MAX: Final = 5_000
 """The number of records whose latest redrives are remembered."""
+DISCARDS_MAX: Final = 5_000
+"""The number of dead letters that are remembered as discarded."""
 OTHER_KEY: Final = "other"
 """The key of the error group that takes all errors beyond `ERROR_GROUPS_MAX`."""
 UNKNOWN_ORIGIN: Final = TopicPartition("", 0)
@@ -121,6 +123,7 @@ class LetterIndex:
         self._counts: dict[int, Counter[int]] = {}
         """By error number and origin number."""
         self._redrives: OrderedDict[tuple[int, int], tuple[Redrive, ...]] = OrderedDict()
+        self._discards: deque[tuple[int, int]] = deque(maxlen=DISCARDS_MAX)
         self._last_error: tuple[str, str, str] | None = None
 
     # Building.
@@ -129,9 +132,10 @@ class LetterIndex:
         """Take the next record of a partition. Exhaust the iterator, which pauses between the steps of a long task."""
         history = read_history(record.headers)
         if history is None:
-            is_redrive = (SETTLED_HEADER, b"redriven") in record.headers
+            redriven_ms = record.timestamp_ms if (SETTLED_HEADER, b"redriven") in record.headers else None
+            is_discard = (SETTLED_HEADER, b"purged") in record.headers
             for offsets in settled_offsets(record.headers, record.value) or ():
-                yield from self.remove(record.partition, offsets, record.timestamp_ms if is_redrive else None)
+                yield from self.remove(record.partition, offsets, redriven_ms, is_discard=is_discard)
                 yield
         elif history.group == self.group:
             if record.partition in self.skipped or self.count >= self._letters_max:
@@ -183,7 +187,9 @@ class LetterIndex:
         self._origins.append(TopicPartition(history.topic, history.partition))
         return len(self._origins) - 1
 
-    def remove(self, partition: int, offsets: range, redriven_ms: int | None = None) -> Iterator[None]:
+    def remove(
+        self, partition: int, offsets: range, redriven_ms: int | None = None, *, is_discard: bool = False
+    ) -> Iterator[None]:
         """Forget dead letters that are settled or deleted. Exhaust the iterator, which pauses after each block."""
         blocks = self._blocks.get(partition, [])
         first = max(0, bisect_right(blocks, offsets.start, key=_first_offset) - 1)
@@ -192,6 +198,8 @@ class LetterIndex:
                 if block.errors[place] != _SETTLED:
                     if redriven_ms is not None:
                         self._remember(block, place, Redrive(redriven_ms, partition, block.offsets[place]))
+                    elif is_discard:
+                        self._discards.append((partition, block.offsets[place]))
                     self._settle(block, place)
             if not block.count:
                 blocks.remove(block)
@@ -238,6 +246,10 @@ class LetterIndex:
         block = blocks[after - 1]
         place = bisect_left(block.offsets, offset)
         return place < len(block.offsets) and block.offsets[place] == offset and block.errors[place] != _SETTLED
+
+    def is_discarded(self, partition: int, offset: int) -> bool:
+        """Whether the dead letter is among those that were discarded last."""
+        return (partition, offset) in self._discards
 
     def entries(self, error: ErrorGroup | None, start: int, count: int, *, newest_first: bool) -> list[Entry]:
         """A slice of the dead letters of an error group, or of all, by time. The cost grows with `start`."""

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from logcluster.apps.console.fields import INTEGER_MAX, Fields, InvalidInput
+from logcluster.apps.console.formats import iso_time
 from logcluster.client.admin.group_descriptions import GroupFacts, OffsetChange, ResetPoint, Shift
 from logcluster.client.records import Timestamp
 from logcluster.model.abbreviation import abbreviated
@@ -61,13 +62,29 @@ def reset_point(query: Fields) -> ResetPoint:
             return "beginning"
 
 
+def target_text(query: Fields) -> str:
+    """The chosen target in words that follow `Reset 3 partitions`.
+
+    Raises:
+        InvalidInput: As for `reset_point`.
+    """
+    point = reset_point(query)
+    if isinstance(point, Shift):
+        return f"{'back' if point < 0 else 'forward'} by {abs(point):,}"
+    if isinstance(point, Timestamp):
+        return f"to {iso_time(point)}"
+    return f"to offset {point}" if isinstance(point, int) else f"to the {point}"
+
+
 def reset_partitions(query: Fields, facts: GroupFacts, point: ResetPoint) -> dict[str, list[int] | None]:
     """The chosen partitions by topic; None stands for all partitions of a topic.
 
     Raises:
-        InvalidInput: The partitions are malformed, or it is unclear which topic they belong to.
+        InvalidInput: The partitions are malformed, or it is unclear which topic is meant.
     """
     topics = [query.text("topic")] if query.text("topic") else topics_of(facts)
+    if not topics:
+        raise InvalidInput("name the topic in which to set the group's offsets", field="topic")
     if text := query.text("partitions"):
         if len(topics) != 1:
             raise InvalidInput("choose the topic that these partitions belong to", field="topic")

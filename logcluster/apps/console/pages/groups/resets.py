@@ -16,6 +16,7 @@ from logcluster.apps.console.pages.groups.reset_forms import (
     encode_plan,
     reset_partitions,
     reset_point,
+    target_text,
     topics_of,
 )
 from logcluster.apps.console.pages.messages.record import require_record
@@ -44,7 +45,16 @@ async def reset_page(ctx: Context, group: str, refusal: Outcome[None] | None = N
         time_ms = ctx.query.time_ms("time")
     except InvalidInput:
         time_ms = None
-    return _render(ctx, "groups/reset.html", facts, plan, refusal, topics=topics_of(facts), time_ms=time_ms)
+    return _render(
+        ctx,
+        "groups/reset.html",
+        facts,
+        plan,
+        refusal,
+        topics=topics_of(facts),
+        time_ms=time_ms,
+        target_text=target_text,
+    )
 
 
 @routes.post("/groups/{group}/reset")
@@ -137,6 +147,7 @@ def _render(
         repeated=sum(effect.repeated for _, effect in rows),
         changed=sum(change.before != change.after for change in changes),
         fresh=sum(change.before is None for change in changes),
+        passed=sum(one.after - (one.log_start_offset or 0) for one in changes if one.before is None),
         member_name=member_name,
         **values,
     )

@@ -8,6 +8,7 @@ from typing import Final
 
 from starlette.responses import Response
 
+from logcluster.apps.console.charts import ending_with
 from logcluster.apps.console.context import Context, Outcome
 from logcluster.apps.console.failures import Failure
 from logcluster.apps.console.pages.dead_letters.browsing import kind_of
@@ -105,6 +106,7 @@ async def one_queue(ctx: Context, group: str) -> Response:
         workers=page_of(facts.sessions, ctx.query, size=ROWS_PER_PAGE, parameter="workers"),
         may_decide=await ctx.may(AclOperation.ALTER_CONFIGS, ResourceType.GROUP, group),
         now_ms=ctx.clock.now_ms(),
+        ending_with=ending_with,
         series={name: ctx.history.series("queue", group, name) for name in ("depth", "in_flight", "dead_letters")},
     )
 
