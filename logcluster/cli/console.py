@@ -6,6 +6,7 @@ import contextlib
 import ipaddress
 import signal
 import socket
+import sys
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
@@ -14,7 +15,7 @@ import typer
 
 from logcluster.cli.command import Settings, command
 from logcluster.cli.connection import bootstrap_of
-from logcluster.cli.failures import CommandFailed, ExitCode
+from logcluster.cli.failures import CommandFailed, ExitCode, flush_or_silence
 from logcluster.cli.output import done, note
 from logcluster.cli.passwords import login_options
 
@@ -167,5 +168,5 @@ def _serve(
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with contextlib.suppress(KeyboardInterrupt):
         done(settings, {"url": url}, f"The console is at {url}")
-        print(end="", flush=True)
+        flush_or_silence(sys.stdout)
         uvicorn.Server(config).run(sockets=[listener])

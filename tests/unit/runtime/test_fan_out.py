@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from logcluster.runtime.fan_out import fan_out
+from logcluster.runtime.fan_out import fan_out, together
 
 
 async def test_results_keep_their_order_and_calls_stay_within_the_limit() -> None:
@@ -40,3 +40,8 @@ async def test_a_failure_cancels_the_other_calls() -> None:
     with pytest.raises(KeyError):
         await fan_out(call, range(10), limit=3)
     assert sorted(ended) == [0, 1, 2]
+
+
+async def test_calls_together_wait_for_each_other() -> None:
+    barrier = asyncio.Barrier(2)
+    assert sorted(await together(barrier.wait, barrier.wait)) == [0, 1]
