@@ -277,6 +277,8 @@ async def own_console(tmp_path):
         yield cluster, console
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("look", ["axe"], indirect=True)
 async def test_access_control_is_turned_on_used_and_turned_off(request, tmp_path, open_page, look):
     async with own_console(tmp_path) as (cluster, console):
         page, seen = await open_page(console), []
