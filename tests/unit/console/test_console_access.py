@@ -297,6 +297,15 @@ async def test_the_first_user_ends_anonymous_access_and_an_earlier_login_is_wort
         assert await user_of(early) is None and world.connected == []
 
 
+async def test_deleting_the_last_user_opens_the_console_at_once(start):
+    async with start(USERS) as (world, visitor):
+        root = visitor()
+        await root.submit("/login?next=/form", {"user": "root", "password": "top"})
+        world.users = {}
+        world.time_ms += viewer.VERIFY_INTERVAL_MS
+        assert await user_of(root) == "anonymous"
+
+
 async def test_a_cluster_without_users_can_be_withheld(start):
     async with start(allows_anonymous=False) as (_, visitor):
         response = await visitor().get("/probe/x")

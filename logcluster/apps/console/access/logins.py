@@ -159,6 +159,7 @@ class Logins:
     async def _revoke(self, login: str, viewer: Viewer) -> None:
         if self._viewers.get(login) is viewer:
             self._sessions.end_login(login)
+            self._refusal_until_ms = 0  # the last user may have been deleted
             await self._viewers.pop(login).close()
 
     async def _anonymous_viewer(self) -> Viewer:
