@@ -1,6 +1,6 @@
 """A browser for each module. Its tests share one event loop: `pytestmark = pytest.mark.asyncio(loop_scope="module")`.
 
-The session's `cluster` has no users, and its tests kill nobody; others start a `Cluster` of their own.
+Tests that create users or kill brokers start a `Cluster` of their own.
 """
 
 from __future__ import annotations
@@ -10,7 +10,16 @@ import pytest_asyncio
 from playwright.async_api import async_playwright, expect
 from support.console import CHROMIUM, DESKTOP, running_console
 
+from logcluster.testing import Cluster
+
 PATIENCE_MS = 60_000
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    """Not the session's cluster: pages show everything in it, and these tests leave dead letters and stuck groups."""
+    with Cluster.sync(brokers=3) as running:
+        yield running
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
