@@ -43,7 +43,8 @@ async def prepare(client: Client, *values: bytes, name: str = "billing", **optio
 
 
 async def read(client: Client) -> list[bytes | None]:
-    """All committed records."""
+    """All committed records. A commit returns before its markers are written, so this first waits, in virtual time."""
+    await asyncio.sleep(0.1)
     consumer = client.consumer("orders", start="earliest", until="end", isolation="read_committed")
     async with consumer:
         return sorted([record.value async for record in consumer])
