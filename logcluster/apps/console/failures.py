@@ -7,16 +7,10 @@ from typing import Final
 
 from logcluster.apps.console.fields import InvalidInput
 from logcluster.model import errors
+from logcluster.overview import refresh
 
 Failure = errors.LogClusterError | InvalidInput
 
-_DENIALS: Final = (
-    errors.AuthenticationFailed,
-    errors.ClusterAuthorizationFailed,
-    errors.GroupAuthorizationFailed,
-    errors.TopicAuthorizationFailed,
-    errors.TransactionalIdAuthorizationFailed,
-)
 _ABSENCES: Final = (
     errors.GroupIdNotFound,
     errors.NotFound,
@@ -35,9 +29,9 @@ _HEADINGS: Final[dict[int, str]] = {
 }
 
 
-def is_denial(error: object) -> bool:
-    """Whether the cluster refused a request for lack of a permission."""
-    return isinstance(error, _DENIALS)
+def is_denial(error: BaseException | None) -> bool:
+    """Whether the cluster refused a request for lack of a permission or of valid credentials."""
+    return refresh.is_denial(error) or isinstance(error, errors.AuthenticationFailed)
 
 
 def status_of(error: Failure) -> int:

@@ -6,9 +6,9 @@ import base64
 import csv
 import io
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
-from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple
 
+from logcluster.apps.console.formats import iso_time
 from logcluster.apps.console.records.filters import RecordFilter
 from logcluster.apps.console.records.pacing import Turns
 from logcluster.client.fetching.stored_batches import FetchedBatches, OffsetRange
@@ -24,7 +24,6 @@ _FETCH_SIZE_BYTES: Final = 512 * KIB
 _RECORDS_PER_STEP: Final = 200
 _FORMULA_STARTS: Final = ("=", "+", "-", "@", "\uff1d", "\uff0b", "\uff0d", "\uff20")
 _CSV_COLUMNS: Final = "topic,partition,offset,timestamp,key,key_encoding,value,value_encoding,headers"
-_EPOCH: Final = datetime.fromtimestamp(0, UTC)
 
 
 class ExportFormat(NamedTuple):
@@ -45,7 +44,7 @@ def csv_line(record: ConsumerRecord) -> bytes:
             _defused(record.topic),
             record.partition,
             record.offset,
-            _iso_time(record.timestamp_ms),
+            iso_time(record.timestamp_ms) or _defused(str(record.timestamp_ms)),
             *_cells(record.key),
             *_cells(record.value),
             printable_json(headers_json(record.headers)),
@@ -72,14 +71,6 @@ def _cells(data: bytes | None) -> tuple[str, str]:
 def _defused(text: str) -> str:
     is_formula = text.startswith(("\t", "\r", "\n")) or text.lstrip().startswith(_FORMULA_STARTS)
     return f"'{text}" if is_formula else text
-
-
-def _iso_time(timestamp_ms: int) -> str:
-    try:
-        moment = _EPOCH + timedelta(milliseconds=timestamp_ms)
-    except OverflowError:
-        return _defused(str(timestamp_ms))
-    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 FORMATS: Final = {
