@@ -14,7 +14,7 @@ from contextlib import aclosing
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, Literal
 
-from logcluster.client.admin.dead_letter_topics import is_cloud_queue
+from logcluster.client.admin.dead_letter_topics import cloud_queue_listings, is_cloud_queue
 from logcluster.client.admin.topic_readers import groups_reading
 from logcluster.client.context import Context
 from logcluster.client.records import ConsumerRecord, RecordsLost
@@ -73,10 +73,12 @@ class DeadLetters:
 
         Args:
             topics: The dead-letter topics to read. Defaults to all topics whose names start with `dlq.`, and all
-                dead-letter topics that are configured for queues. SQS queues are left out.
+                dead-letter topics that are configured for queues. An SQS dead-letter queue, which several queues can
+                share, is listed under its own name.
 
         Raises:
             TopicAuthorizationFailed: The caller has access to a queue, but not to its dead-letter topic.
+            GroupAuthorizationFailed: The caller may not describe the group of an SQS dead-letter queue.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
         if topics is None:
@@ -89,7 +91,9 @@ class DeadLetters:
             names = set(topics)
         found: builtins.list[DeadLetterListing] = []
         for name in sorted(names):
-            if not await is_cloud_queue(self._client.admin, name):
+            if await is_cloud_queue(self._client.admin, name):
+                found += await cloud_queue_listings(self._client.admin, name)
+            else:
                 found += await self._listings(name)
         return sorted(found, key=lambda listing: (listing.group, listing.topic))
 

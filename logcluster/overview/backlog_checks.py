@@ -111,11 +111,17 @@ def dead_letters(found: Sequence[DeadLetterListing], now_ms: int) -> list[Check]
     for listing in waiting:
         age = "" if listing.oldest_ms is None else f", oldest {span_text(max(0, now_ms - listing.oldest_ms))}"
         shown.append(f"{listing.group} ({listing.undecided_count:,}{age})")
-    step = (
-        "inspect them with `logcluster dlq show GROUP`, then run `logcluster dlq redrive GROUP` or "
-        "`logcluster dlq purge GROUP`"
-    )
-    return [warned("dead-letters", "", f"undecided dead letters: {names(shown)}", step)]
+    steps = []
+    if not all(listing.is_cloud_queue for listing in waiting):
+        steps.append(
+            "inspect them with `logcluster dlq show GROUP`, then run `logcluster dlq redrive GROUP` or "
+            "`logcluster dlq purge GROUP`"
+        )
+    if any(listing.is_cloud_queue for listing in waiting):
+        steps.append(
+            "for an SQS queue, use `logcluster queue peek GROUP GROUP`, then StartMessageMoveTask or PurgeQueue"
+        )
+    return [warned("dead-letters", "", f"undecided dead letters: {names(shown)}", "; ".join(steps))]
 
 
 QUESTIONS: Final = (

@@ -128,11 +128,11 @@ class BacklogSampler:
         self._queue_round.refresh(self._ask_queues)
         self.transactions.refresh(self._open_transactions, every_ms=TRANSACTIONS_EVERY_MS)
         self.prepared.refresh(self._client.admin.transactions.prepared, every_ms=TRANSACTIONS_EVERY_MS)
-        versions = self._counter.versions(topics, end_offsets)
+        versions = self._counter.versions(topics, end_offsets, self._depth_of)
         self.dead_letters.refresh(
             partial(self._count, versions, sees_all=sees_all),
             every_ms=RECHECK_MS,
-            version=versions,
+            version=(versions, set(self.queue_list.value or ())),  # a new queue may name any dead-letter topic
             changed_ms=min(COUNT_PAUSE_MS_MAX, max(COUNT_PAUSE_MS_MIN, COUNT_PAUSE_FACTOR * self.dead_letters.cost_ms)),
         )
 
@@ -164,6 +164,10 @@ class BacklogSampler:
             return QueueSnapshot(group=group, topics=topics, facts=state.facts, is_paused=state.is_paused)
 
         return tuple((yield from each((self.queue_list.value or {}).items(), snapshot)))
+
+    def _depth_of(self, group: str) -> int | None:
+        reading = self._queues.readings.get(group)
+        return None if reading is None or reading.value is None else reading.value.facts.depth
 
     async def _list_queues(self) -> dict[str, list[QueueListing]]:
         by_group: dict[str, list[QueueListing]] = {}

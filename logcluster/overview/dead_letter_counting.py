@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from logcluster.core.metadata.group_config import dead_letter_topic
+from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.names import DEAD_LETTER_TOPICS
 from logcluster.model.queues import QueuePolicy
 from logcluster.model.rights import AclOperation, ResourceType
@@ -32,6 +33,8 @@ class DeadLetterCounts(NamedTuple):
     hidden_topics: frozenset[str]
     hidden_groups: frozenset[str]
     """The queues whose dead-letter topic is among `hidden_topics`."""
+    cloud_queues: Mapping[str, str]
+    """The SQS dead-letter queue of each queue that has one."""
 
 
 class DeadLetterCounter:
@@ -50,11 +53,24 @@ class DeadLetterCounter:
         """Make the next count reuse nothing."""
         self._is_expired = True
 
-    def versions(self, topics: Mapping[str, TopicFacts], end_offsets: Mapping[Any, EndOffset]) -> dict[str, Version]:
-        """Return for each dead-letter topic a value that changes when it is written to."""
+    def versions(
+        self,
+        topics: Mapping[str, TopicFacts],
+        end_offsets: Mapping[Any, EndOffset],
+        depth_of: Callable[[str], int | None],
+    ) -> dict[str, Version]:
+        """Return for each dead-letter topic a value that changes with its count.
+
+        Args:
+            depth_of: The depth of a group's queue. Messages leave an SQS dead-letter queue without a write to it.
+        """
         configured = set(self._topic_of.values())
         return {
-            name: (topic.topic_id, *(end_offsets.get((name, one.partition), (None,))[0] for one in topic.partitions))
+            name: (
+                topic.topic_id,
+                depth_of(name),
+                *(end_offsets.get((name, one.partition), (None,))[0] for one in topic.partitions),
+            )
             for name, topic in topics.items()
             if name.startswith(DEAD_LETTER_TOPICS) or name in configured
         }
@@ -76,7 +92,7 @@ class DeadLetterCounter:
         names = sorted({*versions, *self._topic_of.values()})
         for name in names:
             if name not in self._readable:
-                self._readable[name] = sees_all or await self._may(AclOperation.READ, ResourceType.TOPIC, name)
+                self._readable[name] = sees_all or await self._may_count(name)
             if self._readable[name] and (name not in self._counted or self._counted[name][0] != versions.get(name)):
                 self._counted[name] = versions.get(name), await self._client.dead_letters.groups(topics=[name])
         hidden = frozenset(name for name in names if not self._readable[name])
@@ -84,7 +100,13 @@ class DeadLetterCounter:
             tuple(listing for name in names if name not in hidden for listing in self._counted[name][1]),
             hidden,
             frozenset(group for group, name in self._topic_of.items() if name in hidden),
+            {group: name for group, name in self._topic_of.items() if name.startswith(TOPIC_PREFIX)},
         )
+
+    async def _may_count(self, topic: str) -> bool:
+        if topic.startswith(TOPIC_PREFIX) and not await self._may(AclOperation.DESCRIBE, ResourceType.GROUP, topic):
+            return False
+        return await self._may(AclOperation.READ, ResourceType.TOPIC, topic)
 
     async def _ask_topic(self, group: str, *, sees_all: bool) -> str:
         if sees_all or await self._may(AclOperation.DESCRIBE_CONFIGS, ResourceType.GROUP, group):

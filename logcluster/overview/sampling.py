@@ -261,6 +261,7 @@ class Sampler:
             queues_error=_why_old(backlog.queue_list, "the brokers have not listed their queues yet"),
             dead_letters=None if counts is None or is_all_hidden else counts.listings,
             dead_letters_hidden=frozenset() if counts is None else counts.hidden_groups,
+            dead_letter_queues={} if counts is None else counts.cloud_queues,
             dead_letters_error=errors["dead_letters"].message
             if "dead_letters" in errors
             else _why_old(backlog.dead_letters, "they are still being counted"),

@@ -121,6 +121,8 @@ class Snapshot:
     dead_letters: tuple[DeadLetterListing, ...] | None = None
     dead_letters_hidden: frozenset[str] = frozenset()
     """The queues that are missing from `dead_letters`, because the caller may not read their dead-letter topics."""
+    dead_letter_queues: Mapping[str, str] = field(default_factory=dict)
+    """The SQS dead-letter queue of each queue that has one."""
     dead_letters_error: str | None = None
     """Why the counts of dead letters are old, incomplete or missing."""
     quorum: QuorumFacts | None = None

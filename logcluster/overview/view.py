@@ -236,9 +236,7 @@ def compare_in_steps(before: Snapshot, after: Snapshot) -> Steps[View]:
     groups.sort(key=lambda row: (-(row.total.records or 0), row.is_hidden, row.group))
     waiting = [listing for listing in after.dead_letters or () if listing.undecided_count]
     waiting.sort(key=lambda listing: (-listing.undecided_count, listing.group))
-    counts: Counter[str] = Counter()
-    for listing in waiting:
-        counts[listing.group] += listing.undecided_count
+    counts = _dead_letter_counts(waiting, after.dead_letter_queues)
     queues = yield from each(after.queues, lambda queue: _queue_row(queue, counts[queue.group], after))
     queues.sort(key=lambda row: (not row.needs_operator, -(row.depth or 0), row.is_hidden, row.group))
     return View(
@@ -482,6 +480,17 @@ def _group_row(before: GroupSnapshot | None, after: GroupSnapshot, topics: Mappi
         partition_lag_max=max((lag.records for lag in now.lags if lag.records is not None), default=None),
         is_hidden=is_denial(after.error),
     )
+
+
+def _dead_letter_counts(listings: Sequence[DeadLetterListing], dead_letter_queues: Mapping[str, str]) -> Counter[str]:
+    """Count by group. The messages of an SQS dead-letter queue count for every queue that uses it."""
+    counts: Counter[str] = Counter()
+    for listing in listings:
+        if not listing.is_cloud_queue:
+            counts[listing.group] += listing.undecided_count
+    depths = {listing.topic: listing.undecided_count for listing in listings if listing.is_cloud_queue}
+    counts.update({group: depths.get(name, 0) for group, name in dead_letter_queues.items()})
+    return counts
 
 
 def _queue_row(queue: QueueSnapshot, dead_letters: int, snapshot: Snapshot) -> QueueRow:

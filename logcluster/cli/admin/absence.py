@@ -38,9 +38,14 @@ async def note_hidden(client: Client, plural: str) -> None:
 
 async def note_unknown_source(client: Client, group: str, topic: str | None) -> None:
     """Note a group or dead-letter topic that was not found, so that a typo does not look like "no dead letters"."""
+    from logcluster.client.admin.dead_letter_topics import is_cloud_queue
+
     async with _best_effort():
         if topic is not None and topic not in await client.admin.list_topics():
             note(f"note: topic {topic!r} was not found; check the name with `logcluster dlq ls`")
+        elif await is_cloud_queue(client.admin, group):
+            name = quote(group)
+            note(f"note: {group!r} is an SQS queue; see its messages with `logcluster queue peek {name} {name}`")
         elif not await _has_queue(client, group) and not await _is_consumer_group(client, group):
             note(f"note: no queue or consumer group {group!r} was found; check the name with `logcluster dlq ls`")
 

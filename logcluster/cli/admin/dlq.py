@@ -52,7 +52,7 @@ async def ls(settings: Settings) -> None:
     """List the groups that have dead letters.
 
     UNDECIDED-COUNT is the number of dead letters that have been neither redriven nor purged. The command reads all dead
-    letters to count them. The dead-letter queues of SQS are ordinary queues, which `queue ls` shows.
+    letters to count them. An SQS dead-letter queue is listed under its own name; `queue peek` shows its messages.
     """
     async with open_client(settings) as client:
         found = await client.dead_letters.groups()

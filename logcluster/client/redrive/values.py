@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from logcluster.client.records import ConsumerRecord
+from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.record.dead_letters import LetterHistory, read_traceback
 
 
@@ -40,6 +41,11 @@ class DeadLetterListing:
     """The number of dead letters that have been redriven or purged."""
     oldest_ms: int | None
     """When the oldest undecided dead letter was written, in milliseconds since 1970, or `None` if there is none."""
+
+    @property
+    def is_cloud_queue(self) -> bool:
+        """Whether this is an SQS dead-letter queue. It is listed under its own name, with all its messages."""
+        return self.group == self.topic and self.topic.startswith(TOPIC_PREFIX)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -45,3 +45,12 @@ async def test_an_sqs_queue_leads_to_its_dead_letter_queue(cluster, page, monkey
     await check_page(page)
     await main.get_by_role("link", name="sqs.dead").click()
     await expect(main).to_contain_text("poison")
+
+    await page.goto("/queues")
+    await expect(main.get_by_role("row").filter(has_text="sqs.jobs")).to_contain_text("in sqs.dead")
+    await check_page(page)
+    await page.goto("/dead-letters")
+    await expect(main).to_contain_text("SQS dead-letter queue")
+    await check_page(page)
+    await main.get_by_role("link", name="Review").click()
+    await expect(main).to_contain_text("poison")

@@ -135,7 +135,6 @@ def test_operators_cannot_break_a_cloud_queue_or_reach_it_through_amqp():
             ):
                 with pytest.raises(errors.LogClusterError, match="SQS"):
                     await refused()
-            assert await client.dead_letters.groups() == []
             await cluster.create("unused")
             assert "sqs.unused" in [queue.group for queue in await admin.queues.list()]
             facts = await admin.queues.describe("sqs.dead.fifo")

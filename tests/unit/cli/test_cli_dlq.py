@@ -177,3 +177,14 @@ def test_a_redrive_that_lacks_a_permission_names_it(letters: FakeLetters) -> Non
     assert result.exit_code == 0 and "redrove 5 dead letters" in result.stdout
     assert "acl add USER --operation read --topic TOPIC" in " ".join(result.stderr.split())
     assert "--operation write" in run("redrive", "workers", "--dry-run").stderr
+
+
+def test_showing_an_sqs_dead_letter_queue_names_the_command_for_its_messages(monkeypatch):
+    async def nothing(_group, **_options):
+        for one in ():
+            yield one
+
+    admin = SimpleNamespace(describe_config=AsyncMock(return_value={"queue.group": SimpleNamespace(value="sqs.dead")}))
+    client = FakeClient(dead_letters=SimpleNamespace(read=nothing), admin=admin)
+    monkeypatch.setattr(dlq, "open_client", lambda settings: client)
+    assert "logcluster queue peek sqs.dead sqs.dead" in run("show", "sqs.dead").stderr

@@ -143,7 +143,8 @@ def _link(check: Check, view: View) -> Link | None:
         return Link("View transactions", ("transactions",))
     if name == "dead-letters":
         groups = {listing.group for listing in view.dead_letters or ()}
-        return Link("Review dead letters", ("queues", *groups, name) if len(groups) == 1 else (name,))
+        has_one_page = len(groups) == 1 and not any(listing.is_cloud_queue for listing in view.dead_letters or ())
+        return Link("Review dead letters", ("queues", *groups, name) if has_one_page else (name,))
     if name.startswith("queues-"):
         affected = [
             queue.group

@@ -1,0 +1,88 @@
+"""SQS dead-letter queues in the counts behind `dlq ls`, `doctor`, `top` and the console."""
+
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
+import pytest
+from support.sim.cloud_queues import CloudCluster
+
+from logcluster.client.admin.dead_letter_topics import cloud_queue_listings
+from logcluster.client.admin.queue_descriptions import QueueFacts
+from logcluster.model import errors
+from logcluster.model.cloud.queues import Redrive
+from logcluster.model.rights import ResourceType
+from logcluster.overview import backlog_checks
+from logcluster.overview.dead_letter_counting import RECHECK_MS, DeadLetterCounter
+from logcluster.overview.monitor import Monitor
+from logcluster.runtime.scope import TaskScope
+
+
+async def share_a_dead_letter_queue(cluster):
+    await cluster.create("dead")
+    await cluster.create("other")
+    await cluster.send("other", [9])
+    for name, numbers in (("a", [1, 2]), ("b", [3])):
+        await cluster.create(name, redrive=Redrive("dead", 1))
+        await cluster.send(name, numbers)
+        await cluster.fail(name)
+
+
+def test_a_dead_letter_queue_is_listed_once_until_its_messages_are_deleted():
+    async def scenario(cluster):
+        await share_a_dead_letter_queue(cluster)
+        async with cluster.world.connect(cluster.world.driver) as client:
+            (listing,) = await client.dead_letters.groups()
+            assert (listing.group, listing.topic, listing.undecided_count) == ("sqs.dead", "sqs.dead", 3)
+            (check,) = backlog_checks.dead_letters([listing], listing.oldest_ms)
+            assert "sqs.dead (3" in check.found
+            assert "queue peek" in check.next_step
+            assert "dlq show" not in check.next_step
+            await cluster.drain("dead")
+            assert await client.dead_letters.groups() == []
+
+    CloudCluster(brokers=1).run(scenario)
+
+
+def test_the_monitor_counts_a_dead_letter_queue_for_its_sources_and_notices_changes():
+    async def scenario(cluster):
+        world = cluster.world
+        async with world.connect(world.driver) as client, TaskScope("test") as scope:
+            monitor = Monitor(client, world.driver.clock, pages=SimpleNamespace(fetch=AsyncMock(side_effect=OSError)))
+            sampling = scope.spawn(monitor.run(), name="monitor")
+
+            async def counts():
+                for _ in range(RECHECK_MS // 4_000):
+                    await monitor.latest()
+                    await world.sleep_ms(1_000)
+                view = (await monitor.latest()).view
+                return view.totals.dead_letters, {row.group: row.dead_letters for row in view.queues}
+
+            assert await counts() == (0, {})
+            await share_a_dead_letter_queue(cluster)
+            assert await counts() == (3, {"sqs.a": 3, "sqs.b": 3, "sqs.dead": 0, "sqs.other": 0})
+            await cluster.drain("dead")
+            assert await counts() == (0, {"sqs.a": 0, "sqs.b": 0, "sqs.dead": 0, "sqs.other": 0})
+            sampling.cancel()
+
+    CloudCluster(brokers=1).run(scenario)
+
+
+def test_a_dead_letter_queue_that_cannot_be_counted_is_not_reported_as_empty():
+    async def scenario(cluster):
+        await share_a_dead_letter_queue(cluster)
+        async with cluster.world.connect(cluster.world.driver) as client:
+
+            async def deny_the_group(_operation, resource_type, name):
+                return SimpleNamespace(is_allowed=(resource_type, name) != (ResourceType.GROUP, "sqs.dead"))
+
+            client.admin.check_acl = deny_the_group
+            counts = await DeadLetterCounter(client, cluster.world.driver.clock).count({}, ["sqs.a"], sees_all=False)
+            assert (counts.listings, counts.hidden_groups) == ((), {"sqs.a"})
+
+            failures = {("sqs.dead", 0): errors.LeaderNotAvailable("no leader")}
+            facts = QueueFacts(group="sqs.dead", partitions=(), sessions=(), failures=failures)
+            client.admin.queues.describe = AsyncMock(return_value=facts)
+            with pytest.raises(errors.LeaderNotAvailable):
+                await cloud_queue_listings(client.admin, "sqs.dead")
+
+    CloudCluster(brokers=1).run(scenario)
