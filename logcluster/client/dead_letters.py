@@ -14,8 +14,10 @@ from contextlib import aclosing
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, Literal
 
+from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.dead_letter_topics import cloud_queue_listings, is_cloud_queue
 from logcluster.client.admin.topic_readers import groups_reading
+from logcluster.client.admin.topics import find_topic
 from logcluster.client.context import Context
 from logcluster.client.records import ConsumerRecord, RecordsLost
 from logcluster.client.redrive.survey import Survey
@@ -38,6 +40,7 @@ from logcluster.record.dead_letters import (
     redriven_headers,
     settled_value,
 )
+from logcluster.runtime.fan_out import fan_out
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client
@@ -49,6 +52,7 @@ ATTEMPTS_MAX: Final = 10
 """Of a transaction that is aborted for reasons that pass."""
 PAUSE_MS: Final = 500
 WHERE: Final = ("reason", "error", "topic", "key")
+_CONCURRENT_REQUESTS: Final = 16
 _RECORDS_PER_PAUSE: Final = 251
 _TOPIC_SETTING: Final = "queue.dead.letter.topic"
 
@@ -84,17 +88,14 @@ class DeadLetters:
         if topics is None:
             names = {name for name in await self._client.admin.list_topics() if name.startswith(DEAD_LETTER_TOPICS)}
             # The list omits topics that the caller may not see; asking for one by name raises the error.
-            for group in {queue.group for queue in await self._client.admin.queues.list()}:
-                names.add(await self._topic_of(group))
+            groups = sorted({queue.group for queue in await self._client.admin.queues.list()})
+            names.update(await fan_out(self._topic_of, groups, limit=_CONCURRENT_REQUESTS))
             self._surveys = {name: survey for name, survey in self._surveys.items() if name in names}
         else:
             names = set(topics)
         found: builtins.list[DeadLetterListing] = []
         for name in sorted(names):
-            if await is_cloud_queue(self._client.admin, name):
-                found += await cloud_queue_listings(self._client.admin, name)
-            else:
-                found += await self._listings(name)
+            found += await self._listings(name)
         return sorted(found, key=lambda listing: (listing.group, listing.topic))
 
     async def read(
@@ -271,11 +272,13 @@ class DeadLetters:
                     await self._context.clock.sleep_ms(1)  # a mere yield starves a server on the same event loop
 
     async def _listings(self, topic: str) -> builtins.list[DeadLetterListing]:
-        try:
-            topic_id = (await self._client.admin.describe_topic(topic)).topic_id
-        except UnknownTopicOrPartition:
+        if await is_cloud_queue(self._client.admin, topic):
+            return await cloud_queue_listings(self._client.admin, topic)
+        # Most queues have no dead-letter topic, and `describe_topic` would wait for each to appear.
+        if (facts := await find_topic(AdminCalls(self._context), topic)) is None:
             self._surveys.pop(topic, None)
             return []
+        topic_id = facts.topic_id
         spans = await self._spans(topic, await self._client.admin.list_offsets(topic), None)
         survey = self._surveys.get(topic)
         if survey is None or not survey.describes(topic_id, spans):

@@ -115,7 +115,7 @@ async def list_topics(calls: AdminCalls, *, include_internal: bool) -> dict[str,
 async def describe_topic(calls: AdminCalls, name: str) -> TopicFacts:
     """Describe a topic, allowing time for a new one to reach every broker."""
     deadline_ms = calls.context.clock.monotonic_ms() + TOPIC_SPREAD_MS
-    while (facts := await _find_topic(calls, name)) is None:
+    while (facts := await find_topic(calls, name)) is None:
         if calls.context.clock.monotonic_ms() >= deadline_ms:
             raise UnknownTopicOrPartition(f"topic {name!r} does not exist", topic=name)
         await calls.context.clock.sleep_ms(_POLL_MS)
@@ -199,7 +199,8 @@ async def list_offsets(calls: AdminCalls, topic: str, point: Point, *, isolation
     return [found[name] for name in names]
 
 
-async def _find_topic(calls: AdminCalls, name: str) -> TopicFacts | None:
+async def find_topic(calls: AdminCalls, name: str) -> TopicFacts | None:
+    """Describe a topic, or return None at once if the responding broker does not know it."""
     request = metadata_pb2.GetMetadataRequest(topics=[name], include_internal=True)
     response = await calls.ask(lambda stubs: stubs.metadata.GetMetadata, request)
     answer = answer_from_wire(response)
@@ -213,7 +214,7 @@ async def _wait_until_led(
     clock = calls.context.clock
     deadline_ms = clock.monotonic_ms() + calls.timeout_ms(timeout_ms, calls.context.options.request_timeout_ms)
     while True:
-        facts = await _find_topic(calls, name)
+        facts = await find_topic(calls, name)
         if (
             facts is not None
             and len(facts.partitions) >= partition_count

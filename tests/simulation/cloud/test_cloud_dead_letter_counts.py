@@ -6,6 +6,7 @@ from unittest.mock import AsyncMock
 import pytest
 from support.sim.cloud_queues import CloudCluster
 
+from logcluster.client.admin.calls import TOPIC_SPREAD_MS
 from logcluster.client.admin.dead_letter_topics import cloud_queue_listings
 from logcluster.client.admin.queue_descriptions import QueueFacts
 from logcluster.model import errors
@@ -84,5 +85,18 @@ def test_a_dead_letter_queue_that_cannot_be_counted_is_not_reported_as_empty():
             client.admin.queues.describe = AsyncMock(return_value=facts)
             with pytest.raises(errors.LeaderNotAvailable):
                 await cloud_queue_listings(client.admin, "sqs.dead")
+
+    CloudCluster(brokers=1).run(scenario)
+
+
+def test_counting_does_not_wait_for_the_dead_letter_topics_that_were_never_created():
+    async def scenario(cluster):
+        for number in range(8):
+            await cluster.create(f"q{number}")
+        clock = cluster.world.driver.clock
+        async with cluster.world.connect(cluster.world.driver) as client:
+            started_ms = clock.monotonic_ms()
+            assert await client.dead_letters.groups() == []
+            assert clock.monotonic_ms() - started_ms < TOPIC_SPREAD_MS
 
     CloudCluster(brokers=1).run(scenario)
