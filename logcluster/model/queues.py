@@ -35,8 +35,9 @@ class QueueStall(NamedTuple):
     """The type of the stall. Later versions may add more types.
 
     The faults are `"state-unavailable"`, `"read-failed"`, `"dead-letters"` and `"retry-limit"`. The types `"blocked"`
-    and `"in-flight-limit"` result from the queue's own policy. `"log-pinned"` does not stop deliveries: an old
-    unfinished record prevents the deletion of finished ones.
+    and `"in-flight-limit"` result from the queue's own policy. `"open-transaction"` lasts until a producer ends its
+    transaction. `"log-pinned"` does not stop deliveries: an old unfinished record prevents the deletion of finished
+    ones.
     """
     message: str
     """An explanation for people."""

@@ -79,7 +79,11 @@ class Leases(Protocol):
         """Count the unfinished records."""
 
     async def purge(self, queue: LeasedQueue, partition: int) -> None:
-        """Finish all records, including leased and delayed ones. It is not retried after an unknown outcome."""
+        """Finish all records, including leased and delayed ones. It is not retried after an unknown outcome.
+
+        Raises:
+            PreconditionFailed: A transaction that has written to the partition did not end within a few seconds.
+        """
 
     async def append_once(
         self, topic: str, topic_id: TopicId, partition: int, messages: Sequence[Message]

@@ -68,6 +68,7 @@ class QueuePartitionDriver:
         changed: notified when records may be available, and at the end. Its waiters make the queue read ahead.
         failure: why the state cannot be loaded at present.
         limit, pin: set by the topic's supervisor. `pin` is the message and hint of the stall `log-pinned`.
+        held_back: set by the stall check: the offset of the oldest open transaction, and when it was first seen.
     """
 
     def __init__(
@@ -95,6 +96,7 @@ class QueuePartitionDriver:
         self.is_over = False
         self.limit: Limit | None = None
         self.pin: tuple[str, str] | None = None
+        self.held_back: tuple[int, int] | None = None
         self.credit = credit
         self.changed = Signal()
         self._environment = environment

@@ -15,12 +15,15 @@ log = get_logger("queues")
 
 CHECKS_MIN: Final = 3
 """A stall is reported when so many checks in a row have found it: a leader change causes short ones."""
+OPEN_TRANSACTION_MS: Final = 10_000
+"""A transaction that holds records back for this long is a stall."""
+OPEN_TRANSACTION_HINT: Final = "`logcluster txn ls` shows the open transactions"
 _CLUSTER_HINT: Final = "`logcluster partition ls --unhealthy` shows partitions that lack replicas"
 
 
 def find_stall(queue: QueuePartitionDriver, now_ms: int) -> QueueStall | None:
     """What holds the queue up at this moment. Of several reasons, the one that may cause the others."""
-    found = _find_fault(queue) or _find_limit(queue, now_ms)
+    found = _find_fault(queue) or _find_limit(queue, now_ms) or _find_transaction(queue, now_ms) or _find_pin(queue)
     return None if found is None else QueueStall(queue.name.group, queue.topic, queue.name.partition, *found)
 
 
@@ -60,7 +63,24 @@ def _find_limit(queue: QueuePartitionDriver, now_ms: int) -> tuple[str, str, str
             message,
             "make sure that the workers settle their records, or raise queue.in.flight.max",
         )
-    return None if queue.pin is None else ("log-pinned", *queue.pin)
+    return None
+
+
+def _find_transaction(queue: QueuePartitionDriver, now_ms: int) -> tuple[str, str, str] | None:
+    replica = queue.leadership.replica
+    offset = replica.last_stable_offset
+    if offset >= replica.high_watermark:
+        return None
+    if queue.held_back is None or queue.held_back[0] != offset:
+        queue.held_back = offset, now_ms
+    if now_ms - queue.held_back[1] < OPEN_TRANSACTION_MS:
+        return None
+    message = f"the records from offset {offset} on are not delivered or counted until an open transaction ends"
+    return "open-transaction", message, OPEN_TRANSACTION_HINT
+
+
+def _find_pin(queue: QueuePartitionDriver) -> tuple[str, str, str] | None:
+    return None if queue.core is None or queue.pin is None else ("log-pinned", *queue.pin)
 
 
 def _decide_hint(queue: QueuePartitionDriver) -> str:

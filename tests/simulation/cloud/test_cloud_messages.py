@@ -10,11 +10,18 @@ from types import SimpleNamespace
 import pytest
 
 from logcluster.broker.leases import deduplication, leader
+from logcluster.broker.queues import stalls
 from logcluster.core.cloud.records import details_of
 from logcluster.core.cloud.sqs.message_attributes import AttributeFilter
 from logcluster.model.cloud.messages import MessageAttribute, NewMessage
 from logcluster.model.cloud.queues import Redrive
-from logcluster.model.errors import InvalidConfig, Overloaded, QueueNotFound, TopicAuthorizationFailed
+from logcluster.model.errors import (
+    InvalidConfig,
+    Overloaded,
+    PreconditionFailed,
+    QueueNotFound,
+    TopicAuthorizationFailed,
+)
 from logcluster.model.header_names import MESSAGE_ID_HEADER
 from logcluster.model.routing.messages import Message
 from logcluster.node.cloud_messages import CloudMessaging
@@ -260,6 +267,39 @@ async def test_a_purge_removes_hidden_and_delayed_messages(scene):
     await scene.fail_over(queue)
     assert await scene.bodies(queue, wait_s=3) == []
     assert await scene.change(queue, hidden, 5) == "finished"
+
+
+@scenario
+async def test_an_open_transaction_is_reported_and_a_purge_does_not_pretend_to_pass_it(scene):
+    queue = await scene.create("q")
+    async with scene.world.connect(scene.world.driver) as client, client.producer(transactional_id="t") as producer:
+        async with producer.transaction() as transaction:
+            await transaction.send(queue.topic, b"uncommitted")
+            await scene.send(queue, "behind")
+            assert await scene.bodies(queue) == []
+            assert not (await client.admin.queues.describe(queue.topic)).stalls
+            with pytest.raises(PreconditionFailed, match="open transaction"):
+                await scene.start("purge", queue)
+            await scene.sleep(stalls.OPEN_TRANSACTION_MS / 1000)
+            (stall,) = (await client.admin.queues.describe(queue.topic)).stalls
+            assert (stall.reason, stall.is_fault) == ("open-transaction", False)
+            purge = scene.start("purge", queue)
+            await scene.sleep(0.5)
+        await purge
+        assert await scene.bodies(queue, wait_s=1) == []
+        assert not (await client.admin.queues.describe(queue.topic)).stalls
+
+
+@scenario
+async def test_short_transactions_in_a_row_are_no_stall(scene):
+    queue = await scene.create("q")
+    async with scene.world.connect(scene.world.driver) as client, client.producer(transactional_id="t") as producer:
+        for _ in range(3):
+            async with producer.transaction() as transaction:
+                await transaction.send(queue.topic, b"uncommitted")
+                await scene.bodies(queue)
+                await scene.sleep(0.6 * stalls.OPEN_TRANSACTION_MS / 1000)
+                assert not (await client.admin.queues.describe(queue.topic)).stalls
 
 
 @scenario
