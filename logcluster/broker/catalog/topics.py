@@ -305,8 +305,9 @@ class QueueTopics:
 
 def _check_adoptable(topic: TopicImage) -> None:
     if not is_queue_topic(topic) or len(topic.partitions) != 1:
+        obstacle = "has more than one partition" if is_queue_topic(topic) else "was not created as a queue"
         raise PreconditionFailed(
-            f"topic {topic.name} already exists, and is not a queue with one partition",
+            f"topic {topic.name} already exists, and {obstacle}",
             hint="choose another name for the queue, or delete the topic",
         )
 

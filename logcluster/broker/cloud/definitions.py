@@ -186,7 +186,9 @@ class CloudQueueRequests:
         return [move.task for move in (await self._entry(caller, Operation.DESCRIBE_TOPIC, source)).moves]
 
     async def cancel_move(self, caller: Caller, handle: str) -> MoveTask:
-        entry = await self._movable(caller, source_of(handle))
+        if not (source := source_of(handle)):
+            raise QueueNotFound("the task handle is not valid", hint="list the tasks of the dead-letter queue")
+        entry = await self._movable(caller, source)
         task = _task_of(entry, handle)
         if task.status != "RUNNING":
             raise PreconditionFailed(f"the task is {task.status.lower()}, not running", hint="")

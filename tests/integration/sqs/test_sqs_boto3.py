@@ -65,8 +65,8 @@ def connect() -> Iterator[Callable[..., Brokers]]:
 
 
 @contextmanager
-def refused(code: str, class_name: str = "ClientError") -> Iterator[None]:
-    with pytest.raises(ClientError) as caught:
+def refused(code: str, class_name: str = "ClientError", match: str | None = None) -> Iterator[None]:
+    with pytest.raises(ClientError, match=match) as caught:
         yield
     assert (caught.value.response["Error"]["Code"], type(caught.value).__name__) == (code, class_name)
 
@@ -92,7 +92,7 @@ class TestOpenSqsCluster:
     def test_boto3_creates_changes_lists_and_deletes_queues(self, sqs: Brokers) -> None:
         queue = sqs.new_queue("listed-a", DelaySeconds="1")
         sqs.new_queue("listed-b")
-        with refused("QueueAlreadyExists", "QueueNameExists"):
+        with refused("QueueAlreadyExists", "QueueNameExists", match="attribute DelaySeconds"):
             sqs.new_queue("listed-a", DelaySeconds="2")
         sqs.set_queue_attributes(**queue, Attributes={"DelaySeconds": "2"})
         assert sqs.attribute(queue, "DelaySeconds") == "2"

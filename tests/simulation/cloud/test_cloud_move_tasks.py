@@ -69,7 +69,7 @@ def test_a_task_keeps_its_rate_and_can_be_cancelled():
         with pytest.raises(errors.PreconditionFailed):
             await cluster.ask("cancel_move", task.handle)
         for handle in ("", "made up", "00.dead", "00.absent"):
-            with pytest.raises(errors.QueueNotFound):
+            with pytest.raises(errors.QueueNotFound, match=r"task|absent"):
                 await cluster.ask("cancel_move", handle)
 
     CloudCluster(brokers=1).run(scenario)

@@ -30,7 +30,7 @@ async def create_queue(call: Call, request: shapes.CreateQueue) -> Result:
         with _naming_attributes():
             await call.definitions.create(call.caller, name, fields, tags)
     except PreconditionFailed as error:
-        raise SqsError("QueueNameExists", f"A queue already exists with the same name: {error.message}") from None
+        raise rules.name_exists(error) from None
     return {"QueueUrl": call.site.url(name)}
 
 

@@ -18,6 +18,7 @@ from logcluster.core.cloud.sqs.names import name_in_arn
 from logcluster.core.cloud.xml import is_allowed
 from logcluster.model.abbreviation import abbreviated
 from logcluster.model.cloud.queues import MESSAGE_SIZE_BYTES_MAX, CloudQueue, Redrive, RedrivePermission
+from logcluster.model.errors import PreconditionFailed
 from logcluster.model.limits import KIB
 from logcluster.model.queues import LeaseCounts
 
@@ -96,6 +97,14 @@ def conflict(field: object, reason: str) -> SqsError | None:
         return None
     error = "InvalidParameterValue" if field == "redrive" else "InvalidAttributeValue"
     return SqsError(error, f"Invalid value for the parameter {name}. Reason: {reason}")
+
+
+def name_exists(error: PreconditionFailed) -> SqsError:
+    """Return the error for a queue that cannot be created, because its name is taken."""
+    if (name := _NAMES.get(str(error.facts.get("key")))) is None:
+        return SqsError("QueueNameExists", f"The name is in use: {error.message}; {error.hint}")
+    message = f"A queue already exists with the same name and a different value for attribute {name}."
+    return SqsError("QueueNameExists", message)
 
 
 def wanted_attributes(names: Collection[str]) -> Collection[str]:
