@@ -114,6 +114,7 @@ class CloudMessageRequests:
             lease_ms=1000 * visibility_timeout_s,
             wait_ms=wait_ms,
             attempt_id=attempt_id,
+            is_unordered=not queue.attributes.is_fifo,
         )
         records = await _unless_deleted(queue, call)
         if records and wait_s:

@@ -50,12 +50,20 @@ class Leases(Protocol):
     """
 
     async def receive(
-        self, queue: LeasedQueue, *, count_max: int, lease_ms: int, wait_ms: int = 0, attempt_id: str = ""
+        self,
+        queue: LeasedQueue,
+        *,
+        count_max: int,
+        lease_ms: int,
+        wait_ms: int = 0,
+        attempt_id: str = "",
+        is_unordered: bool = False,
     ) -> list[LeasedRecord]:
         """Lease records of one partition, or wait until there are any. A call that is waiting holds nothing.
 
         Args:
             attempt_id: a repeated call with this ID renews and returns the same leases, for up to five minutes.
+            is_unordered: the queue is never ordered by key, so concurrent calls may divide one response among them.
 
         Raises:
             QueueFull: `queue.in.flight.max` records are in flight. Raised only if `wait_ms` is 0.

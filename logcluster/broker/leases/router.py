@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
-from typing import Any, Final, TypeVar, cast
+from itertools import islice
+from typing import Any, Final, NamedTuple, TypeVar, cast
 
 import grpc
 
 from logcluster.broker.forwarding import find_leader
+from logcluster.broker.leases.combining import Combiner
 from logcluster.broker.leases.deduplication import Deduplication
 from logcluster.broker.leases.leader import LeaseLeader
 from logcluster.broker.leases.polls import Polls
@@ -43,9 +46,29 @@ from logcluster.wire.gen.logcluster.internal.v1 import leases_pb2 as pb, leases_
 POLICY: Final = RetryPolicy(backoff_ms=50, attempt_timeout_ms=5_000)
 WATCH_MS: Final = 30_000
 """Shorter than the time after which a leader unloads a queue that nobody asks for."""
+COMBINED_RECEIPTS_MAX: Final = 16
+"""A deletion with more receipts gets a request of its own."""
 
+Item = TypeVar("Item")
 Request = TypeVar("Request")
 Response = TypeVar("Response")
+
+
+class _Terms(NamedTuple):
+    """What the receives of one request have in common."""
+
+    queue: LeasedQueue
+    partition: int
+    lease_ms: int
+
+
+class _Started(NamedTuple):
+    """What one receive has got from a partition."""
+
+    records: list[LeasedRecord]
+    is_at_limit: bool
+    is_passed_over: bool = False
+    """Whether all records of a combined response went to other receives."""
 
 
 class LeaseRouter:
@@ -69,6 +92,8 @@ class LeaseRouter:
         self._scope = scope
         self._polls: dict[LeasedQueue, Polls] = {}
         self._stubs: dict[int, tuple[grpc.aio.Channel, Any]] = {}
+        self._starts = Combiner(self._start_for_all, scope=scope, on_unclaimed=self._release_unclaimed)
+        self._deletions = Combiner(self._delete_for_all, scope=scope)
         self._receive_count = 0
         self._is_ending = False
 
@@ -89,7 +114,14 @@ class LeaseRouter:
     # Receiving.
 
     async def receive(
-        self, queue: LeasedQueue, *, count_max: int, lease_ms: int, wait_ms: int = 0, attempt_id: str = ""
+        self,
+        queue: LeasedQueue,
+        *,
+        count_max: int,
+        lease_ms: int,
+        wait_ms: int = 0,
+        attempt_id: str = "",
+        is_unordered: bool = False,
     ) -> list[LeasedRecord]:
         deadline_ms = self._clock.monotonic_ms() + wait_ms
         attempt = _hash(attempt_id) if attempt_id else 0
@@ -101,13 +133,14 @@ class LeaseRouter:
         while True:
             is_at_limit = False
             for partition in asked:
-                request = pb.StartLeasesRequest(
-                    queue=_name(queue, partition), count_max=count_max, lease_ms=lease_ms, attempt=attempt
-                )
-                response = await self._call(request.queue, "StartLeases", self._leader.start, request)
-                if response.records.batches:
-                    return _decode(partition, response.records)
-                is_at_limit = is_at_limit or response.is_at_limit
+                terms = _Terms(queue, partition, lease_ms)
+                started = await self._starts.call(terms, count_max) if is_unordered and not attempt else None
+                # A response's size is limited, so the queue may have more. A long poll learns that from its watch.
+                if started is None or (started.is_passed_over and not wait_ms):
+                    started = await self._start(terms, count_max, attempt)
+                if started.records:
+                    return started.records
+                is_at_limit = is_at_limit or started.is_at_limit
             if is_at_limit and not wait_ms:
                 raise QueueFull(
                     f"the queue of group {queue.group!r} has reached queue.in.flight.max",
@@ -120,6 +153,27 @@ class LeaseRouter:
             if (woken := await self._polls_of(queue).wait(partitions, count_max, remaining_ms)) is None:
                 return []
             asked = [woken]
+
+    async def _start(self, terms: _Terms, count_max: int, attempt: int = 0) -> _Started:
+        name = _name(terms.queue, terms.partition)
+        request = pb.StartLeasesRequest(queue=name, count_max=count_max, lease_ms=terms.lease_ms, attempt=attempt)
+        response = await self._call(name, "StartLeases", self._leader.start, request)
+        return _Started(_decode(terms.partition, response.records), response.is_at_limit)
+
+    async def _start_for_all(self, terms: _Terms, counts: Sequence[int]) -> list[_Started]:
+        started = await self._start(terms, sum(counts))
+        return [
+            _Started(records, started.is_at_limit, is_passed_over=bool(started.records) and not records)
+            for records in _split(started.records, counts)
+        ]
+
+    def _release_unclaimed(self, terms: _Terms, started: _Started) -> None:
+        async def release() -> None:
+            with suppress(LogClusterError):  # the leases end by themselves
+                await self.release(terms.queue, [record.receipt for record in started.records])
+
+        if started.records:
+            self._scope.spawn(release(), name="release")
 
     def _partitions(self, queue: LeasedQueue, rotation: int) -> list[int]:
         """The partitions to ask, in order. Those without a leader are left out, unless none has one."""
@@ -186,16 +240,29 @@ class LeaseRouter:
         for partition, indexes in by_partition.items():
             if partition is None or partition >= (1 if topic is None else len(topic.partitions)):
                 continue
-            request = pb.SettleLeasesRequest(
-                queue=_name(queue, partition),
-                receipts=[receipts[index] for index in indexes],
-                lease_ms=[durations_ms[index] for index in indexes] if durations_ms else None,
-                late=late,
-                is_release=is_release,
-            )
-            for index, outcome in zip(indexes, await self._settle_in_partition(request), strict=True):
+            some = [receipts[index] for index in indexes]
+            if durations_ms or is_release or len(some) > COMBINED_RECEIPTS_MAX:
+                request = pb.SettleLeasesRequest(
+                    queue=_name(queue, partition),
+                    receipts=some,
+                    lease_ms=[durations_ms[index] for index in indexes] if durations_ms else None,
+                    late=late,
+                    is_release=is_release,
+                )
+                settled = await self._settle_in_partition(request)
+            else:
+                settled = await self._deletions.call((queue, partition, late), some)
+            for index, outcome in zip(indexes, settled, strict=True):
                 outcomes[index] = outcome
         return outcomes
+
+    async def _delete_for_all(
+        self, key: tuple[LeasedQueue, int, LateDelete], calls: Sequence[Sequence[str]]
+    ) -> list[list[LeaseOutcome]]:
+        queue, partition, late = key
+        receipts = [receipt for some in calls for receipt in some]
+        request = pb.SettleLeasesRequest(queue=_name(queue, partition), receipts=receipts, late=late)
+        return _split(await self._settle_in_partition(request), map(len, calls))
 
     async def _settle_in_partition(self, request: pb.SettleLeasesRequest) -> Sequence[LeaseOutcome]:
         unknown: list[LogClusterError] = []
@@ -291,6 +358,11 @@ class LeaseRouter:
 
 def _raise(error: LogClusterError) -> None:
     raise error
+
+
+def _split(items: Iterable[Item], counts: Iterable[int]) -> list[list[Item]]:
+    remaining = iter(items)
+    return [list(islice(remaining, count)) for count in counts]
 
 
 def _hash(attempt_id: str) -> int:

@@ -339,6 +339,76 @@ async def test_a_receive_that_is_cancelled_before_its_response_hides_nothing(sce
     assert message.receive_count == 1
 
 
+def spy_on(monkeypatch, method):
+    """Return the list of the requests that reach a method of any leader."""
+    requests, original = [], getattr(leader.LeaseLeader, method)
+
+    def record(self, request, timeout_ms):
+        requests.append(request)
+        return original(self, request, timeout_ms)
+
+    monkeypatch.setattr(leader.LeaseLeader, method, record)
+    return requests
+
+
+def test_concurrent_receives_and_deletions_share_requests_but_not_results(monkeypatch):
+    starts, settles = spy_on(monkeypatch, "start"), spy_on(monkeypatch, "settle")
+
+    async def run(scene):
+        queue = await scene.create("q")
+        await scene.send(queue, *"abcdefg")
+        receives = [scene.receive(queue, count=count) for count in (1, 2, 3)]
+        (a,), (b, c), rest = await asyncio.gather(*receives)
+        assert [one.body for one in (a, b, c, *rest)] == [b"a", b"b", b"c", b"d", b"e", b"f"]
+        assert [request.count_max for request in starts] == [6]
+        forged = b._replace(receipt_handle=b.receipt_handle[:32] + "0" * 32)
+        outcomes = await asyncio.gather(scene.delete(queue, a), scene.delete(queue, forged, c))
+        assert (outcomes, len(settles)) == ([["done"], ["invalid", "done"]], 1)
+
+        await scene.send(queue, "h")
+        await asyncio.gather(scene.receive(queue, count=1, hidden_s=1), scene.receive(queue, count=1, hidden_s=60))
+        assert len(await scene.receive(queue, wait_s=3)) == 1
+
+    Scene().run(run)
+
+
+@scenario
+async def test_concurrent_receives_do_not_divide_a_fifo_group(scene):
+    queue = await scene.create("q.fifo", is_content_deduplicated=True)
+    await scene.send(queue, "a", "b", group_id="g")
+    received = await asyncio.gather(scene.receive(queue, count=1), scene.receive(queue, count=1))
+    assert [one.body for some in received for one in some] == [b"a"]
+
+
+@scenario
+async def test_the_share_of_a_cancelled_receive_is_released(scene):
+    await scene.create("dead")
+    queue = await scene.create("q", redrive=Redrive("dead", 1))
+    await scene.send(queue, "a", "b")
+    cancelled, kept = (scene.receive(queue, count=1, hidden_s=600) for _ in range(2))
+    (driver,) = (
+        scene.nodes[scene.leader_of(queue)].node.components.require(Queues).host.awake(queue.topic).queues.values()
+    )
+    while not driver.core.leases.count:
+        await asyncio.sleep(0.0001)
+    scene.call(scene.other(queue), cancelled.cancel)
+    assert [one.body for one in await kept] == [b"b"]
+    assert await scene.bodies(queue, wait_s=5) == ["a"]
+
+
+@pytest.mark.parametrize("wait_s", [0, 1])
+def test_a_receive_is_not_empty_because_another_has_filled_their_response(monkeypatch, wait_s):
+    monkeypatch.setattr(leader, "RESPONSE_SIZE_BYTES_MAX", 5_000)
+
+    async def run(scene):
+        queue = await scene.create("q")
+        await scene.send(queue, "x" * 3_000, "y" * 3_000)
+        received = await asyncio.gather(*(scene.receive(queue, wait_s=wait_s) for _ in range(2)))
+        assert [len(some) for some in received] == [1, 1]
+
+    Scene().run(run)
+
+
 def test_records_that_do_not_fit_a_response_are_not_leased(monkeypatch):
     monkeypatch.setattr(leader, "RESPONSE_SIZE_BYTES_MAX", 5_000)
 
