@@ -22,10 +22,12 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
 
         Args:
             topics: The dead-letter topics to read. Defaults to all topics whose names start with `dlq.`, and all
-                dead-letter topics that are configured for queues. SQS queues are left out.
+                dead-letter topics that are configured for queues. An SQS dead-letter queue, which several queues can
+                share, is listed under its own name.
 
         Raises:
             TopicAuthorizationFailed: The caller has access to a queue, but not to its dead-letter topic.
+            GroupAuthorizationFailed: The caller may not describe the group of an SQS dead-letter queue.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
         return self._wait(self._target.groups(topics=topics))
