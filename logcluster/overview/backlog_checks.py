@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from logcluster.model.errors import QueueNotFound
 from logcluster.overview.cluster_checks import Check, count, names, passed, warned
 from logcluster.overview.refresh import CONCURRENT_REQUESTS
 from logcluster.overview.settings_checks import ask_settings, node_settings
 from logcluster.overview.text import span_text, stall_name
-from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.fan_out import fan_out
 
 if TYPE_CHECKING:
     from logcluster.client.admin.queue_descriptions import QueueFacts
@@ -28,7 +29,7 @@ class Question(NamedTuple):
 
     Attributes:
         judge: Receives the result and the current time.
-        command: A command that shows the same information with a longer timeout.
+        command: A command that needs the same permissions.
     """
 
     name: str
@@ -59,13 +60,14 @@ def undecided(found: Sequence[PreparedFacts], now_ms: int) -> list[Check]:
 
 async def _queues(client: Client) -> list[QueueFacts]:
     groups = list(dict.fromkeys(queue.group for queue in await client.admin.queues.list()))
-    found: list[QueueFacts] = []
-    async with TaskScope("queues", on_fault=lambda _name, _error: None) as scope:
-        for start in range(0, len(groups), CONCURRENT_REQUESTS):
-            some = groups[start : start + CONCURRENT_REQUESTS]
-            tasks = [scope.spawn(client.admin.queues.describe(group), name="describe") for group in some]
-            found += [await task for task in tasks]
-    return found
+
+    async def describe(group: str) -> QueueFacts | None:
+        try:
+            return await client.admin.queues.describe(group)
+        except QueueNotFound:  # deleted since it was listed
+            return None
+
+    return [facts for facts in await fan_out(describe, groups, limit=CONCURRENT_REQUESTS) if facts is not None]
 
 
 def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
@@ -134,4 +136,4 @@ QUESTIONS: Final = (
 
 def not_answered(question: Question, problem: str) -> Check:
     """Return the warning for a query that timed out, which may only mean that there is a lot to count."""
-    return warned(question.name, "", f"not checked: {problem}", f"run `{question.command}`, which has a longer timeout")
+    return warned(question.name, "", f"not checked: {problem}", "run `logcluster doctor --timeout 30`")

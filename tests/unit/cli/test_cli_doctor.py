@@ -704,7 +704,7 @@ def test_a_stalled_queue_is_a_warning(network: FakeNetwork) -> None:
 def test_work_that_cannot_be_counted_in_time_is_said(network: FakeNetwork) -> None:
     network.work.error = BrokerNotAvailable("nobody there")
     found = checks(exit_code=0)
-    assert found["dead-letters", ""]["next"] == "run `logcluster dlq ls`, which has a longer timeout"
+    assert found["dead-letters", ""]["next"] == "run `logcluster doctor --timeout 30`"
     network.work.error = UnsupportedVersion("an older broker")
     assert not bad(checks(exit_code=0), "warning")
 
