@@ -359,6 +359,11 @@ class DeadLetters:
         if name == work.to:
             raise InvalidRequest(f"dead letters cannot be redriven to {name!r}, which is their dead-letter topic")
         if not await self._exists(name):
+            if await is_cloud_queue(self._client.admin, group):  # `groups` lists it if it is a dead-letter queue
+                raise InvalidRequest(
+                    f"{group!r} is an SQS queue, and has no dead-letter topic",
+                    hint="use StartMessageMoveTask to send its messages back, or PurgeQueue to delete them",
+                )
             return work.receipt
         if dry_run:
             ends = await self._client.admin.list_offsets(name)

@@ -100,3 +100,37 @@ def test_counting_does_not_wait_for_the_dead_letter_topics_that_were_never_creat
             assert clock.monotonic_ms() - started_ms < TOPIC_SPREAD_MS
 
     CloudCluster(brokers=1).run(scenario)
+
+
+def test_redrive_and_purge_refuse_the_name_that_is_listed():
+    async def scenario(cluster):
+        await share_a_dead_letter_queue(cluster)
+        async with cluster.world.connect(cluster.world.driver) as client:
+            for decide in (client.dead_letters.redrive, client.dead_letters.purge):
+                with pytest.raises(errors.InvalidRequest, match="is an SQS queue") as caught:
+                    await decide("sqs.dead")
+                assert "StartMessageMoveTask" in caught.value.hint
+            assert (await client.dead_letters.purge("ordinary")).count == 0
+
+    CloudCluster(brokers=1).run(scenario)
+
+
+def test_doctor_checks_the_other_queues_when_one_is_deleted_meanwhile():
+    async def scenario(cluster):
+        for name in ("gone", "kept"):
+            await cluster.create(name)
+        async with cluster.world.connect(cluster.world.driver) as client:
+            listings = await client.admin.queues.list()
+            await client.admin.delete_topic("sqs.gone")
+            await cluster.world.sleep_ms(1_000)
+            current = client.admin.queues.list
+
+            async def outdated(*args, **options):
+                client.admin.queues.list = current
+                return listings
+
+            client.admin.queues.list = outdated
+            question = next(one for one in backlog_checks.QUESTIONS if one.name == "queues")
+            assert [facts.group for facts in await question.ask(client)] == ["sqs.kept"]
+
+    CloudCluster(brokers=1).run(scenario)
