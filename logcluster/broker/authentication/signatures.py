@@ -63,7 +63,7 @@ class AccessKeySignatures:
         """
         rights = self._rights()
         if rights is None:
-            raise BrokerNotAvailable("this node has not loaded the cluster's users yet")
+            raise BrokerNotAvailable("this node is still starting", hint="retry later, or connect to another node")
         owned = None
         try:
             signature = None if rights.is_open else _READERS[scheme](request, self._now_ms())

@@ -99,7 +99,8 @@ def _refusal(task: MoveTask, name: str) -> str:
         return f"The destination {name} has been deleted."
     return (
         f"A message came from {abbreviated(name)!a}, which does not exist, does not use {task.source} as its "
-        "dead-letter queue, or may not be written to by the user who started the task."
+        "dead-letter queue, or may not be written to by the user who started the task. Correct this, or "
+        "delete the message, or start a task with a DestinationArn."
     )
 
 
