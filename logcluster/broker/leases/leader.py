@@ -21,7 +21,7 @@ from logcluster.wire.gen.logcluster.internal.v1 import leases_pb2 as pb
 
 RESPONSE_SIZE_BYTES_MAX: Final = 12 * MIB
 """Only the first record of a response may exceed it."""
-TRANSACTION_PAUSE_MS: Final = 20
+TRANSACTION_POLL_MS: Final = 20
 READ_WAIT_MS: Final = 1_000
 """How long a request waits for the reader to reach the records that were committed before it."""
 
@@ -146,7 +146,7 @@ class LeaseLeader:
                     "nothing was purged, because an open transaction has written to the queue",
                     hint=f"try again when it has ended; {OPEN_TRANSACTION_HINT}",
                 )
-            await self._clock.sleep_ms(TRANSACTION_PAUSE_MS)
+            await self._clock.sleep_ms(TRANSACTION_POLL_MS)  # `changed` is silent while the reader has enough
 
     async def _caught_up(
         self, name: pb.LedPartition, count: int, timeout_ms: int
