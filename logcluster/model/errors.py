@@ -105,6 +105,9 @@ from logcluster.model.routing.errors import (
     ReservedName as ReservedName,
     VirtualHostNotFound as VirtualHostNotFound,
 )
+from logcluster.model.standby_errors import (
+    TopicReadOnly as TopicReadOnly,
+)
 from logcluster.model.transaction_errors import (
     ConcurrentTransactions as ConcurrentTransactions,
     InvalidTransactionState as InvalidTransactionState,

@@ -25,6 +25,7 @@ _LIKE: Final[dict[type[LogClusterError], int]] = {
     # Another try would have to wait for the end of a retention time: clients give up at once, and show the message.
     errors.StorageQuotaExceeded: POLICY_VIOLATION,
     errors.QueueFull: POLICY_VIOLATION,
+    errors.TopicReadOnly: POLICY_VIOLATION,
 }
 _KNOWN_OF_COORDINATORS: Final = frozenset(
     {

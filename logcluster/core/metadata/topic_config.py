@@ -52,6 +52,12 @@ def _restore_id(text: str) -> str:
     return text
 
 
+def _standby_source(text: str) -> str:
+    if not re.fullmatch(r"[A-Za-z0-9._-]{0,100}", text):
+        raise ValueError("must have at most 100 characters from A-Z a-z 0-9 . _ -")
+    return text
+
+
 def _queue_group(text: str) -> str:
     if text:
         try:
@@ -62,6 +68,7 @@ def _queue_group(text: str) -> str:
 
 
 QUEUE_GROUP_KEY: Final = "queue.group"
+STANDBY_SOURCE_KEY: Final = "standby.source"
 
 CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
     key.name: key
@@ -270,6 +277,15 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             "in milliseconds.",
         ),
         ConfigKey(
+            name=STANDBY_SOURCE_KEY,
+            default="",
+            parse=Parser("string", "at most 100 characters from `A-Z a-z 0-9 . _ -`", _standby_source),
+            description="The cluster from which a standby copies the topic. Set by `standby follow`, and removed by "
+            "`standby promote`. As long as it is not empty, the topic is read-only, and its queues, schedules and "
+            "retention are paused.",
+            feature_level=3,
+        ),
+        ConfigKey(
             name="unclean.leader.election.enable",
             default="false",
             parse=boolean,
@@ -311,6 +327,7 @@ class TopicConfig:
     retention_ms: int | None
     segment_bytes: int
     segment_ms: int
+    standby_source: str
     unclean_leader_election_enable: bool
 
     @property
@@ -429,6 +446,7 @@ _INTERNAL_REQUIREMENTS: Final[Mapping[str, _Requirement]] = {
     QUEUE_GROUP_KEY: _Requirement("", "the topic is not a work queue"),
     "retention.ms": _Requirement("-1", _DELETES_STATE),
     "retention.bytes": _Requirement("-1", _DELETES_STATE),
+    STANDBY_SOURCE_KEY: _Requirement("", "the cluster must be able to write its own state"),
     "delete.retention.ms": _Requirement(str(HOUR_MS), "a replica could miss a deletion", is_minimum=True),
     "max.message.bytes": _Requirement(
         str(MESSAGE_SIZE_BYTES_DEFAULT), "its records can be that large", is_minimum=True

@@ -453,14 +453,21 @@ Global___StateEntity: _TypeAlias = StateEntity  # noqa: Y015
 
 @_typing.final
 class ImportStateRequest(_message.Message):
-    """Offsets, queues and schedules are accepted only for topics that have the setting `restore.id`."""
+    """Offsets, queues and schedules are accepted only for topics that have the setting `restore.id`,
+    or whose `standby.source` equals `standby_source`.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
     TOPIC_FIELD_NUMBER: _builtins.int
     ENTITIES_FIELD_NUMBER: _builtins.int
+    STANDBY_SOURCE_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     """The internal topic. It is created if it does not exist."""
+    standby_source: _builtins.str
+    """Set by a standby. An offset record with an empty value then deletes the offset, and a prepared
+    transaction replaces an undecided one with the same token.
+    """
     @_builtins.property
     def entities(self) -> _containers.RepeatedCompositeFieldContainer[Global___StateEntity]:
         """At most 1,000."""
@@ -470,14 +477,61 @@ class ImportStateRequest(_message.Message):
         *,
         topic: _builtins.str = ...,
         entities: _abc.Iterable[Global___StateEntity] | None = ...,
+        standby_source: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["entities", b"entities", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["entities", b"entities", "standby_source", b"standby_source", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ImportStateRequest: _TypeAlias = ImportStateRequest  # noqa: Y015
+
+@_typing.final
+class ClearStateRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    STANDBY_SOURCE_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    """The internal topic of queues, schedules or transactions. Of the last, the undecided prepared
+    transactions are deleted.
+    """
+    partition: _builtins.int
+    standby_source: _builtins.str
+    """Selects the topics whose `standby.source` has this value. If the broker knows none, the call
+    fails with NotReady.
+    """
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        partition: _builtins.int = ...,
+        standby_source: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partition", b"partition", "standby_source", b"standby_source", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ClearStateRequest: _TypeAlias = ClearStateRequest  # noqa: Y015
+
+@_typing.final
+class ClearStateResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ClearStateResponse: _TypeAlias = ClearStateResponse  # noqa: Y015
 
 @_typing.final
 class ImportStateResponse(_message.Message):
@@ -574,16 +628,22 @@ class ImportCloudQueueRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     QUEUE_FIELD_NUMBER: _builtins.int
+    STANDBY_SOURCE_FIELD_NUMBER: _builtins.int
+    standby_source: _builtins.str
+    """Set by a standby: the `standby.source` of the queue's topic. The definition then replaces that
+    of an existing queue on the same topic.
+    """
     @_builtins.property
     def queue(self) -> _cloud_queues_pb2.CloudQueueDefinition: ...
     def __init__(
         self,
         *,
         queue: _cloud_queues_pb2.CloudQueueDefinition | None = ...,
+        standby_source: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue", "standby_source", b"standby_source"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -59,6 +59,11 @@ class BackupStateServiceStub:
                 request_serializer=logcluster_dot_v1_dot_backup__state__pb2.ImportStateRequest.SerializeToString,
                 response_deserializer=logcluster_dot_v1_dot_backup__state__pb2.ImportStateResponse.FromString,
                 _registered_method=True)
+        self.ClearState = channel.unary_unary(
+                '/logcluster.v1.BackupStateService/ClearState',
+                request_serializer=logcluster_dot_v1_dot_backup__state__pb2.ClearStateRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_backup__state__pb2.ClearStateResponse.FromString,
+                _registered_method=True)
         self.ExportCloudQueues = channel.unary_unary(
                 '/logcluster.v1.BackupStateService/ExportCloudQueues',
                 request_serializer=logcluster_dot_v1_dot_backup__state__pb2.ExportCloudQueuesRequest.SerializeToString,
@@ -133,6 +138,15 @@ class BackupStateServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ClearState(self, request, context):
+        """Deletes the queue progress or the schedules of a standby's topics from one partition of an
+        internal topic, so that a following import replaces them. Send it to that partition's leader.
+        Safe to retry.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ExportCloudQueues(self, request, context):
         """Returns the next definitions of the SQS and MNS queues, ordered by name. They are not part of the cut.
         """
@@ -141,7 +155,8 @@ class BackupStateServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ImportCloudQueue(self, request, context):
-        """Creates an SQS or MNS queue on its topic, which must have the setting `restore.id`. Safe to retry.
+        """Creates an SQS or MNS queue on its topic, which must be closed by a restore or belong to a
+        standby. Safe to retry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -189,6 +204,11 @@ def add_BackupStateServiceServicer_to_server(servicer, server):
                     servicer.ImportState,
                     request_deserializer=logcluster_dot_v1_dot_backup__state__pb2.ImportStateRequest.FromString,
                     response_serializer=logcluster_dot_v1_dot_backup__state__pb2.ImportStateResponse.SerializeToString,
+            ),
+            'ClearState': grpc.unary_unary_rpc_method_handler(
+                    servicer.ClearState,
+                    request_deserializer=logcluster_dot_v1_dot_backup__state__pb2.ClearStateRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_backup__state__pb2.ClearStateResponse.SerializeToString,
             ),
             'ExportCloudQueues': grpc.unary_unary_rpc_method_handler(
                     servicer.ExportCloudQueues,
@@ -420,6 +440,33 @@ class BackupStateService:
             '/logcluster.v1.BackupStateService/ImportState',
             logcluster_dot_v1_dot_backup__state__pb2.ImportStateRequest.SerializeToString,
             logcluster_dot_v1_dot_backup__state__pb2.ImportStateResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ClearState(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.BackupStateService/ClearState',
+            logcluster_dot_v1_dot_backup__state__pb2.ClearStateRequest.SerializeToString,
+            logcluster_dot_v1_dot_backup__state__pb2.ClearStateResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -50,10 +50,17 @@ class BackupStateServiceStub:
     """Ends an attempt, and optionally the lease."""
     ImportState: _grpc.UnaryUnaryMultiCallable[_backup_state_pb2.ImportStateRequest, _backup_state_pb2.ImportStateResponse]
     """Stores restored state. Safe to retry."""
+    ClearState: _grpc.UnaryUnaryMultiCallable[_backup_state_pb2.ClearStateRequest, _backup_state_pb2.ClearStateResponse]
+    """Deletes the queue progress or the schedules of a standby's topics from one partition of an
+    internal topic, so that a following import replaces them. Send it to that partition's leader.
+    Safe to retry.
+    """
     ExportCloudQueues: _grpc.UnaryUnaryMultiCallable[_backup_state_pb2.ExportCloudQueuesRequest, _backup_state_pb2.ExportCloudQueuesResponse]
     """Returns the next definitions of the SQS and MNS queues, ordered by name. They are not part of the cut."""
     ImportCloudQueue: _grpc.UnaryUnaryMultiCallable[_backup_state_pb2.ImportCloudQueueRequest, _backup_state_pb2.ImportCloudQueueResponse]
-    """Creates an SQS or MNS queue on its topic, which must have the setting `restore.id`. Safe to retry."""
+    """Creates an SQS or MNS queue on its topic, which must be closed by a restore or belong to a
+    standby. Safe to retry.
+    """
 
 @_typing.type_check_only
 class BackupStateServiceAsyncStub(BackupStateServiceStub):
@@ -79,10 +86,17 @@ class BackupStateServiceAsyncStub(BackupStateServiceStub):
     """Ends an attempt, and optionally the lease."""
     ImportState: _aio.UnaryUnaryMultiCallable[_backup_state_pb2.ImportStateRequest, _backup_state_pb2.ImportStateResponse]  # type: ignore[assignment]
     """Stores restored state. Safe to retry."""
+    ClearState: _aio.UnaryUnaryMultiCallable[_backup_state_pb2.ClearStateRequest, _backup_state_pb2.ClearStateResponse]  # type: ignore[assignment]
+    """Deletes the queue progress or the schedules of a standby's topics from one partition of an
+    internal topic, so that a following import replaces them. Send it to that partition's leader.
+    Safe to retry.
+    """
     ExportCloudQueues: _aio.UnaryUnaryMultiCallable[_backup_state_pb2.ExportCloudQueuesRequest, _backup_state_pb2.ExportCloudQueuesResponse]  # type: ignore[assignment]
     """Returns the next definitions of the SQS and MNS queues, ordered by name. They are not part of the cut."""
     ImportCloudQueue: _aio.UnaryUnaryMultiCallable[_backup_state_pb2.ImportCloudQueueRequest, _backup_state_pb2.ImportCloudQueueResponse]  # type: ignore[assignment]
-    """Creates an SQS or MNS queue on its topic, which must have the setting `restore.id`. Safe to retry."""
+    """Creates an SQS or MNS queue on its topic, which must be closed by a restore or belong to a
+    standby. Safe to retry.
+    """
 
 class BackupStateServiceServicer(metaclass=_abc_1.ABCMeta):
     """Takes the consistent cut of a backup, and exports and imports the state of the coordinators.
@@ -155,6 +169,17 @@ class BackupStateServiceServicer(metaclass=_abc_1.ABCMeta):
         """Stores restored state. Safe to retry."""
 
     @_abc_1.abstractmethod
+    def ClearState(
+        self,
+        request: _backup_state_pb2.ClearStateRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_backup_state_pb2.ClearStateResponse, _abc.Awaitable[_backup_state_pb2.ClearStateResponse]]:
+        """Deletes the queue progress or the schedules of a standby's topics from one partition of an
+        internal topic, so that a following import replaces them. Send it to that partition's leader.
+        Safe to retry.
+        """
+
+    @_abc_1.abstractmethod
     def ExportCloudQueues(
         self,
         request: _backup_state_pb2.ExportCloudQueuesRequest,
@@ -168,6 +193,8 @@ class BackupStateServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _backup_state_pb2.ImportCloudQueueRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_backup_state_pb2.ImportCloudQueueResponse, _abc.Awaitable[_backup_state_pb2.ImportCloudQueueResponse]]:
-        """Creates an SQS or MNS queue on its topic, which must have the setting `restore.id`. Safe to retry."""
+        """Creates an SQS or MNS queue on its topic, which must be closed by a restore or belong to a
+        standby. Safe to retry.
+        """
 
 def add_BackupStateServiceServicer_to_server(servicer: BackupStateServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -27,6 +27,7 @@ class AppendBatchesRequest(_message.Message):
     PREVIOUS_END_OFFSET_FIELD_NUMBER: _builtins.int
     BATCHES_FIELD_NUMBER: _builtins.int
     LOG_START_OFFSET_FIELD_NUMBER: _builtins.int
+    STANDBY_SOURCE_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     topic_id: _builtins.bytes
@@ -42,7 +43,13 @@ class AppendBatchesRequest(_message.Message):
     be at least 2^48, above every ID that a cluster allocates.
     """
     log_start_offset: _builtins.int
-    """Once the batches are committed, the records below this offset are deleted."""
+    """Once the batches are committed, the records below this offset are deleted.
+    On a standby, the deletion stops at the last stable offset.
+    """
+    standby_source: _builtins.str
+    """Must equal the topic's `standby.source`. Otherwise the call fails with OffsetNotAvailable,
+    whose fact `standby_source` is the value that the leader knows.
+    """
     def __init__(
         self,
         *,
@@ -53,10 +60,11 @@ class AppendBatchesRequest(_message.Message):
         previous_end_offset: _builtins.int = ...,
         batches: _builtins.bytes = ...,
         log_start_offset: _builtins.int = ...,
+        standby_source: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "log_start_offset", b"log_start_offset", "partition", b"partition", "previous_end_offset", b"previous_end_offset", "restore_id", b"restore_id", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "log_start_offset", b"log_start_offset", "partition", b"partition", "previous_end_offset", b"previous_end_offset", "restore_id", b"restore_id", "standby_source", b"standby_source", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -68,18 +76,25 @@ class AppendBatchesResponse(_message.Message):
 
     LOG_START_OFFSET_FIELD_NUMBER: _builtins.int
     LOG_END_OFFSET_FIELD_NUMBER: _builtins.int
+    OPEN_TRANSACTION_COUNT_FIELD_NUMBER: _builtins.int
     log_start_offset: _builtins.int
     log_end_offset: _builtins.int
     """Everything below this offset is committed."""
+    open_transaction_count: _builtins.int
+    """The transactions of this cluster's own producers that were open at `log_end_offset`. They began
+    before the topic became read-only, and each will still append its marker. Until then, a request
+    with new batches fails with ConcurrentTransactions.
+    """
     def __init__(
         self,
         *,
         log_start_offset: _builtins.int = ...,
         log_end_offset: _builtins.int = ...,
+        open_transaction_count: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "open_transaction_count", b"open_transaction_count"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

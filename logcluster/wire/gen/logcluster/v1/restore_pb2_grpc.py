@@ -36,6 +36,10 @@ class RestoreServiceServicer:
         """Appends batches to a partition of a topic whose `restore.id` setting is `restore_id`, and
         responds when the whole log is committed. A request can be repeated, also on a new leader:
         batches that are already in the log are skipped. Without batches, it reports the log's offsets.
+
+        With `standby_source` instead of `restore_id`, it does the same for a topic of a standby. A
+        response then also proves that the partition is read-only on this leader and on all later ones.
+        If `open_transaction_count` is 0, only this call can change the log end offset from then on.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -38,6 +38,10 @@ class RestoreServiceStub:
     """Appends batches to a partition of a topic whose `restore.id` setting is `restore_id`, and
     responds when the whole log is committed. A request can be repeated, also on a new leader:
     batches that are already in the log are skipped. Without batches, it reports the log's offsets.
+
+    With `standby_source` instead of `restore_id`, it does the same for a topic of a standby. A
+    response then also proves that the partition is read-only on this leader and on all later ones.
+    If `open_transaction_count` is 0, only this call can change the log end offset from then on.
     """
 
 @_typing.type_check_only
@@ -52,6 +56,10 @@ class RestoreServiceAsyncStub(RestoreServiceStub):
     """Appends batches to a partition of a topic whose `restore.id` setting is `restore_id`, and
     responds when the whole log is committed. A request can be repeated, also on a new leader:
     batches that are already in the log are skipped. Without batches, it reports the log's offsets.
+
+    With `standby_source` instead of `restore_id`, it does the same for a topic of a standby. A
+    response then also proves that the partition is read-only on this leader and on all later ones.
+    If `open_transaction_count` is 0, only this call can change the log end offset from then on.
     """
 
 class RestoreServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -69,6 +77,10 @@ class RestoreServiceServicer(metaclass=_abc_1.ABCMeta):
         """Appends batches to a partition of a topic whose `restore.id` setting is `restore_id`, and
         responds when the whole log is committed. A request can be repeated, also on a new leader:
         batches that are already in the log are skipped. Without batches, it reports the log's offsets.
+
+        With `standby_source` instead of `restore_id`, it does the same for a topic of a standby. A
+        response then also proves that the partition is read-only on this leader and on all later ones.
+        If `open_transaction_count` is 0, only this call can change the log end offset from then on.
         """
 
 def add_RestoreServiceServicer_to_server(servicer: RestoreServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

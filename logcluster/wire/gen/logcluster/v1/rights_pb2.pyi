@@ -1129,7 +1129,16 @@ class ImportRightsRequest(_message.Message):
     QUOTAS_FIELD_NUMBER: _builtins.int
     CERTIFICATES_FIELD_NUMBER: _builtins.int
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    STANDBY_SOURCE_FIELD_NUMBER: _builtins.int
+    DELETED_USERS_FIELD_NUMBER: _builtins.int
+    DELETED_ACLS_FIELD_NUMBER: _builtins.int
+    UNBLOCKED_FINGERPRINTS_FIELD_NUMBER: _builtins.int
     validate_only: _builtins.bool
+    standby_source: _builtins.str
+    """Set by a standby, and accepted only while a topic has this `standby.source`. Existing users and
+    quotas are then replaced, a quota without a value is removed, and the fields below apply. The
+    caller's own user is never changed, and a request that would lock the caller out is refused.
+    """
     @_builtins.property
     def users(self) -> _containers.RepeatedCompositeFieldContainer[Global___CreateUserRequest]:
         """A user that already exists is left unchanged."""
@@ -1140,6 +1149,12 @@ class ImportRightsRequest(_message.Message):
     def quotas(self) -> _containers.RepeatedCompositeFieldContainer[Global___QuotaChange]: ...
     @_builtins.property
     def certificates(self) -> _containers.RepeatedCompositeFieldContainer[Global___BlockedCertificate]: ...
+    @_builtins.property
+    def deleted_users(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def deleted_acls(self) -> _containers.RepeatedCompositeFieldContainer[Global___Acl]: ...
+    @_builtins.property
+    def unblocked_fingerprints(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
@@ -1148,10 +1163,14 @@ class ImportRightsRequest(_message.Message):
         quotas: _abc.Iterable[Global___QuotaChange] | None = ...,
         certificates: _abc.Iterable[Global___BlockedCertificate] | None = ...,
         validate_only: _builtins.bool = ...,
+        standby_source: _builtins.str = ...,
+        deleted_users: _abc.Iterable[_builtins.str] | None = ...,
+        deleted_acls: _abc.Iterable[Global___Acl] | None = ...,
+        unblocked_fingerprints: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acls", b"acls", "certificates", b"certificates", "quotas", b"quotas", "users", b"users", "validate_only", b"validate_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acls", b"acls", "certificates", b"certificates", "deleted_acls", b"deleted_acls", "deleted_users", b"deleted_users", "quotas", b"quotas", "standby_source", b"standby_source", "unblocked_fingerprints", b"unblocked_fingerprints", "users", b"users", "validate_only", b"validate_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
