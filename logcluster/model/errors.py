@@ -108,6 +108,10 @@ from logcluster.model.routing.errors import (
 from logcluster.model.standby_errors import (
     TopicReadOnly as TopicReadOnly,
 )
+from logcluster.model.tiering.errors import (
+    RemoteDataDamaged as RemoteDataDamaged,
+    RemoteStorageUnavailable as RemoteStorageUnavailable,
+)
 from logcluster.model.transaction_errors import (
     ConcurrentTransactions as ConcurrentTransactions,
     InvalidTransactionState as InvalidTransactionState,

@@ -1,0 +1,1 @@
+"""Tiered storage on a broker: uploads, reads and cleanup. See docs/protocol/tiering.md."""

@@ -1,0 +1,1 @@
+"""The formats and rules of tiered storage. See docs/protocol/tiering.md."""

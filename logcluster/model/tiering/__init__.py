@@ -1,0 +1,1 @@
+"""The values and errors of tiered storage."""

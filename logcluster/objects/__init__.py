@@ -1,0 +1,1 @@
+"""Object stores: folders, and the buckets of cloud services."""
