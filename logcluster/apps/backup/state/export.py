@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
@@ -130,9 +129,8 @@ class StateExport:
         for name, topic, codec, kinds in _SOURCES:
             await self._write_section(name, self._state(topic, codec, kinds))
         kept = [record for record in metadata if self._is_whole_cluster or isinstance(record, GroupConfigRecord)]
-        cut = {"time_ms": time_ms, "topics": {name: topic_id.hex() for name, topic_id in self._topic_ids.items()}}
         settings = [record for record in kept if not isinstance(record, RightsRecord)]
-        head = [(sections.CUT_KEY, json.dumps(cut).encode())]
+        head = [sections.describe_cut(self._topic_ids, time_ms)]
         await self._write_section(sections.SETTINGS, self._metadata(head, settings, feature_level))
         rights = [record for record in kept if isinstance(record, RightsRecord)]
         await self._write_section(sections.RIGHTS, self._metadata([], rights, feature_level))

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import json
 import struct
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from typing import Any, Final
 
 from logcluster.core.coordinators.machine import RecordCodec
@@ -47,6 +47,12 @@ _SIZES: Final = struct.Struct(">II")
 def encode_pairs(pairs: Iterable[Pair]) -> bytes:
     """A part of a section."""
     return b"".join([part for key, value in pairs for part in (_SIZES.pack(len(key), len(value)), key, value)])
+
+
+def describe_cut(topic_ids: Mapping[str, bytes], time_ms: int) -> Pair:
+    """The first pair of `SETTINGS`."""
+    cut = {"time_ms": time_ms, "topics": {name: topic_id.hex() for name, topic_id in topic_ids.items()}}
+    return CUT_KEY, json.dumps(cut).encode()
 
 
 async def read_pairs(read_section: ReadSection, name: str) -> AsyncIterator[Pair]:
