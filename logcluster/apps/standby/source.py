@@ -25,11 +25,17 @@ class SourcePartition(NamedTuple):
 
 
 class Wanted(NamedTuple):
-    """Where to read a partition. `last_epoch` is the leader epoch of the batch before `offset`; -1 if unknown."""
+    """Where to read a partition. The follower may go back to batches that it has fetched but not used.
+
+    Attributes:
+        last_epoch: the leader epoch of the batch before `offset`; -1 if unknown.
+        stable_offset: no transaction that began below it was open at the standby's log end when the follower started.
+    """
 
     partition: SourcePartition
     offset: int
     last_epoch: int = -1
+    stable_offset: int = 0
 
 
 class Fetched(NamedTuple):
@@ -57,10 +63,12 @@ class SourceCut(NamedTuple):
     """All user topics of the source, with the offsets up to which the state that was written with them is valid.
 
     Each topic's `config` has only settings that a logcluster topic accepts. `warnings` are shown by `status`.
+    Without `is_consistent`, the end offsets may divide a transaction, so markers do not wait for them.
     """
 
     topics: tuple[CutTopic, ...]
     warnings: tuple[str, ...] = ()
+    is_consistent: bool = True
 
 
 class Source(Protocol):
