@@ -15,6 +15,8 @@ from logcluster.core.controller.requests import (
     AlterPartition,
     AlterPartitionResult,
     AlterPartitions,
+    CommitRemoteLog,
+    CommitRemoteLogResult,
     CreateTopics,
     FailedReplica,
     Heartbeat,
@@ -32,6 +34,7 @@ from logcluster.runtime.scope import TaskScope
 from logcluster.wire.external_addresses import external_from_pb
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2 as pb, controller_pb2_grpc
 from logcluster.wire.records import snapshot_to_pb
+from logcluster.wire.remote_logs import remote_log_record_from_pb, remote_log_to_pb
 from logcluster.wire.status import error_detail
 
 Context = grpc.aio.ServicerContext[object, object]
@@ -82,6 +85,21 @@ class ControllerServicer(controller_pb2_grpc.ControllerServiceServicer):
         )
         results = cast(tuple[AlterPartitionResult, ...], result)
         return pb.AlterPartitionsResponse(partitions=[_alter_partition_result(item) for item in results])
+
+    async def CommitRemoteLog(  # noqa: N802
+        self, request: pb.CommitRemoteLogRequest, context: Context
+    ) -> pb.CommitRemoteLogResponse:
+        result = await self._driver.submit(
+            CommitRemoteLog(
+                broker_id=request.broker_id,
+                leader_epoch=request.leader_epoch,
+                proposal=remote_log_record_from_pb(request.proposal),
+            )
+        )
+        outcome = cast(CommitRemoteLogResult, result).outcome
+        if isinstance(outcome, LogClusterError):
+            raise outcome
+        return pb.CommitRemoteLogResponse(remote_log=remote_log_to_pb(outcome))
 
     async def AllocateProducerIds(  # noqa: N802
         self, request: pb.AllocateProducerIdsRequest, context: Context

@@ -171,6 +171,7 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         "RegisterBroker": Operation.ACT_AS_NODE,
         "BrokerSession": Operation.ACT_AS_NODE,
         "AlterPartitions": Operation.ACT_AS_NODE,
+        "CommitRemoteLog": Operation.ACT_AS_NODE,
         "AllocateProducerIds": Operation.ACT_AS_NODE,
         "CreateInternalTopic": Operation.ACT_AS_NODE,
     },

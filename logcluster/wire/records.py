@@ -35,6 +35,7 @@ from logcluster.core.metadata.records import (
     PartitionRecord,
     ProducerIdsRecord,
     RegisterBrokerRecord,
+    RemoteLogRecord,
     RemoveTopicRecord,
     RightsRecord,
     TopicRecord,
@@ -50,6 +51,7 @@ from logcluster.wire.gen.logcluster.internal.v1 import records_pb2 as pb
 from logcluster.wire.message_steps import cut
 from logcluster.wire.move_records import assignment_from_pb, assignment_to_pb, move_from_pb, move_to_pb
 from logcluster.wire.partition_changes import changes_from_pb, changes_to_pb, shared_by_changes
+from logcluster.wire.remote_logs import remote_log_record_from_pb, remote_log_record_to_pb
 from logcluster.wire.rights_records import RIGHTS_FROM_PB, rights_record_to_pb
 
 PIECE_SIZE_BYTES: Final = 8 * 1024
@@ -299,6 +301,8 @@ def record_to_pb(record: MetadataRecord) -> pb.MetadataRecord:
             )
         case NodeSettingRecord(node_id=node_id, key=key, value=value):
             return pb.MetadataRecord(node_setting=pb.NodeSettingRecord(node_id=node_id, key=key, value=value))
+        case RemoteLogRecord():
+            return pb.MetadataRecord(remote_log=remote_log_record_to_pb(record))
         case BalanceRecord():
             return balance_record_to_pb(record)
         case RightsRecord():
@@ -461,6 +465,7 @@ _FROM_PB: Final[dict[str, Callable[[Any], MetadataRecord]]] = {
     "feature_level": lambda message: FeatureLevelRecord(feature_level=message.feature_level),
     "no_op": lambda message: NoOpRecord(),
     "balance": balance_record_from_pb,
+    "remote_log": remote_log_record_from_pb,
     **RIGHTS_FROM_PB,
 }
 

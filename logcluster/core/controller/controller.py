@@ -27,6 +27,7 @@ from logcluster.core.controller.groups import alter_group_config
 from logcluster.core.controller.leaders import Leaders
 from logcluster.core.controller.move_requests import AlterReassignments, CompleteMoves
 from logcluster.core.controller.reassignments import Reassignments
+from logcluster.core.controller.remote_logs import commit_remote_log
 from logcluster.core.controller.requests import (
     AllocateProducerIds,
     AllocateProducerIdsResult,
@@ -34,6 +35,7 @@ from logcluster.core.controller.requests import (
     AlterPartitions,
     AlterSettings,
     AlterTopicConfig,
+    CommitRemoteLog,
     ContinueSweep,
     CreatePartitions,
     CreateTopics,
@@ -199,6 +201,8 @@ class Controller:
                 return self._brokers.fence(request, index=index)
             case ContinueSweep():
                 return self._brokers.continue_bulk_change(request, index=index)
+            case CommitRemoteLog():
+                return commit_remote_log(request, self.state)
             case AllocateProducerIds():
                 return self._allocate_producer_ids(request)
             case AlterReassignments() | CompleteMoves():

@@ -12,10 +12,11 @@ from enum import Enum
 from logcluster.core.controller.balance_requests import BalanceRequest
 from logcluster.core.controller.move_requests import AlterReassignments, CompleteMoves, ReassignmentResult
 from logcluster.core.controller.rights_requests import RightsRequest, RightsResponse
-from logcluster.core.metadata.records import MetadataRecord
+from logcluster.core.metadata.records import MetadataRecord, RemoteLogRecord
 from logcluster.model.errors import LogClusterError
 from logcluster.model.external import NO_EXTERNAL_ADDRESS, ExternalAddress
 from logcluster.model.ids import TopicId
+from logcluster.model.tiering.remote_log import RemoteLog
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -161,6 +162,25 @@ class AlterPartitionResult:
     partition_epoch: int = -1
     in_sync_replicas: tuple[int, ...] = ()
     recovering: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CommitRemoteLog:
+    """The leader of a tiered partition proposes a new manifest, a higher start offset, or both."""
+
+    broker_id: int
+    leader_epoch: int
+    proposal: RemoteLogRecord
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CommitRemoteLogResult:
+    """The remote log after a proposal, or the reason for refusing it.
+
+    A refusal is a result, so that it is not sent before the state on which it is based is committed.
+    """
+
+    outcome: RemoteLog | LogClusterError
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -395,12 +415,20 @@ OtherAdminRequest = (
 AdminRequest = AlterReassignments | CompleteMoves | BalanceRequest | OtherAdminRequest
 
 Request = (
-    RegisterBroker | Heartbeat | FenceBroker | ContinueSweep | AlterPartitions | AllocateProducerIds | AdminRequest
+    RegisterBroker
+    | Heartbeat
+    | FenceBroker
+    | ContinueSweep
+    | AlterPartitions
+    | CommitRemoteLog
+    | AllocateProducerIds
+    | AdminRequest
 )
 
 Response = (
     RegisterBrokerResult
     | HeartbeatResult
+    | CommitRemoteLogResult
     | AllocateProducerIdsResult
     | AlterSettingsResult
     | DrainBrokerResult

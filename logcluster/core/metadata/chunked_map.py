@@ -79,13 +79,18 @@ class ChunkedMap(Mapping[int, V]):
 
     def changed_since(self, previous: ChunkedMap[V]) -> Iterator[V]:
         """Values that the previous version lacks or has otherwise."""
+        return (value for _, value in self.items_changed_since(previous))
+
+    def items_changed_since(self, previous: ChunkedMap[V]) -> Iterator[tuple[int, V]]:
+        """As `changed_since`, with the keys."""
         for number, chunk in self._chunks.items():
             before = previous._chunks.get(number)
             if before is chunk:
                 continue
-            for value, known in zip(chunk, _NOTHING if before is None else before, strict=True):
+            pairs = zip(chunk, _NOTHING if before is None else before, strict=True)
+            for key, (value, known) in enumerate(pairs, number << _CHUNK_BITS):
                 if value is not None and known is not value and known != value:
-                    yield value
+                    yield key, value
 
     def missing_from(self, other: ChunkedMap[V]) -> Iterator[V]:
         """Values under keys that the other version lacks."""

@@ -25,6 +25,7 @@ from logcluster.core.metadata.records import (
     PartitionChangeRecord,
     PartitionRecord,
     RegisterBrokerRecord,
+    RemoteLogRecord,
     RightsRecord,
     TopicRecord,
     UserRecord,
@@ -82,6 +83,8 @@ MQTT_ACLS_LEVEL: Final = 3
 """From here on an ACL may be about MQTT topics; older nodes cannot read its resource type."""
 LEASES_LEVEL: Final = 3
 """From here on every broker keeps leases and de-duplicates by message ID; older ones would show hidden records."""
+TIERING_LEVEL: Final = 3
+"""From here on every node knows which records are in the object store; older leaders could not serve them."""
 
 
 def level_needed(record: MetadataRecord) -> int:
@@ -96,8 +99,8 @@ def _level_of_kind(record: MetadataRecord) -> int:
             return FEATURE_LEVEL_MIN if record.assignment is None else MOVES_LEVEL
         case PartitionRecord():
             return FEATURE_LEVEL_MIN if record.move is None else MOVES_LEVEL
-        case BalanceRecord():
-            return MOVES_LEVEL
+        case BalanceRecord() | RemoteLogRecord():
+            return MOVES_LEVEL if isinstance(record, BalanceRecord) else TIERING_LEVEL
         case FeatureLevelRecord(feature_level=feature_level):
             return feature_level
         case ConfigRecord(key=key, value=value) if key in CONFIG_KEYS:

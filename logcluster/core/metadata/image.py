@@ -16,6 +16,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from logcluster.core.metadata.balance_intents import BalanceIntents
+from logcluster.core.metadata.broker_records import changed_broker, registered_broker
 from logcluster.core.metadata.chunked_map import ChunkedMap, ChunkedMapDraft
 from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import (
@@ -32,6 +33,7 @@ from logcluster.core.metadata.records import (
     PartitionRecord,
     ProducerIdsRecord,
     RegisterBrokerRecord,
+    RemoteLogRecord,
     RemoveTopicRecord,
     RightsRecord,
     TopicRecord,
@@ -40,22 +42,23 @@ from logcluster.core.metadata.records import (
 from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration, check_partition
 from logcluster.core.metadata.rights_image import RightsDraft, RightsImage
 from logcluster.model.errors import CoordinatorNotAvailable, UnsupportedVersion
-from logcluster.model.external import NO_EXTERNAL_ADDRESS
-from logcluster.model.ids import TopicId
+from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.invariants import InvariantViolation, invariant
 from logcluster.model.limits import DELETED_TOPIC_IDS_REMEMBERED_MAX
+from logcluster.model.tiering.remote_log import NO_REMOTE_LOG, RemoteLog
 
 _NO_CONFIG: Final[Mapping[str, str]] = {}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopicImage:
-    """One topic; `config` holds only what differs from the defaults."""
+    """One topic; `config` holds only what differs from the defaults, and `remote_logs` only tiered partitions."""
 
     name: str
     topic_id: TopicId
     partitions: ChunkedMap[PartitionRegistration]
     config: Mapping[str, str]
+    remote_logs: ChunkedMap[RemoteLog] = field(default_factory=ChunkedMap)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,6 +77,7 @@ class MetadataDelta:
     changed_broker_ids: tuple[int, ...] = ()
     config_changed_topic_ids: tuple[TopicId, ...] = ()
     config_changed_groups: tuple[str, ...] = ()
+    changed_remote_logs: tuple[TopicIdPartition, ...] = ()
 
     def steps(self, before: MetadataImage) -> Iterable[tuple[PartitionRegistration | None, PartitionRegistration]]:
         """Each changed partition as it was in the image before, None if it is new, and as it is."""
@@ -143,6 +147,11 @@ class MetadataImage:
         topic = self.topics.get(topic_id)
         return None if topic is None else topic.partitions.get(index)
 
+    def remote_log(self, partition: TopicIdPartition) -> RemoteLog:
+        """What a partition has in the object store; `NO_REMOTE_LOG` if it was never tiered or does not exist."""
+        topic = self.topics.get(partition.topic_id)
+        return (None if topic is None else topic.remote_logs.get(partition.partition)) or NO_REMOTE_LOG
+
     @property
     def partition_count(self) -> int:
         """Partitions of all topics; walks over the topics."""
@@ -202,13 +211,16 @@ class MetadataImage:
         changed: list[PartitionRegistration] = []
         created: list[TopicImage] = []
         config_changed: list[TopicId] = []
+        remote_changed: list[TopicIdPartition] = []
         for topic_id, topic in self.topics.items():
             before = previous.topics.get(topic_id)
+            if before is topic:
+                continue
+            remote_logs = topic.remote_logs.items_changed_since(ChunkedMap() if before is None else before.remote_logs)
+            remote_changed.extend(TopicIdPartition(topic_id, index) for index, _ in remote_logs)
             if before is None:
                 created.append(topic)
                 changed.extend(topic.partitions.values())
-                continue
-            if before is topic:
                 continue
             changed.extend(topic.partitions.changed_since(before.partitions))
             if before.config != topic.config:
@@ -227,6 +239,7 @@ class MetadataImage:
                 broker_id for broker_id in broker_ids if self.brokers.get(broker_id) != previous.brokers.get(broker_id)
             ),
             config_changed_topic_ids=tuple(config_changed),
+            changed_remote_logs=tuple(remote_changed),
             config_changed_groups=tuple(
                 group
                 for group in sorted({*self.group_configs, *previous.group_configs})
@@ -274,10 +287,15 @@ class _TopicDraft:
     topic_id: TopicId
     partitions: ChunkedMapDraft[PartitionRegistration]
     config: dict[str, str]
+    remote_logs: ChunkedMapDraft[RemoteLog]
 
     def build(self) -> TopicImage:
         return TopicImage(
-            name=self.name, topic_id=self.topic_id, partitions=ChunkedMap.of(self.partitions), config=self.config
+            name=self.name,
+            topic_id=self.topic_id,
+            partitions=ChunkedMap.of(self.partitions),
+            config=self.config,
+            remote_logs=ChunkedMap.of(self.remote_logs),
         )
 
 
@@ -292,6 +310,7 @@ class _Changes:
     brokers: dict[int, None] = field(default_factory=dict)
     configs: dict[TopicId, None] = field(default_factory=dict)
     group_configs: dict[str, None] = field(default_factory=dict)
+    remote_logs: dict[TopicIdPartition, None] = field(default_factory=dict)
 
     def note(self, before: PartitionRegistration | None, after: PartitionRegistration) -> None:
         key = (after.topic_id, after.partition)
@@ -337,14 +356,14 @@ class MetadataDraft:
                 self._change_partition(record)
             case PartitionRecord():
                 self._put_partition(record)
+            case RemoteLogRecord():
+                self._put_remote_log(record)
             case TopicRecord():
                 self._create_topic(record)
             case RemoveTopicRecord():
                 self._remove_topic(record.topic_id)
-            case ConfigRecord():
+            case ConfigRecord() | GroupConfigRecord():
                 self._change_config(record)
-            case GroupConfigRecord():
-                self._change_group_config(record)
             case RegisterBrokerRecord():
                 self._register(record)
             case BrokerChangeRecord():
@@ -389,6 +408,7 @@ class MetadataDraft:
             changed_broker_ids=tuple(sorted(changes.brokers)),
             config_changed_topic_ids=tuple(topic_id for topic_id in changes.configs if topic_id in topics_now),
             config_changed_groups=tuple(changes.group_configs),
+            changed_remote_logs=tuple(key for key in changes.remote_logs if key.topic_id in topics_now),
         )
         return image, delta
 
@@ -438,7 +458,8 @@ class MetadataDraft:
             topic = (self._base.topics if self._topics is None else self._topics).get(topic_id)
             if topic is None:
                 raise InvariantViolation("a record refers to an existing topic", topic_id=topic_id.hex())
-            draft = _TopicDraft(topic.name, topic_id, ChunkedMapDraft(topic.partitions), dict(topic.config))
+            partitions, remote_logs = ChunkedMapDraft(topic.partitions), ChunkedMapDraft(topic.remote_logs)
+            draft = _TopicDraft(topic.name, topic_id, partitions, dict(topic.config), remote_logs)
             self._drafts[topic_id] = draft
         return draft
 
@@ -485,12 +506,22 @@ class MetadataDraft:
             self._changes.note(partitions.get(record.partition), after)
         partitions[record.partition] = after
 
+    def _put_remote_log(self, record: RemoteLogRecord) -> None:
+        draft = self._draft(record.topic_id)
+        if draft.partitions.get(record.partition) is None:
+            raise InvariantViolation("a remote log belongs to an existing partition", record=record)
+        draft.remote_logs[record.partition] = record.remote_log
+        if self._notes_changes:
+            self._changes.remote_logs[TopicIdPartition(record.topic_id, record.partition)] = None
+
     def _create_topic(self, record: TopicRecord) -> None:
         topic_ids = self._writable_topic_ids()
         if record.name in topic_ids or record.topic_id in self._base.topics:
             raise InvariantViolation("a created topic is new", name=record.name)
         topic_ids[record.name] = record.topic_id
-        self._drafts[record.topic_id] = _TopicDraft(record.name, record.topic_id, ChunkedMapDraft(), {})
+        self._drafts[record.topic_id] = _TopicDraft(
+            record.name, record.topic_id, ChunkedMapDraft(), {}, ChunkedMapDraft()
+        )
         if self._notes_changes:
             self._changes.created[record.topic_id] = None
 
@@ -507,7 +538,10 @@ class MetadataDraft:
         self._changes.forget(topic_id)
         self._changes.removed.append(draft.build())
 
-    def _change_config(self, record: ConfigRecord) -> None:
+    def _change_config(self, record: ConfigRecord | GroupConfigRecord) -> None:
+        if isinstance(record, GroupConfigRecord):
+            self._change_group_config(record)
+            return
         topic_id = (self._base.topic_ids if self._topic_ids is None else self._topic_ids).get(record.topic)
         if topic_id is None:
             raise InvariantViolation("a setting belongs to a topic that exists", topic=record.topic)
@@ -539,48 +573,13 @@ class MetadataDraft:
     def _register(self, record: RegisterBrokerRecord) -> None:
         brokers = self._writable_brokers()
         before = brokers.get(record.broker_id)
-        brokers[record.broker_id] = BrokerRegistration(
-            broker_id=record.broker_id,
-            broker_epoch=record.broker_epoch,
-            incarnation_id=record.incarnation_id,
-            directory_id=record.directory_id,
-            host=record.host,
-            grpc_port=record.grpc_port,
-            lane_port=record.lane_port,
-            http_port=record.http_port,
-            kafka_port=record.kafka_port,
-            rack=record.rack,
-            is_gateway=record.is_gateway,
-            is_fenced=record.fenced,
-            in_controlled_shutdown=False,
-            # A drain is the operator's wish about this broker id; a restart takes back only what was asked until then.
-            is_draining=before is not None and before.is_draining and not before.is_drain_until_restart,
-            # Until its first heartbeat says where it runs now.
-            machine="" if before is None else before.machine,
-            external=NO_EXTERNAL_ADDRESS if before is None else before.external,
-            is_decommissioning=record.broker_id in self._balance.leaving,
-        )
+        is_decommissioning = record.broker_id in self._balance.leaving
+        brokers[record.broker_id] = registered_broker(record, before, is_decommissioning=is_decommissioning)
         self._changes.brokers[record.broker_id] = None
 
     def _change_broker(self, record: BrokerChangeRecord) -> None:
         brokers = self._writable_brokers()
-        before = brokers.get(record.broker_id)
-        if before is None or before.broker_epoch != record.broker_epoch:
-            raise InvariantViolation("a change refers to the current registration", record=record, before=before)
-        shutting_down = record.in_controlled_shutdown
-        is_draining = before.is_draining if record.draining is None else record.draining
-        until_restart = (
-            before.is_drain_until_restart if record.drain_until_restart is None else record.drain_until_restart
-        )
-        brokers[record.broker_id] = replace(
-            before,
-            is_fenced=before.is_fenced if record.fenced is None else record.fenced,
-            in_controlled_shutdown=before.in_controlled_shutdown if shutting_down is None else shutting_down,
-            is_draining=is_draining,
-            is_drain_until_restart=is_draining and until_restart,
-            machine=before.machine if record.machine is None else record.machine,
-            external=before.external if record.external is None else record.external,
-        )
+        brokers[record.broker_id] = changed_broker(record, brokers.get(record.broker_id))
         self._changes.brokers[record.broker_id] = None
 
     def _change_balance(self, intents: BalanceIntents) -> None:

@@ -18,11 +18,12 @@ from logcluster.core.metadata.records import (
     PartitionRecord,
     ProducerIdsRecord,
     RegisterBrokerRecord,
+    RemoteLogRecord,
     TopicRecord,
 )
 
 if TYPE_CHECKING:
-    from logcluster.core.metadata.image import MetadataImage
+    from logcluster.core.metadata.image import MetadataImage, TopicImage
     from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration
 
 
@@ -36,11 +37,7 @@ def image_records(image: MetadataImage) -> Iterator[MetadataRecord]:
         yield from _broker_records(image.brokers[broker_id])
     yield from _balance_records(image.balance)
     for topic in image.topics.values():
-        yield TopicRecord(name=topic.name, topic_id=topic.topic_id)
-        for partition in topic.partitions.values():
-            yield _partition_record(partition)
-        for key, value in topic.config.items():
-            yield ConfigRecord(topic=topic.name, key=key, value=value)
+        yield from _topic_records(topic)
     for group, config in image.group_configs.items():
         for key, value in config.items():
             yield GroupConfigRecord(group=group, key=key, value=value)
@@ -85,6 +82,16 @@ def _broker_records(broker: BrokerRegistration) -> list[MetadataRecord]:
             )
         )
     return records
+
+
+def _topic_records(topic: TopicImage) -> Iterator[MetadataRecord]:
+    yield TopicRecord(name=topic.name, topic_id=topic.topic_id)
+    for partition in topic.partitions.values():
+        yield _partition_record(partition)
+    for index, remote_log in topic.remote_logs.items():
+        yield RemoteLogRecord(topic_id=topic.topic_id, partition=index, remote_log=remote_log)
+    for key, value in topic.config.items():
+        yield ConfigRecord(topic=topic.name, key=key, value=value)
 
 
 def _balance_records(intents: BalanceIntents) -> list[MetadataRecord]:

@@ -15,6 +15,7 @@ from logcluster.model.external import ExternalAddress
 from logcluster.model.ids import TopicId
 from logcluster.model.moves import PartitionMove
 from logcluster.model.rights import Acl, QuotaKey, User
+from logcluster.model.tiering.remote_log import RemoteLog
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -132,6 +133,15 @@ class PartitionChangeRecord:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class RemoteLogRecord:
+    """Replaces what is known about a partition's records in the object store."""
+
+    topic_id: TopicId
+    partition: int
+    remote_log: RemoteLog
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigRecord:
     """An override of a topic's configuration; None removes it."""
 
@@ -237,6 +247,7 @@ MetadataRecord = (
     | RemoveTopicRecord
     | PartitionRecord
     | PartitionChangeRecord
+    | RemoteLogRecord
     | ConfigRecord
     | GroupConfigRecord
     | NodeSettingRecord

@@ -69,6 +69,8 @@ def _queue_group(text: str) -> str:
 
 QUEUE_GROUP_KEY: Final = "queue.group"
 STANDBY_SOURCE_KEY: Final = "standby.source"
+REMOTE_STORAGE_KEY: Final = "remote.storage.enable"
+_AS_TOTAL_RETENTION: Final = -2
 
 CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
     key.name: key
@@ -118,6 +120,22 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=replica_list,
             description="The source replicas whose moves are throttled when Kafka's tools start them. Set by "
             "kafka-reassign-partitions; other moves ignore it.",
+            feature_level=3,
+        ),
+        ConfigKey(
+            name="local.retention.bytes",
+            default=str(_AS_TOTAL_RETENTION),
+            parse=integer(_AS_TOTAL_RETENTION, INT64_MAX),
+            description="With remote.storage.enable, the oldest uploaded segments are deleted from the brokers' disks "
+            "when a replica exceeds this size, in bytes. -1 means no limit, and -2 means retention.bytes.",
+            feature_level=3,
+        ),
+        ConfigKey(
+            name="local.retention.ms",
+            default=str(_AS_TOTAL_RETENTION),
+            parse=integer(_AS_TOTAL_RETENTION, INT64_MAX),
+            description="With remote.storage.enable, uploaded segments older than this are deleted from the brokers' "
+            "disks, in milliseconds. -1 means no limit, and -2 means retention.ms.",
             feature_level=3,
         ),
         ConfigKey(
@@ -243,6 +261,22 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             feature_level=3,
         ),
         ConfigKey(
+            name="remote.log.copy.disable",
+            default="false",
+            parse=boolean,
+            description="Whether the uploads of a topic with remote.storage.enable are paused. Segments that are not "
+            "uploaded stay on the brokers' disks until retention deletes them.",
+            feature_level=3,
+        ),
+        ConfigKey(
+            name=REMOTE_STORAGE_KEY,
+            default="false",
+            parse=boolean,
+            description="Whether closed segments are uploaded to the object store at the node setting tiering.url. "
+            "Uploaded records stay readable when this is turned off. Not available for compacted topics.",
+            feature_level=3,
+        ),
+        ConfigKey(
             name="restore.id",
             default="",
             parse=Parser("string", "at most 100 characters from `a-z 0-9 . -`", _restore_id),
@@ -306,6 +340,8 @@ class TopicConfig:
     flush_mode: Literal["sync", "async"]
     follower_replication_throttled_replicas: str
     leader_replication_throttled_replicas: str
+    local_retention_bytes: int | None
+    local_retention_ms: int | None
     max_compaction_lag_ms: int
     max_message_bytes: int
     message_deduplication_ms: int
@@ -322,6 +358,8 @@ class TopicConfig:
     queue_length_max: int | None
     queue_message_ttl_ms: int | None
     queue_overflow: Literal["drop-head", "reject-publish", "reject-publish-dlx"]
+    remote_log_copy_disable: bool
+    remote_storage_enable: bool
     restore_id: str
     retention_bytes: int | None
     retention_ms: int | None
@@ -384,6 +422,9 @@ def _parsed(overrides: tuple[tuple[str, str], ...]) -> TopicConfig:
     for name in ("queue_bytes_max", "queue_length_max", "queue_message_ttl_ms", "retention_bytes", "retention_ms"):
         if values[name] == -1:
             values[name] = None
+    for total in ("retention_bytes", "retention_ms"):
+        local = values[f"local_{total}"]
+        values[f"local_{total}"] = values[total] if local == _AS_TOTAL_RETENTION else None if local == -1 else local
     return TopicConfig(**values)  # type: ignore[arg-type]  # names and types follow CONFIG_KEYS; checked by a test
 
 
@@ -444,6 +485,7 @@ _DELETES_STATE: Final = "retention would delete state that is still current"
 _INTERNAL_REQUIREMENTS: Final[Mapping[str, _Requirement]] = {
     "cleanup.policy": _Requirement("compact", "the topic stores its state as the latest record of each key"),
     QUEUE_GROUP_KEY: _Requirement("", "the topic is not a work queue"),
+    REMOTE_STORAGE_KEY: _Requirement("false", "the cluster must be able to load its state without the object store"),
     "retention.ms": _Requirement("-1", _DELETES_STATE),
     "retention.bytes": _Requirement("-1", _DELETES_STATE),
     STANDBY_SOURCE_KEY: _Requirement("", "the cluster must be able to write its own state"),

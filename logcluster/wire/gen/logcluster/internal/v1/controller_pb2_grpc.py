@@ -32,6 +32,11 @@ class ControllerServiceStub:
                 request_serializer=logcluster_dot_internal_dot_v1_dot_controller__pb2.AlterPartitionsRequest.SerializeToString,
                 response_deserializer=logcluster_dot_internal_dot_v1_dot_controller__pb2.AlterPartitionsResponse.FromString,
                 _registered_method=True)
+        self.CommitRemoteLog = channel.unary_unary(
+                '/logcluster.internal.v1.ControllerService/CommitRemoteLog',
+                request_serializer=logcluster_dot_internal_dot_v1_dot_controller__pb2.CommitRemoteLogRequest.SerializeToString,
+                response_deserializer=logcluster_dot_internal_dot_v1_dot_controller__pb2.CommitRemoteLogResponse.FromString,
+                _registered_method=True)
         self.AllocateProducerIds = channel.unary_unary(
                 '/logcluster.internal.v1.ControllerService/AllocateProducerIds',
                 request_serializer=logcluster_dot_internal_dot_v1_dot_controller__pb2.AllocateProducerIdsRequest.SerializeToString,
@@ -69,6 +74,13 @@ class ControllerServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def CommitRemoteLog(self, request, context):
+        """Commits a new manifest or start offset of a tiered partition. Called by its leader. Idempotent.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def AllocateProducerIds(self, request, context):
         """Allocates a block of unique producer IDs.
         """
@@ -101,6 +113,11 @@ def add_ControllerServiceServicer_to_server(servicer, server):
                     servicer.AlterPartitions,
                     request_deserializer=logcluster_dot_internal_dot_v1_dot_controller__pb2.AlterPartitionsRequest.FromString,
                     response_serializer=logcluster_dot_internal_dot_v1_dot_controller__pb2.AlterPartitionsResponse.SerializeToString,
+            ),
+            'CommitRemoteLog': grpc.unary_unary_rpc_method_handler(
+                    servicer.CommitRemoteLog,
+                    request_deserializer=logcluster_dot_internal_dot_v1_dot_controller__pb2.CommitRemoteLogRequest.FromString,
+                    response_serializer=logcluster_dot_internal_dot_v1_dot_controller__pb2.CommitRemoteLogResponse.SerializeToString,
             ),
             'AllocateProducerIds': grpc.unary_unary_rpc_method_handler(
                     servicer.AllocateProducerIds,
@@ -195,6 +212,33 @@ class ControllerService:
             '/logcluster.internal.v1.ControllerService/AlterPartitions',
             logcluster_dot_internal_dot_v1_dot_controller__pb2.AlterPartitionsRequest.SerializeToString,
             logcluster_dot_internal_dot_v1_dot_controller__pb2.AlterPartitionsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CommitRemoteLog(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.internal.v1.ControllerService/CommitRemoteLog',
+            logcluster_dot_internal_dot_v1_dot_controller__pb2.CommitRemoteLogRequest.SerializeToString,
+            logcluster_dot_internal_dot_v1_dot_controller__pb2.CommitRemoteLogResponse.FromString,
             options,
             channel_credentials,
             insecure,

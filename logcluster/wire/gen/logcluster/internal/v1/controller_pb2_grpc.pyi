@@ -37,6 +37,8 @@ class ControllerServiceStub:
     """A broker's session. The broker sends heartbeats, and the controller sends committed metadata."""
     AlterPartitions: _grpc.UnaryUnaryMultiCallable[_controller_pb2.AlterPartitionsRequest, _controller_pb2.AlterPartitionsResponse]
     """Proposes ISR changes. Called by the partitions' leader."""
+    CommitRemoteLog: _grpc.UnaryUnaryMultiCallable[_controller_pb2.CommitRemoteLogRequest, _controller_pb2.CommitRemoteLogResponse]
+    """Commits a new manifest or start offset of a tiered partition. Called by its leader. Idempotent."""
     AllocateProducerIds: _grpc.UnaryUnaryMultiCallable[_controller_pb2.AllocateProducerIdsRequest, _controller_pb2.AllocateProducerIdsResponse]
     """Allocates a block of unique producer IDs."""
     CreateInternalTopic: _grpc.UnaryUnaryMultiCallable[_controller_pb2.CreateInternalTopicRequest, _controller_pb2.CreateInternalTopicResponse]
@@ -55,6 +57,8 @@ class ControllerServiceAsyncStub(ControllerServiceStub):
     """A broker's session. The broker sends heartbeats, and the controller sends committed metadata."""
     AlterPartitions: _aio.UnaryUnaryMultiCallable[_controller_pb2.AlterPartitionsRequest, _controller_pb2.AlterPartitionsResponse]  # type: ignore[assignment]
     """Proposes ISR changes. Called by the partitions' leader."""
+    CommitRemoteLog: _aio.UnaryUnaryMultiCallable[_controller_pb2.CommitRemoteLogRequest, _controller_pb2.CommitRemoteLogResponse]  # type: ignore[assignment]
+    """Commits a new manifest or start offset of a tiered partition. Called by its leader. Idempotent."""
     AllocateProducerIds: _aio.UnaryUnaryMultiCallable[_controller_pb2.AllocateProducerIdsRequest, _controller_pb2.AllocateProducerIdsResponse]  # type: ignore[assignment]
     """Allocates a block of unique producer IDs."""
     CreateInternalTopic: _aio.UnaryUnaryMultiCallable[_controller_pb2.CreateInternalTopicRequest, _controller_pb2.CreateInternalTopicResponse]  # type: ignore[assignment]
@@ -88,6 +92,14 @@ class ControllerServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_controller_pb2.AlterPartitionsResponse, _abc.Awaitable[_controller_pb2.AlterPartitionsResponse]]:
         """Proposes ISR changes. Called by the partitions' leader."""
+
+    @_abc_1.abstractmethod
+    def CommitRemoteLog(
+        self,
+        request: _controller_pb2.CommitRemoteLogRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_controller_pb2.CommitRemoteLogResponse, _abc.Awaitable[_controller_pb2.CommitRemoteLogResponse]]:
+        """Commits a new manifest or start offset of a tiered partition. Called by its leader. Idempotent."""
 
     @_abc_1.abstractmethod
     def AllocateProducerIds(

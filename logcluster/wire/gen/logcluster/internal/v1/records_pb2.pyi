@@ -72,6 +72,7 @@ class MetadataRecord(_message.Message):
     PARTITION_CHANGES_FIELD_NUMBER: _builtins.int
     BALANCE_FIELD_NUMBER: _builtins.int
     NODE_SETTING_FIELD_NUMBER: _builtins.int
+    REMOTE_LOG_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def register_broker(self) -> Global___RegisterBrokerRecord: ...
     @_builtins.property
@@ -114,6 +115,8 @@ class MetadataRecord(_message.Message):
     def balance(self) -> Global___BalanceRecord: ...
     @_builtins.property
     def node_setting(self) -> Global___NodeSettingRecord: ...
+    @_builtins.property
+    def remote_log(self) -> Global___RemoteLogRecord: ...
     def __init__(
         self,
         *,
@@ -138,16 +141,89 @@ class MetadataRecord(_message.Message):
         partition_changes: Global___PartitionChangesRecord | None = ...,
         balance: Global___BalanceRecord | None = ...,
         node_setting: Global___NodeSettingRecord | None = ...,
+        remote_log: Global___RemoteLogRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "balance", b"balance", "blocked_certificate", b"blocked_certificate", "broker_change", b"broker_change", "cluster", b"cluster", "config", b"config", "feature_level", b"feature_level", "group_config", b"group_config", "no_op", b"no_op", "node_setting", b"node_setting", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "producer_ids", b"producer_ids", "quota", b"quota", "record", b"record", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "remove_user", b"remove_user", "topic", b"topic", "unregister_broker", b"unregister_broker", "user", b"user"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "balance", b"balance", "blocked_certificate", b"blocked_certificate", "broker_change", b"broker_change", "cluster", b"cluster", "config", b"config", "feature_level", b"feature_level", "group_config", b"group_config", "no_op", b"no_op", "node_setting", b"node_setting", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "producer_ids", b"producer_ids", "quota", b"quota", "record", b"record", "register_broker", b"register_broker", "remote_log", b"remote_log", "remove_topic", b"remove_topic", "remove_user", b"remove_user", "topic", b"topic", "unregister_broker", b"unregister_broker", "user", b"user"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "balance", b"balance", "blocked_certificate", b"blocked_certificate", "broker_change", b"broker_change", "cluster", b"cluster", "config", b"config", "feature_level", b"feature_level", "group_config", b"group_config", "no_op", b"no_op", "node_setting", b"node_setting", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "producer_ids", b"producer_ids", "quota", b"quota", "record", b"record", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "remove_user", b"remove_user", "topic", b"topic", "unregister_broker", b"unregister_broker", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "balance", b"balance", "blocked_certificate", b"blocked_certificate", "broker_change", b"broker_change", "cluster", b"cluster", "config", b"config", "feature_level", b"feature_level", "group_config", b"group_config", "no_op", b"no_op", "node_setting", b"node_setting", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "producer_ids", b"producer_ids", "quota", b"quota", "record", b"record", "register_broker", b"register_broker", "remote_log", b"remote_log", "remove_topic", b"remove_topic", "remove_user", b"remove_user", "topic", b"topic", "unregister_broker", b"unregister_broker", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["register_broker", "unregister_broker", "broker_change", "topic", "remove_topic", "partition", "partition_change", "config", "producer_ids", "cluster", "no_op", "feature_level", "group_config", "user", "remove_user", "acl", "quota", "blocked_certificate", "partition_changes", "balance", "node_setting"]  # noqa: Y015
+    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["register_broker", "unregister_broker", "broker_change", "topic", "remove_topic", "partition", "partition_change", "config", "producer_ids", "cluster", "no_op", "feature_level", "group_config", "user", "remove_user", "acl", "quota", "blocked_certificate", "partition_changes", "balance", "node_setting", "remote_log"]  # noqa: Y015
     _WhichOneofArgType_record: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_record) -> _WhichOneofReturnType_record | None: ...
 
 Global___MetadataRecord: _TypeAlias = MetadataRecord  # noqa: Y015
+
+@_typing.final
+class RemoteLogRecord(_message.Message):
+    """Replaces what is known about a partition's records in the object store. Requires feature level 3."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    REMOTE_LOG_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    partition: _builtins.int
+    @_builtins.property
+    def remote_log(self) -> Global___RemoteLog: ...
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        partition: _builtins.int = ...,
+        remote_log: Global___RemoteLog | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["remote_log", b"remote_log"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partition", b"partition", "remote_log", b"remote_log", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RemoteLogRecord: _TypeAlias = RemoteLogRecord  # noqa: Y015
+
+@_typing.final
+class RemoteLog(_message.Message):
+    """The offsets of a partition that are in the object store, and the manifest that lists their objects."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    START_OFFSET_FIELD_NUMBER: _builtins.int
+    REVISION_FIELD_NUMBER: _builtins.int
+    END_OFFSET_FIELD_NUMBER: _builtins.int
+    LAST_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    SEGMENT_COUNT_FIELD_NUMBER: _builtins.int
+    MANIFEST_FIELD_NUMBER: _builtins.int
+    start_offset: _builtins.int
+    """No record below it may be read. It never decreases."""
+    revision: _builtins.int
+    """Increases with every new manifest. The fields below change only together with it."""
+    end_offset: _builtins.int
+    """The offset after the last uploaded batch."""
+    last_leader_epoch: _builtins.int
+    """The leader epoch of that batch, or -1."""
+    size_bytes: _builtins.int
+    segment_count: _builtins.int
+    manifest: _builtins.str
+    """The manifest's name within the partition's folder. Empty if no object is listed."""
+    def __init__(
+        self,
+        *,
+        start_offset: _builtins.int = ...,
+        revision: _builtins.int = ...,
+        end_offset: _builtins.int = ...,
+        last_leader_epoch: _builtins.int = ...,
+        size_bytes: _builtins.int = ...,
+        segment_count: _builtins.int = ...,
+        manifest: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "last_leader_epoch", b"last_leader_epoch", "manifest", b"manifest", "revision", b"revision", "segment_count", b"segment_count", "size_bytes", b"size_bytes", "start_offset", b"start_offset"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RemoteLog: _TypeAlias = RemoteLog  # noqa: Y015
 
 @_typing.final
 class NodeSettingRecord(_message.Message):
