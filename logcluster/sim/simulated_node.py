@@ -43,7 +43,7 @@ class SimulatedNode:
     def __init__(self, world: World, node_id: int) -> None:
         self._world = world
         self.node_id = node_id
-        self.name = f"node-{node_id}"
+        self.name = f"{world.options.node_prefix}-{node_id}"
         self.clock = SimulatedClock(world.loop)
         self.disk = SimulatedDisk()
         self.disk.now_ms = self.clock.now_ms
@@ -251,9 +251,9 @@ class SimulatedNode:
     def _config(self) -> NodeConfig:
         options = self._world.options
         known = {*range(options.brokers - options.late_nodes), self.node_id}
-        voters = [f"{node_id}@node-{node_id}:{LANE_PORT}" for node_id in sorted(known)]
+        voters = [f"{node_id}@{options.node_prefix}-{node_id}:{LANE_PORT}" for node_id in sorted(known)]
         tree: dict[str, dict[str, Any]] = {
-            "cluster": {"id": "simulated"},
+            "cluster": {"id": options.cluster_id},
             "node": {"id": self.node_id},
             "quorum": {"voters": voters},
             "data": {"dir": "/data"},

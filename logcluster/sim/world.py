@@ -39,6 +39,8 @@ class WorldOptions:
     """The options of a simulated cluster.
 
     Args:
+        cluster_id: the ID of the cluster.
+        node_prefix: the start of the nodes' host names. Clusters on one network need different ones.
         brokers: the number of nodes. Each is both broker and controller.
         late_nodes: how many of the last nodes appear only in their own `quorum.voters`.
         settings: configuration keys for every node, as `section.key`.
@@ -57,6 +59,8 @@ class WorldOptions:
         racks: the number of racks. Nodes are spread over them, and each client is in one. With 0, there are none.
     """
 
+    cluster_id: str = "simulated"
+    node_prefix: str = "node"
     brokers: int = 3
     late_nodes: int = 0
     settings: Mapping[str, Any] = field(default_factory=dict)
@@ -100,20 +104,20 @@ class World:
 
     Args:
         seed: the seed of every random choice.
+        beside: another world, whose loop, network, timeline and driver this one shares. That world runs both.
     """
 
-    def __init__(self, seed: int, options: WorldOptions | None = None) -> None:
+    def __init__(self, seed: int, options: WorldOptions | None = None, *, beside: World | None = None) -> None:
         self.seed = seed
         self.options = options or WorldOptions()
-        self.loop = SimulatedEventLoop(self.stream("scheduler"))
-        self.loop.set_exception_handler(self._on_loop_exception)
-        self._processes: list[Process] = []
+        self._stream_prefix = f"{seed}/{self.options.cluster_id}" if beside else str(seed)
+        self._worlds: list[World] = beside._worlds if beside else []
+        self._worlds.append(self)
+        self.loop: SimulatedEventLoop = beside.loop if beside else self._new_loop()
+        self._processes: list[Process] = beside._processes if beside else []
         self._clock = SimulatedClock(self.loop)
-        self.network = LoopbackNetwork(self._clock, self.stream("network"))
-        self.network.on_delivery = self._on_delivery
-        low, high = self.options.link_delay_ms
-        self.network.default_link.delay_ms_min, self.network.default_link.delay_ms_max = low, high
-        self.timeline = Timeline(self)
+        self.network: LoopbackNetwork = beside.network if beside else self._new_network()
+        self.timeline: Timeline = beside.timeline if beside else Timeline(self)
         self.observers: list[Observer] = []
         self.on_disk_lost: Callable[[int], None] | None = None
         """Called with a node whose disk was replaced by an empty one."""
@@ -122,14 +126,25 @@ class World:
         self.nodes: dict[int, SimulatedNode] = {
             node_id: SimulatedNode(self, node_id) for node_id in range(self.options.brokers)
         }
-        self.driver = self.process("driver")
+        self.driver: Process = beside.driver if beside else self.process("driver")
         self.is_over = False
+
+    def _new_loop(self) -> SimulatedEventLoop:
+        loop = SimulatedEventLoop(self.stream("scheduler"))
+        loop.set_exception_handler(self._on_loop_exception)
+        return loop
+
+    def _new_network(self) -> LoopbackNetwork:
+        network = LoopbackNetwork(self._clock, self.stream("network"))
+        network.on_delivery = self._on_delivery
+        network.default_link.delay_ms_min, network.default_link.delay_ms_max = self.options.link_delay_ms
+        return network
 
     # -- what is drawn and read -----------------------------------------------------------------------------------
 
     def stream(self, name: str) -> random.Random:
         """The generator of one concern; a fresh one each time it is asked."""
-        return random.Random(f"{self.seed}/{name}")
+        return random.Random(f"{self._stream_prefix}/{name}")
 
     @property
     def now_ms(self) -> int:
@@ -218,7 +233,7 @@ class World:
         """
         loop = self.loop
         loop.time_max = time_ms_max / 1000
-        if self.observers:
+        if any(world.observers for world in self._worlds):
             loop.on_event = self._after_event
         collects_garbage = gc.isenabled()
         gc.disable()  # The moments of its finalisers are not part of the seed.
@@ -257,14 +272,16 @@ class World:
         self.loop.work(looks * record_work.LOOK_S * self.options.work_factor)
 
     def _after_event(self, process: Schedulable) -> None:
-        for observer in self.observers:
-            observer.after_event(process)
+        for world in self._worlds:
+            for observer in world.observers:
+                observer.after_event(process)
 
     async def _checkpoints(self) -> None:
         while True:
             await self.sleep_ms(CHECKPOINT_INTERVAL_MS)
-            for observer in self.observers:
-                observer.at_checkpoint()
+            for world in self._worlds:
+                for observer in world.observers:
+                    observer.at_checkpoint()
 
     def _on_delivery(self, source: str, target: str, segment: bytes) -> None:
         # Not the bytes in their order: protobuf writes the entries of a map in an order of its own in each interpreter.
@@ -281,7 +298,8 @@ class World:
 
     def _end(self) -> None:
         """Kill everybody and close the suspended coroutines, so that no finaliser runs in another world."""
-        self.is_over = True
+        for world in self._worlds:
+            world.is_over = True
         self.loop.on_event = None
         for process in self._processes:
             self.loop.kill(process)

@@ -21,7 +21,7 @@ from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.node import Node
 from logcluster.sim.findings import Finding
 from logcluster.sim.invariants.catalogue import INVARIANTS
-from logcluster.sim.invariants.history import Copy, PartitionHistory
+from logcluster.sim.invariants.history import CommitListener, Copy, PartitionHistory
 from logcluster.sim.invariants.view import NodeView, PartitionKey, WorldView, hosted_partitions
 
 
@@ -82,6 +82,7 @@ class Context:
         self.watches: dict[int, Watch] = {}
         self.image: MetadataImage = EMPTY
         """The newest committed metadata, replayed from the quorum's log independently of the nodes."""
+        self.on_commit: CommitListener | None = None
         self._on_finding = on_finding
         self._reported: dict[tuple[str, object], None] = {}
 
@@ -100,6 +101,7 @@ class Context:
         history = self.histories.get(key)
         if history is None:
             history = self.histories[key] = PartitionHistory(key, name)
+            history.on_commit = self.on_commit
         return history
 
     def copy(self, key: PartitionKey, node_id: int) -> Copy | None:

@@ -12,6 +12,7 @@ replaced, damaged by a fault or (with `flush.mode=async`) powered off is exempt 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from logcluster.record.batch import BatchHeader
@@ -70,6 +71,7 @@ class PartitionHistory:
         "is_tainted",
         "key",
         "name",
+        "on_commit",
         "start_by_epoch",
         "was_async",
     )
@@ -91,6 +93,7 @@ class PartitionHistory:
         """Whether batches, and records of them, may be gone that newer ones replace."""
         self.was_async = False
         """Whether a replica ever counted its page cache as held: then only page caches are compared."""
+        self.on_commit: CommitListener | None = None
 
     def exposed_before(self, leader_epoch: int) -> int:
         """The highest offset exposed in earlier leader epochs."""
@@ -107,6 +110,10 @@ class PartitionHistory:
         self.batches = {base: batch for base, batch in self.batches.items() if batch.next_offset <= log_end_offset}
         self.end_offset = min(self.end_offset, log_end_offset)
         self.exposed_by_epoch = {epoch: min(end, log_end_offset) for epoch, end in self.exposed_by_epoch.items()}
+
+
+CommitListener = Callable[[PartitionHistory, bytes], None]
+"""Called with each batch of a partition, in the event in which it is first committed."""
 
 
 class ProducerShadow:
@@ -329,6 +336,8 @@ class Copy:
                 continue
             history.batches[header.base_offset] = CommittedBatch(header.next_offset, header.leader_epoch, header.crc)
             history.end_offset = self.matched_to = header.next_offset
+            if history.on_commit is not None:
+                history.on_commit(history, walk.bytes_of_last())
         return True
 
     def look_durable(self, limit: int) -> int:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from logcluster.broker.replication.partition import Partition
+from logcluster.core.metadata.image import MetadataImage
 from logcluster.sim import partition_work, record_work
 from logcluster.sim.findings import Finding
 from logcluster.sim.invariants.context import Context, Seen, Watch
@@ -17,6 +18,7 @@ from logcluster.sim.invariants.coordinators import Coordinators
 from logcluster.sim.invariants.disk_space import DiskSpace
 from logcluster.sim.invariants.durability import REFETCHED, SET_ASIDE, Durability
 from logcluster.sim.invariants.election import Election
+from logcluster.sim.invariants.history import CommitListener
 from logcluster.sim.invariants.loop_work import LoopWork
 from logcluster.sim.invariants.metadata import Metadata
 from logcluster.sim.invariants.moves import Moves
@@ -78,6 +80,15 @@ class Invariants:
     def findings(self) -> list[Finding]:
         """Everything found so far, in order."""
         return self._context.findings
+
+    @property
+    def image(self) -> MetadataImage:
+        """The newest committed metadata."""
+        return self._context.image
+
+    def listen(self, on_commit: CommitListener) -> None:
+        """Pass every committed batch to `on_commit`. Call it before the world runs."""
+        self._context.on_commit = on_commit
 
     def note_damage(self, node_id: int, path: str) -> None:
         """A file of a node was damaged by other means than the methods of `SimulatedDisk`."""
